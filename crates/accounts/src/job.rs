@@ -19,8 +19,8 @@ use crate::account::{
 };
 use crate::tombstones::PendingRetraction;
 
-/// Maximum bytes of an append to the message log that is written together with those of other accounts. A larger one
-/// would delay them.
+/// Maximum bytes of an account's new messages that may share one message log write with those of other accounts. Larger
+/// appends are written alone, so that they do not delay the others.
 const SMALL_APPEND_BYTES: usize = 32 * 1024;
 
 /// A batch of store operations for one account.
@@ -46,7 +46,8 @@ struct MessageLogPageRead {
 // === impl AccountStoreJob ===
 
 impl AccountStoreJob {
-    /// Creates an empty job. `epoch` is the home's generation number, with which the store rejects outdated homes.
+    /// Creates an empty job. `epoch` is this node's fencing number for the account, with which the store rejects the
+    /// writes of earlier owners.
     pub(crate) fn new(account: BareJid, epoch: u64) -> Self {
         Self {
             account,
@@ -62,7 +63,7 @@ impl AccountStoreJob {
         }
     }
 
-    /// Builds the store job that performs the writes of these steps.
+    /// Collects the store writes that the account's handled inputs (`steps`) have requested into one job.
     pub fn of(account: &mut Account, steps: &mut StepsAwaitingStore) -> Self {
         let mut job = Self::new(account.jid().clone(), account.epoch());
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
@@ -71,7 +72,8 @@ impl AccountStoreJob {
         job
     }
 
-    /// Adds a store operation. A job has at most one roster change, one read and one feature request, at its end.
+    /// Adds a store operation to the job. A roster change, a read or a feature request must be the job's last
+    /// operation, so a job has at most one of each.
     pub(crate) fn add(
         &mut self,
         change: &mut AccountStoreOperation,

@@ -12,7 +12,7 @@ label! {
         Component = "component",
         /// Stored for an offline account.
         Offline = "offline",
-        /// Forwarded to the recipient's home on another node, which takes responsibility for the stanza.
+        /// Forwarded to the node that owns the recipient's account, which takes responsibility for the stanza.
         Node = "node",
         /// Returned to the sender with an error.
         Bounced = "bounced",

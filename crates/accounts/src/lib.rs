@@ -1,12 +1,13 @@
 //! An account as a pure state machine: routing, rosters, presence and offline messages (RFC 6121).
 //!
-//! Every stanza from or to an account passes through its home, strictly in order.
+//! Every stanza from or to an account passes through its *home*, strictly in order. The home is the account's state
+//! machine with its input queue, on the one node that owns the account.
 //!
-//! * [`Account`] turns an [`AccountInput`] into a [`AccountStep`]: writes, and the [`AccountEffect`]s that wait for them;
+//! * [`Account`] turns an [`AccountInput`] into an [`AccountStep`]: writes, and [`AccountEffect`]s that wait for them;
 //! * [`AccountHome`] queues the inputs, and runs the account on the scheduler of `rookery_homes`;
 //! * [`AccountStoreJob`] performs the store writes of a batch of steps.
 //!
-//! This crate has no actors and sends nothing itself. `rookery_shards` runs it, and moves homes between nodes.
+//! This crate has no actors and sends nothing itself. `rookery_shards` runs it, and moves accounts between nodes.
 
 mod account;
 mod config;

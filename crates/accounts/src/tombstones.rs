@@ -10,8 +10,8 @@ use rookery_storage::message_log::{
 
 use crate::account::LogAppend;
 
-/// How many archived messages with the retracted id are examined. The retracted message is among the latest, unless
-/// a sender keeps reusing ids.
+/// How many archived messages that have the retracted id are examined, newest first. More than one exists only if a
+/// sender reuses ids.
 const MAX_CANDIDATES: usize = 16;
 
 /// How many later messages are searched for corrections of the retracted one.

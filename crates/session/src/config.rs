@@ -139,7 +139,7 @@ impl SessionConfig {
         self
     }
 
-    /// For how many seconds a stream can be resumed, if at all.
+    /// For how many seconds a stream can be resumed after its connection is lost; `None` if resumption is off.
     pub fn resumption(&self) -> Option<u32> {
         (self.resume_timeout_seconds > 0).then_some(self.resume_timeout_seconds)
     }

@@ -15,7 +15,7 @@ use crate::stream_management;
 
 /// Settings, metrics and services that all sessions of a node share.
 pub struct SessionContext {
-    /// The account homes, which bind sessions and route their stanzas.
+    /// Access to the actors of all accounts, which bind sessions and route their stanzas.
     pub homes: Arc<dyn AccountHomes>,
     /// Moves sessions to other nodes, or saves them in the store when this node stops. `None` if neither is available.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
@@ -58,7 +58,7 @@ impl SessionContext {
         })
     }
 
-    /// Applies reloaded `[session]` settings. Whether the stream features offer resumption stays as it was at startup.
+    /// Applies reloaded `[session]` settings. A reload does not change whether the stream features offer resumption.
     pub fn configure(&self, config: SessionConfig) {
         self.config.set(config.with_capped_held_bytes());
     }

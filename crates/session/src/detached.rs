@@ -24,7 +24,7 @@ type SessionActixContext = Context<SessionActor>;
 pub(crate) struct DetachedSessionState {
     permit: DetachedSessionPermit,
     pub(crate) expiry: SpawnHandle,
-    /// Whether the home has been notified that the session is detached.
+    /// Whether the account's actor has been told that the session lost its connection.
     pub(crate) is_reported_to_home: bool,
 }
 
@@ -134,8 +134,8 @@ impl SessionActor {
         }
     }
 
-    /// Tells the account's home that the session has lost its connection, and which messages wait for the client, for
-    /// push notifications.
+    /// Tells the account's actor that the session has lost its connection, and which messages wait for the client, so
+    /// that it can send push notifications.
     ///
     /// Does nothing while a resumption or a move to another node is pending.
     pub(crate) fn report_detached(&mut self, ctx: &mut SessionActixContext) {
@@ -152,14 +152,15 @@ impl SessionActor {
         self.report_messages(waiting, ctx);
     }
 
-    /// Reports messages that were newly queued for a detached session to the home, for push notifications.
+    /// Tells the account's actor about messages newly queued for a session without a connection, so that it can send
+    /// push notifications.
     pub(crate) fn report_queued_messages(
         &mut self,
         batch: Vec<SessionDelivery>,
         ctx: &mut SessionActixContext,
     ) {
         let detached = (self.managed.as_ref()).and_then(|managed| managed.detached.as_ref());
-        // The account's home is told of queued messages only once it knows that the connection is lost, and not during
+        // The account's actor is told of queued messages only once it knows that the connection is lost, and not during
         // a move to another node. A later `report_detached` includes these messages.
         if self.is_moving() || detached.is_some_and(|detached| !detached.is_reported_to_home) {
             return;
@@ -171,7 +172,8 @@ impl SessionActor {
     }
 
     fn report_messages(&mut self, messages: Vec<SessionDelivery>, ctx: &mut SessionActixContext) {
-        // Do not report the lost connection during a move: the account's home would take it for a cancelled move.
+        // Do not report the lost connection while the session is moving to another node. The account's actor would
+        // take the report to mean that the move was cancelled.
         let returns = self.is_moving()
             || self
                 .managed
@@ -179,8 +181,8 @@ impl SessionActor {
                 .is_some_and(|managed| managed.takeover.is_some());
         let is_detached = matches!(self.attachment, SessionConnectionState::Detached);
         let (Some(key), true, false) = (self.session.key(), is_detached, returns) else {
-            // The account's home may not have been told yet that the connection is lost, if its mailbox was full.
-            // Clear the flag, so that it is told later, from whichever node then has the session.
+            // The report of the lost connection may never have reached the account's actor, if its mailbox was full.
+            // Mark it as unreported, so that whichever node has the session later reports it again.
             if let Some(detached) = self.managed.as_mut().and_then(|it| it.detached.as_mut()) {
                 detached.is_reported_to_home = false;
             }
@@ -194,8 +196,8 @@ impl SessionActor {
                 .increment();
             let link = self.connection_id;
             ctx.run_later(RETRY_INTERVAL, move |act, ctx| {
-                // Retry only if the client has not resumed. If it loses its connection again, all messages are
-                // reported.
+                // Retry the report only if the client has not resumed meanwhile. If a resumed client loses its
+                // connection again, a new report covers all queued messages.
                 if act.connection_id == link {
                     act.report_messages(busy.0, ctx);
                 }
@@ -203,7 +205,7 @@ impl SessionActor {
         }
     }
 
-    /// Notifies the home that the client is connected, and whether it is active.
+    /// Tells the account's actor that the client is connected, and whether it is active (XEP-0352).
     pub(crate) fn report_client_state(&self, ctx: &mut SessionActixContext) {
         let is_connected = matches!(self.attachment, SessionConnectionState::Connected(_));
         let (Some(key), true) = (self.session.key(), is_connected) else {
@@ -307,7 +309,8 @@ impl SessionActor {
         }
     }
 
-    /// Attaches the client's new connection. If that has closed in the meantime, a `ConnectionClosed` message follows.
+    /// Attaches the resuming client's new connection to the session. If the connection has closed meanwhile, a
+    /// `ConnectionClosed` message follows.
     fn attach(
         &mut self,
         takeover: SessionTakeoverRequest,
@@ -320,7 +323,7 @@ impl SessionActor {
         if let Some(detached) = managed.detached.take() {
             ctx.cancel_future(detached.expiry);
         }
-        // The old connection may still be open (§5).
+        // Close the old connection, which may still be open (XEP-0198 §5).
         self.send_to_connection(SessionToConnection::Close(SessionCloseReason::Conflict));
         self.connection_id = self.connection_id.next();
         self.is_connection_closed = false;

@@ -1,4 +1,4 @@
-//! Drops the duplicates that a home resends after a crash.
+//! Drops the duplicate stanzas that an account or room resends to a session after a node crash.
 
 use rookery_delivery::SessionDelivery;
 use rookery_stanza::{MessageType, StanzaType};

@@ -1,4 +1,4 @@
-//! Ends a session, and returns its undelivered stanzas to the home.
+//! Ends a session, and hands its undelivered stanzas back to the account's actor for rerouting.
 
 use std::mem;
 use std::sync::Arc;
@@ -59,7 +59,8 @@ impl SessionActor {
 
     /// Whether this node is stopping and will save the session for later resumption.
     ///
-    /// A session that has just arrived from another node has to ask, because it has not been told to move yet.
+    /// A session that has just arrived from another node needs this check, because it missed the request to move that
+    /// a stopping node sends to its sessions.
     fn will_be_saved(&self) -> bool {
         let asked = self
             .shared
@@ -77,9 +78,9 @@ impl SessionActor {
         }
     }
 
-    /// Ends the session, and hands all stanzas that the client did not get back to the account's home for rerouting.
+    /// Ends the session, and hands all stanzas that the client did not get back to the account's actor for rerouting.
     ///
-    /// That includes stanzas still in the actor's mailbox. The home keeps them ahead of newer ones (RFC 6120 §10.1).
+    /// That includes stanzas still in the session's mailbox. They are rerouted ahead of newer ones (RFC 6120 §10.1).
     pub(crate) fn finish(
         &mut self,
         mut undelivered: Vec<SessionDelivery>,
@@ -112,7 +113,7 @@ impl SessionActor {
         })
     }
 
-    /// Asks the account's home to unbind the session's resource. Retries if the home's mailbox is full.
+    /// Asks the account's actor to unbind the session's resource. Retries if that actor's mailbox is full.
     fn unbind(&mut self, undelivered: Vec<SessionDelivery>, ctx: &mut SessionActixContext) {
         let Some(key) = self.session.key() else {
             return;
@@ -144,8 +145,8 @@ impl Handler<SessionMailboxDrained> for SessionActor {
     }
 }
 
-/// Whether a stanza that the client never got must be rerouted by the account's home. That holds for messages, except
-/// copies such as carbons, and for IQ requests, which need a reply.
+/// Whether a stanza that the client never got must be rerouted. That holds for messages, except copies such as carbons,
+/// and for IQ requests, which need a reply.
 fn needs_rerouting(delivery: &SessionDelivery) -> bool {
     let is_wanted = match delivery.stanza.kind {
         StanzaType::Message(_) => true,
@@ -158,7 +159,7 @@ fn needs_rerouting(delivery: &SessionDelivery) -> bool {
 // === impl DetachedSessionEndReason ===
 
 impl DetachedSessionEndReason {
-    /// Maps a request to close the connection to the end reason of a session that has no connection, for metrics.
+    /// The reason to record in the metrics when `last`, a request to close, ends a session that has no connection.
     fn of(last: &SessionToConnection) -> Self {
         match last {
             SessionToConnection::Close(SessionCloseReason::SystemShutdown) => Self::Stopped,

@@ -1,8 +1,8 @@
 //! A client's session: the state bound to a full JID, which outlives its connection.
 //!
 //! [`Session`] is the pure core, [`SessionActor`] the thin shell around it. The session sets the `from` of its
-//! client's stanzas and submits them to the account's home. It passes the home's deliveries to the connection.
-//! Session, connection and home of an account run on one worker thread.
+//! client's stanzas and submits them to the account's *home*, the actor that orders all stanzas of the account. It
+//! passes the home's deliveries to the connection. Session, connection and home run on one worker thread.
 //!
 //! [`client_state`] is the core of XEP-0352, which holds back stanzas from inactive clients. [`stream_management`] is
 //! the core of XEP-0198: acknowledgements and resumption.

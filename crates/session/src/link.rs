@@ -47,7 +47,7 @@ pub struct SessionBindSuccess {
 pub enum SessionToConnection {
     /// The result of resource binding. Sent once per connection.
     Bound(Result<Box<SessionBindSuccess>, BindRefused>),
-    /// The result of the resume request. Sent once.
+    /// The result of the client's request to resume. Sent once per connection.
     Resumed(Result<Box<ResumedSession>, ResumeRefusal>),
     /// Stanzas for the client, in order.
     Deliver(Vec<SessionDelivery>),
@@ -69,7 +69,7 @@ pub enum SessionToConnection {
 pub struct ResumedSession {
     /// The handle with which the new connection attaches the session. Dropping it reports the connection as lost.
     pub claim: UnattachedResumedSession,
-    /// The session's output limit, which its unacknowledged stanzas count against.
+    /// The limit on the bytes queued for the client, against which its unacknowledged stanzas count.
     pub budget: Arc<SessionQueueByteLimit>,
     /// The full JID of the resumed session.
     pub jid: Jid,
@@ -93,7 +93,7 @@ pub enum ResumeRefusal {
     Failed(SmFailure),
     /// End the stream with this error: the client acknowledged too many stanzas (XEP-0198 §6), or must retry later.
     Error(Box<StreamError>),
-    /// The session has moved to another node; repeat this request to fetch it.
+    /// The session has moved to another node. The connection must look it up again, with this resume request.
     Moved(Box<SmResumeRequest>),
 }
 
@@ -144,8 +144,8 @@ pub struct ConnectionClosed {
     pub connection_id: ConnectionId,
     /// The undelivered stanzas, in order.
     pub undelivered: Vec<SessionDelivery>,
-    /// Whether either side closed the stream, as opposed to losing the connection. Then the session cannot be resumed
-    /// (XEP-0198 §7).
+    /// True if either side closed the stream, false if the connection was just lost. A session whose stream was closed
+    /// cannot be resumed (XEP-0198 §7).
     pub finished: bool,
     /// The connection's count of in-flight stanzas, which shows whether any from the client are still being processed.
     pub credit: Option<Arc<SenderCredit>>,

@@ -25,8 +25,8 @@ use crate::state::Session;
 use crate::stream_management::{DetachedSessionEndReason, ResumeRequester, ResumptionId};
 use crate::transfer::MoveSessionRequest;
 
-/// Time for a client to resume a session that has just moved to this node. Only after that is the account's home told
-/// that the client is disconnected, which can trigger push notifications.
+/// Time for a client to resume a session that has just moved to this node. Only after that does the client count as
+/// disconnected, which can trigger push notifications.
 const RESUME_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// All sessions of a node. Cheap to clone.
@@ -61,7 +61,7 @@ impl LocalSessions for NodeSessions {
         let found = self.0.resumable.find(asker, &ResumptionId::new(stream));
         let (answer, answered) = oneshot::channel();
         let sent = match found {
-            // A fresh clone of an address always has a place in the mailbox (actix grants each sender one).
+            // actix reserves a mailbox slot for each clone of an address, so sending through a fresh clone finds room.
             Ok(Some(session)) => session
                 .try_send(MoveSessionRequest { to, why, answer })
                 .map_err(|_| SessionMoveError::Unknown),
@@ -87,12 +87,12 @@ impl LocalSessions for NodeSessions {
             Ok(_) => {
                 tracing::error!(
                     jid = %session.jid,
-                    "cannot restore a transferred session: its saved state belongs to a different session"
+                    "cannot restore a session on this node: its saved state belongs to a different session; the client must log in again"
                 );
                 None
             }
             Err(error) => {
-                tracing::error!(jid = %session.jid, %error, "cannot restore a transferred session: unreadable state");
+                tracing::error!(jid = %session.jid, %error, "cannot restore a session on this node: its saved state cannot be decoded; the client must log in again");
                 None
             }
         }

@@ -17,7 +17,7 @@ use crate::stream_management::{
     ResumeRequester, ResumeResult, ResumedSessionOrigin, ResumptionId, SmFailure,
 };
 
-/// How long to wait for a session after another node has sent it.
+/// How long a resuming client waits for its session to arrive on this node, once another node has sent it.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The location of a session that a client wants to resume.

@@ -33,7 +33,7 @@ label! {
     pub enum SessionLimitLabel("limiter") {
         /// A client does not read what is sent to it.
         OutgoingBytes = "outgoing_bytes",
-        /// The home's mailbox is full.
+        /// The mailbox of the account's actor is full.
         HomeQueue = "home_queue",
         /// The connection's mailbox is full.
         ConnectionQueue = "connection_queue",

@@ -1,4 +1,4 @@
-//! The handle through which an account's home delivers stanzas to a session.
+//! The handle through which an account's actor delivers stanzas to a session.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::actor::{CloseSession, DeliverStanzas, HomeDroppedSessionHandle, Sessi
 use crate::metrics::{SessionLimitLabel, SessionMetrics};
 use crate::transfer::DeliveriesPausedForMove;
 
-/// The home's handle to one session. It accepts stanzas as long as they fit the session's output limit.
+/// The handle through which an account's actor delivers to one session. It accepts stanzas as long as they fit within
+/// `session.max_outgoing_bytes`.
 pub struct SessionDeliveryHandle {
     // Reuse one address: actix gives every clone an extra mailbox slot, so cloning would bypass the capacity.
     session: Addr<SessionActor>,
@@ -45,8 +46,8 @@ impl SessionDeliveryHandle {
         }
     }
 
-    /// Ends a session whose queue has overflowed. This overrides an earlier close request, after which the session
-    /// could have been saved for resumption.
+    /// Ends a session whose queue has overflowed. It ends for good, even if an earlier close request would have let it
+    /// be saved for resumption.
     fn overrun(&self) {
         if !self.is_overrun.swap(true, Ordering::Relaxed) {
             self.closing.store(false, Ordering::Relaxed);

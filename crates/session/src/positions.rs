@@ -1,7 +1,7 @@
 //! Tracks the newest stored message delivered to a session from its account and from each of this server's rooms.
 //!
-//! After a node crash, the new home of an account or room resends messages that may not have arrived. Stored messages
-//! come in order, so a resent one is a duplicate unless it is newer than the last one delivered.
+//! After a node crash, the node that takes over an account or room resends messages that may not have arrived. Stored
+//! messages come in order, so a resent one is a duplicate unless it is newer than the last one delivered.
 
 use rookery_delivery::{LastRoomMessageIds, SessionDelivery, StanzaRecoveryMode};
 use rookery_stanza::StoredMessageId;

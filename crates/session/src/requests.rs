@@ -14,8 +14,8 @@ const MAX_REQUESTS: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentIqRequests {
     latest: VecDeque<RecentIqRequest>,
-    /// Number of unanswered IQ requests that no longer fit into the list. That many responses skip the duplicate
-    /// check: if the client reuses ids, a response to such a request could look like a duplicate.
+    /// Number of unanswered IQ requests that were evicted from the list. That many responses skip the duplicate check,
+    /// because a response to an evicted request looks like a duplicate if the client reuses ids.
     forgotten: u32,
 }
 

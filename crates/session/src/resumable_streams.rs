@@ -200,7 +200,8 @@ impl ResumableStreams {
         known.remove_expired(now);
     }
 
-    /// Counts a session that has lost its connection, with `bytes` queued, against the limits on such sessions.
+    /// Counts a session that has lost its connection, and its `bytes` of queued stanzas, against the node's limits on
+    /// disconnected sessions.
     ///
     /// Returns the reservation. If the account now has too many such sessions, also returns the oldest, which must
     /// end.
@@ -265,7 +266,7 @@ impl fmt::Debug for ResumableStreams {
 // === impl ResumableStreamIndex ===
 
 impl ResumableStreamIndex {
-    /// Removes ended streams that have expired or exceed the limit.
+    /// Forgets the ended streams that are too old, or beyond the number of ended streams to remember.
     fn remove_expired(&mut self, now: Instant) {
         while let Some((until, _)) = self.ended.front()
             && (*until <= now || self.ended.len() > MAX_ENDED_STREAMS)

@@ -1,6 +1,6 @@
 //! Recognises room messages that come twice, by hashes of their ids (XEP-0359).
 //!
-//! For this server's own rooms, [`LastDeliveredMessageIds`](crate::positions::DeliveredLogPositions) detects duplicates
+//! For this server's own rooms, [`LastDeliveredMessageIds`](crate::positions::LastDeliveredMessageIds) does this
 //! instead. Hashes serve the rooms of other servers, and sessions that move to or from a node of an older version.
 
 use std::collections::VecDeque;

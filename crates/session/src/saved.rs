@@ -23,11 +23,11 @@ pub struct SavedSession {
     pub management: StreamManagement,
     /// The stanzas held for an inactive client (XEP-0352), in order; `None` if the client is active.
     pub inactive: Option<Vec<SessionDelivery>>,
-    /// Whether the home has been notified that the session is detached.
+    /// Whether the account's actor has been told that the session lost its connection.
     pub is_away: bool,
     /// Whether the session must end on arrival, because it was closed during the move.
     pub ends_on_arrival: bool,
-    /// The serialised state that the account's home kept for this session. Empty if saved by an older version.
+    /// The serialised state that the account's actor kept for this session. Empty if saved by an older version.
     ///
     /// See [`SessionPort::suspended`](rookery_delivery::SessionPort::suspended).
     pub state: Bytes,

@@ -11,7 +11,7 @@ pub struct Session {
     bound: Option<Jid>,
 }
 
-/// A client's stanza whose `from` the server has set, ready for the account's home.
+/// A client's stanza whose `from` the server has set, so that it is ready for routing.
 #[derive(Debug)]
 pub struct StanzaWithVerifiedFrom {
     /// The stanza, with the session's JID as `from`.
@@ -28,7 +28,7 @@ impl Session {
         Self { id, bound: None }
     }
 
-    /// Records that the home has bound the full JID `jid` to this session.
+    /// Records that the full JID `jid` is now bound to this session.
     pub fn bind(&mut self, jid: Jid) {
         self.bound = Some(jid);
     }

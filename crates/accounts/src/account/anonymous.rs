@@ -21,7 +21,7 @@ const MANAGEMENT_NAMESPACES: [&str; 3] = [
 const AFFILIATION_FIELDS: [&str; 2] = ["muc#roomconfig_roomadmins", "muc#roomconfig_roomowners"];
 
 impl Account {
-    /// Whether this is an anonymous login that may not federate.
+    /// Whether this account is an anonymous login that may not exchange stanzas with other servers.
     ///
     /// Any account of an anonymous host that is not in the store counts as anonymous, because the last messages of a
     /// session can arrive after its account was unloaded.
@@ -83,8 +83,8 @@ fn is_mediated_to_remote(stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
         .any(|to| is_remote(&to, cx))
 }
 
-/// Whether `stanza` gives a remote user an affiliation or a subscription, through which a room or node would write to
-/// that user.
+/// Whether `stanza` gives a user of another server a room affiliation or a pubsub subscription. The room or pubsub
+/// node would then send stanzas to that server.
 fn enrolls_remote(stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
     if stanza.kind != StanzaType::Iq(IqType::Set) {
         return false;

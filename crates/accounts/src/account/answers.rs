@@ -19,10 +19,10 @@ pub struct StoreJobResults {
     /// Results of the feature data updates, in order.
     pub data: VecDeque<Result<RecordUpdateOutcome, StoreError>>,
     pub(crate) outcome: Option<Box<IqAnswerWithActions>>,
-    /// Set if the message log rejected an append because a newer home has taken over the account. Holds the epoch
-    /// (generation number) of that home.
+    /// Set if the message log rejected an append because another node has taken over the account. Holds the epoch
+    /// (fencing number) that the new owner writes with.
     pub fenced: Option<u64>,
-    /// The account in memory may differ from the store.
+    /// Whether a write may have failed, so that the account in memory may differ from the store and must be reloaded.
     pub(crate) uncertain: bool,
 }
 
@@ -52,8 +52,8 @@ impl StoreJobResults {
         }
     }
 
-    /// Takes the result of a store operation. Call this in the order of the operations; one without a result has
-    /// failed.
+    /// Takes the result of the next store operation; call this in the order of the operations. An operation that has
+    /// no result counts as failed.
     pub(crate) fn next(&mut self, change: &AccountStoreOperation) -> StoreResult {
         match change {
             AccountStoreOperation::Roster(_) => match self.roster.take() {
@@ -68,7 +68,7 @@ impl StoreJobResults {
                 Some(AppendOutcome::OutOfOrder { .. }) | None => StoreResult::Failed,
             },
             AccountStoreOperation::Data(_) => match self.data.pop_front() {
-                // An account that was removed meanwhile needs no records.
+                // The account was removed before the write. That counts as success, because its records are not needed.
                 Some(Ok(RecordUpdateOutcome::Done | RecordUpdateOutcome::NoSuchAccount)) => {
                     StoreResult::Done
                 }

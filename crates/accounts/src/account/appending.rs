@@ -3,10 +3,10 @@
 //! An inbound message is durable before a client gets it. Its recipients are chosen before the write, and later
 //! stanzas queue behind it, so every client sees the messages in log order.
 //!
-//! An outbound message is forwarded to the recipient's home at once, so that one sync covers the log entries of both
-//! accounts. The sender is acknowledged when both are durable. Forwarding waits for the sender's entry in three cases:
-//! the recipient is a component, which has no message log; other clients of the sender get carbons, which a reply must
-//! not overtake; or the node is in a cluster, where another home may have to redo the work.
+//! An outbound message is forwarded to the recipient's account at once, so that one disk sync covers the log entries of
+//! both accounts. The sender is acknowledged when both are durable. Forwarding waits for the sender's entry in three
+//! cases: the recipient is a component, which has no message log; other clients of the sender get carbons, which a
+//! reply must not overtake; or the node is in a cluster, where another node may take over and redo the work.
 
 use bytes::Bytes;
 use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
@@ -29,7 +29,7 @@ use crate::labels::RoutingOutcome;
 /// A message to append to the account's message log, with the action to take once it is durable.
 #[derive(Debug)]
 pub(crate) struct LogAppend {
-    /// The message, without the account's stanza id.
+    /// The message, before the account's `<stanza-id/>` (XEP-0359) is added to it.
     stanza: Stanza,
     ingress: StanzaDedupId,
     /// When the server received the message, in unix milliseconds.
@@ -73,7 +73,7 @@ impl DeduplicationIdGenerator {
         }
     }
 
-    /// The random prefix of all generated deduplication ids. It also identifies this instance of the account's home.
+    /// The random prefix of all generated deduplication ids. It also identifies this instance of the account's actor.
     pub(super) fn home(&self) -> u64 {
         self.session
     }
@@ -106,8 +106,8 @@ impl LogAppend {
         }
     }
 
-    /// Whether this is a new message that merely has the same content as the stored message `row`. It is new if it
-    /// arrived too long after that message to be a resend.
+    /// Whether this message arrived too long after the stored message `row` to be a resend of it. If so, it is a new
+    /// message, even though its content is the same.
     pub(crate) fn is_distinct_from(&self, row: StoredMessageId) -> bool {
         let since = self.received.saturating_sub(row.time());
         !self.ingress.is_duplicate_after(since)
@@ -118,7 +118,7 @@ impl LogAppend {
         (&self.stanza, &self.with, self.received)
     }
 
-    /// This append's contribution (0 or 1) to the metric of messages in flight, until the append is durable.
+    /// How many messages (0 or 1) this append adds to the in-flight messages metric until it is durable.
     pub(super) fn messages(&self) -> i64 {
         match self.next_action {
             ActionAfterLogAppend::SendCarbons => 0,
@@ -131,21 +131,21 @@ impl LogAppend {
         matches!(self.next_action, ActionAfterLogAppend::Forward(_))
     }
 
-    /// Handles an append that the message log rejected because a newer home has opened it.
+    /// Handles an append that the message log rejected because another node has taken over the account.
     ///
-    /// The message has had no effect here, so the new home redoes it. The deduplication id keeps an inbound message
+    /// The message has had no effect here, so that node handles it again. The deduplication id keeps an inbound message
     /// from being stored twice.
     pub(super) fn fenced(self, step: &mut AccountStep) {
         if let ActionAfterLogAppend::SendCarbons = self.next_action {
-            // Only an unclustered node forwards a message before storing it, so there is no newer home. The rejection
-            // came from an old epoch (fencing number), which this home has just updated, so retry the append.
+            // Only an unclustered node forwards a message before storing it, so no other node owns the account. The log
+            // rejected an outdated epoch (fencing number). The epoch has just been updated, so retry the append.
             return step.append_row(self);
         }
         let out = step.next_effects();
         let input = match (self.next_action, &self.stanza.from) {
             (ActionAfterLogAppend::Forward(id), Some(from)) => {
-                // The new home will count this message as accepted again. Count it as forwarded here, so that the
-                // metrics of accepted and finished messages still balance.
+                // The node that took over the account will count this message as accepted again. Count it as forwarded
+                // here, so that the metrics of accepted and finished messages still balance.
                 out.settled(self.stanza.kind, RoutingOutcome::Node);
                 let jid = from.clone();
                 AccountInput::Sent {
@@ -159,8 +159,8 @@ impl LogAppend {
         out.push(AccountEffect::Redo(Box::new(input)));
     }
 
-    /// Handles a failed append by bouncing the message. If it was forwarded already, the recipient's home decides its
-    /// fate, and only the sender's archive copy is lost.
+    /// Bounces a message that could not be appended to the message log. A message that was already forwarded to its
+    /// recipient is not bounced: only the sender's archive copy is lost.
     pub(super) fn failed(self, out: &mut AccountEffects) {
         match self.next_action {
             ActionAfterLogAppend::SendCarbons => {
@@ -289,7 +289,8 @@ impl Account {
             if !treatment.archived {
                 return step.next_effects().bounce(stanza, offline_storage_full()); // XEP-0160 §3, step 3
             }
-            // The message is only archived. Clients find it there, after the earlier offline messages.
+            // Offline storage is full, so the message is only archived. Clients find it in the archive, after the
+            // earlier offline messages.
         }
         let routed = (treatment.stored_until_delivered && has_room).then(|| self.resources(&to));
         let Some(purpose) = RetentionReason::of(treatment.archived, routed) else {
@@ -310,7 +311,7 @@ impl Account {
         });
     }
 
-    /// Whether the offline limits allow one more message.
+    /// Whether the account's offline storage has room for this message.
     fn has_room_for(&self, message: &Stanza, cx: &AccountContext<'_>) -> bool {
         let limit = cx.env.config.get().offline_limit();
         self.owed.has_room(message.size(), limit)
@@ -333,18 +334,18 @@ impl Account {
         cx.must_be_durable || !to.iter().any(is_there) || to.iter().any(is_behind)
     }
 
-    /// The resources of these sessions.
+    /// The resourceparts of these sessions' full JIDs.
     fn resources(&self, sessions: &[SessionId]) -> Vec<String> {
         let resource = |id: &SessionId| self.sessions.get(*id)?.key.jid.resource();
         let named = sessions.iter().filter_map(resource);
         named.map(str::to_owned).collect()
     }
 
-    /// Whether this home has already delivered the stored message that `append` duplicates. This happens when another
-    /// node resends a federated message.
+    /// Whether the stored message that `append` duplicates was already delivered from this node. Such duplicates arise
+    /// when another node resends a federated message.
     ///
-    /// Only messages that this home delivered live count. A crashed home may not have delivered its messages, and a
-    /// message whose write timed out has not reached all clients.
+    /// Only messages delivered live since this node loaded the account count. A crashed node may not have delivered its
+    /// messages, and a message whose write timed out has not reached all clients.
     pub(super) fn has_delivered(&self, append: &LogAppend, row: StoredMessageId) -> bool {
         let row = Some(row);
         let is_from_others = append.ingress.is_of_content();
@@ -416,8 +417,8 @@ impl Account {
                 };
                 step.next_effects().settled(stanza.kind, outcome);
                 if purpose.is_owed() && !self.sessions.have_row(row) {
-                    // The recipient sessions ended during the write, so another one gets this as an offline message.
-                    // Count that session as a recipient, so that it does not get a carbon too.
+                    // The recipient sessions ended during the write, so another session gets the message as an offline
+                    // message. Count that session as a recipient, so that it does not get a carbon too.
                     gets_it.extend(self.next_offline_recipient());
                 }
                 let (message, out) = (&own, step.next_effects());

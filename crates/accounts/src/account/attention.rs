@@ -95,7 +95,7 @@ impl Account {
         }
     }
 
-    /// Handles a resumption or a change of client state (XEP-0352).
+    /// Updates a session after its client has resumed it, or has become active or inactive (XEP-0352).
     pub(super) fn connected(
         &mut self,
         id: SessionId,

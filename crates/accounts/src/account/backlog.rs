@@ -27,7 +27,7 @@ const PAGE_BYTES: usize = 256 * 1024;
 /// Maximum new messages that may queue behind a session's backlog. Beyond that the session is closed as too slow.
 const MAX_BACKLOG_ROWS: usize = 10_000;
 
-/// The read position and pending messages of a session that has not caught up with the message log.
+/// A session's backlog: the messages that it has yet to receive, and how far it has read the account's message log.
 #[derive(Debug, Default)]
 pub(super) struct SessionBacklog {
     /// The id of the last stored message that was read for the session.
@@ -41,8 +41,8 @@ pub(super) struct SessionBacklog {
     pub(super) routed_rows: BTreeMap<StoredMessageId, bool>,
     /// Messages that arrived while the session was behind, and that are not stored in the message log.
     pub(super) unlogged: UnstoredMessageQueue,
-    /// Whether the session was bound before the account's home moved here. If so, it also gets the stored messages
-    /// that the previous home routed to its full JID.
+    /// Whether the session was bound before this node took over the account. If so, it also gets the stored messages
+    /// that the account's previous node routed to its full JID.
     pub(super) has_registered: bool,
 }
 
@@ -80,7 +80,7 @@ impl AccountSession {
         self.is_held() && self.unconfirmed.len() + own > 0
     }
 
-    /// Whether the session's client has confirmed the previous pages, so that the next page may be sent.
+    /// Whether the client has confirmed the stored messages sent to it so far, so that the next page may be sent.
     fn is_ready(&self) -> bool {
         let has_read = |last: StoredMessageId| !self.unconfirmed.has_any_up_to(last);
         let backlog = self.backlog.as_ref();
@@ -94,8 +94,8 @@ impl AccountSession {
         self.backlog.get_or_insert_default();
     }
 
-    /// Rereads the unconfirmed messages of the message log from the start, for a session that this home has just
-    /// taken over.
+    /// Rereads the unconfirmed messages of the message log from the start. Used for an existing session after this
+    /// node has taken over its account.
     pub(super) fn restart_scan(&mut self) {
         let backlog = self.backlog.get_or_insert_default();
         (backlog.after, backlog.has_registered) = (None, true);
@@ -127,7 +127,7 @@ impl AccountSession {
             return false;
         }
         if !self.unconfirmed.add(row) {
-            // The session already has this message, which was resent after its sender's home crashed.
+            // The session already has this message. It was resent because the node of the sender's account crashed.
             return true;
         }
         if let Some(backlog) = &mut self.backlog {
@@ -168,7 +168,7 @@ impl Account {
         }
     }
 
-    /// Whether any backlog or offline message is pending.
+    /// Whether any offline message, or any session's backlog of stored messages, has yet to be delivered.
     pub(super) fn is_any_behind(&self) -> bool {
         self.owed.has_unclaimed
             || self.owed.offline_recipient.is_some()
@@ -204,7 +204,8 @@ impl Account {
         };
         session.backlog.get_or_insert_default().after = None;
         (self.owed.offline_recipient, self.owed.has_unclaimed) = (next, false);
-        // Discard a page that is being read for this session, because it would skip earlier offline messages.
+        // This session now also gets the offline messages. Discard any page of stored messages that is being read for
+        // it, because that page would skip the earlier offline messages.
         self.owed.is_outdated |= self.owed.reading == next;
     }
 
@@ -238,8 +239,8 @@ impl Account {
 
     /// Stops sending offline messages to a session.
     ///
-    /// A session keeps its backlog if it is moving to another node, or was taken over from an earlier home, because
-    /// the message log may hold more messages for it.
+    /// A session keeps its backlog if it is moving to another node, or was bound before this node took over the
+    /// account, because the message log may hold more messages for it.
     fn clear_offline_recipient(&mut self, offline_recipient: SessionId) {
         (self.owed.offline_recipient, self.owed.has_unclaimed) = (None, true);
         if let Some(session) = self.sessions.get_mut(offline_recipient) {
@@ -314,10 +315,10 @@ impl Account {
         }
     }
 
-    /// Whether a session must get a stored message that this home did not route to it.
+    /// Whether a session must get a stored message that this node has not already assigned to it.
     ///
-    /// It must if a former home routed the message to it, or if this is an offline message that no other session has
-    /// or expects.
+    /// It must if the account's previous node routed the message to it, or if this is an offline message that no other
+    /// session has or expects.
     fn is_missing(&self, id: SessionId, row: &MessageRow) -> bool {
         let routed = row.purpose.routed().unwrap_or_default();
         let is_routed = |session: &AccountSession| {
@@ -349,7 +350,7 @@ impl Account {
         let stanza = match durable::read(row.payload) {
             Ok(stanza) => stanza,
             Err(error) => {
-                tracing::error!(account = %self.jid, row = %id, %error, "stored message dropped: it cannot be parsed");
+                tracing::error!(account = %self.jid, row = %id, %error, "a stored message cannot be parsed; it is dropped and will not be delivered");
                 step.next_effects().push(AccountEffect::Unreadable);
                 return step.next_effects().push(AccountEffect::Confirm(vec![id]));
             }
@@ -365,7 +366,7 @@ impl Account {
         }
     }
 
-    /// Ends the backlog of a session, so that new messages are delivered immediately.
+    /// Marks a session as having received all stored messages, so that new messages are delivered to it immediately.
     fn caught_up(&mut self, id: SessionId, step: &mut AccountStep) {
         if self.owed.offline_recipient == Some(id) {
             self.owed.offline_recipient = None;
@@ -382,7 +383,7 @@ impl Account {
         }
     }
 
-    /// Handles a failed read of stored messages. The account's next input retries the read.
+    /// Handles a failed read of stored messages. The read is retried when the account handles its next stanza or event.
     pub(super) fn page_failed(&mut self) {
         (self.owed.reading, self.owed.is_outdated) = (None, false);
     }
@@ -406,7 +407,8 @@ impl Account {
     /// Takes the ids of stored messages that one client has received, while a session that is changing nodes still
     /// waits for them.
     ///
-    /// A home that moves must record these as delivered in the message log, because the next home would not know.
+    /// Before the account moves to another node, the caller must record them as delivered in the message log. That node
+    /// would otherwise not know that a client has them.
     pub fn take_confirmed_by_others(&mut self) -> Vec<StoredMessageId> {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {
@@ -419,8 +421,8 @@ impl Account {
         rows
     }
 
-    /// Drops the backlog of an ended session. Its messages become offline messages unless another client confirmed
-    /// them.
+    /// Discards the queue of stored messages that an ended session had yet to receive. They become offline messages,
+    /// unless another client has confirmed them.
     pub(super) fn drop_backlog(&mut self, ended: &mut AccountSession, step: &mut AccountStep) {
         if self.owed.offline_recipient == Some(ended.key.id) {
             self.clear_offline_recipient(ended.key.id);
@@ -428,8 +430,8 @@ impl Account {
         let Some(mut backlog) = ended.backlog.take() else {
             return;
         };
-        // An earlier home may have stored messages for this session's full JID. With the session gone, they are
-        // offline messages, so another session must scan the message log for them.
+        // The account's previous node may have stored messages for this session's full JID. With the session gone,
+        // they are offline messages, so another session must scan the message log for them.
         self.owed.has_unclaimed |= backlog.has_registered;
         backlog.routed_rows.retain(|row, had| {
             if !*had {

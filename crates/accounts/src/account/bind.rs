@@ -27,7 +27,7 @@ impl Account {
         step: &mut AccountStep,
     ) {
         let (session, terms) = (bind.session, bind.params);
-        // The request may be a duplicate, resent after a home crashed.
+        // The bind request may be a duplicate, resent after the node that owned the account crashed.
         let is_known = self.sessions.get(session).is_some()
             || self
                 .pending
@@ -57,7 +57,7 @@ impl Account {
         }
     }
 
-    /// Chooses the full JID for a client, and returns it with the session that must end first.
+    /// Chooses the full JID for a binding client. Also returns any session that holds this JID and must end first.
     fn choose_resource(
         &mut self,
         bind: ResourceBind,
@@ -85,8 +85,8 @@ impl Account {
                 .map_err(|_| Condition::BadRequest)?,
         };
         let old = self.sessions.at(&jid);
-        // A client that logs in again always gets its previous resource back. Protection against replacement
-        // (RFC 6120 §7.7.2.2) applies only to connected sessions: a disconnected one loses just the chance to resume.
+        // The old session always yields the resource if it belongs to the same client, or if it has no connection. The
+        // conflict policy (RFC 6120 §7.7.2.2) protects only connected sessions; others lose just the chance to resume.
         let gives_way = old.is_some_and(|old| {
             old.is_detached() || (old.client.is_some() && old.client == bind.params.client)
         });
@@ -97,7 +97,7 @@ impl Account {
             (Some(old), BindConflictPolicy::TerminateOld) => return Ok((jid, Some(old))),
             (Some(_), BindConflictPolicy::NewResource) => (random(&bind.random)?, None),
             (Some(_), BindConflictPolicy::DenyNew) => {
-                // §7.7.2.2
+                // Refuse the new session with `conflict` (RFC 6120 §7.7.2.2).
                 return Err(
                     StanzaError::new(Condition::Conflict).with_type(StanzaErrorType::Modify)
                 );
@@ -137,7 +137,7 @@ impl Account {
             step.next_effects().bound(key, None);
         }
         if let Some(client) = terms.client {
-            // XEP-0386 §"Performing the bind".
+            // End the earlier sessions of the same client (XEP-0386 §"Performing the bind").
             self.end_client(
                 client,
                 Some(session),
@@ -218,8 +218,8 @@ impl Account {
     ) {
         let mut ended = self.sessions.remove(key.id);
         let mut returned = undelivered;
-        // Free the resource even if this home does not know the session: it may have been bound at a home that
-        // crashed.
+        // Free the resource even if the session is unknown here. It may have been bound while the account was on a node
+        // that has since crashed.
         step.next_effects().push(AccountEffect::Forget(key.id));
         if let Some(session) = &mut ended {
             returned.extend(session.take_unlogged());

@@ -20,7 +20,7 @@ pub(super) const MAX_COPIED_MESSAGES: usize = 64;
 #[derive(Clone, Copy)]
 pub(super) struct CarbonSource<'a> {
     pub(super) message: &'a Stanza,
-    /// The custody with which each carbon is delivered.
+    /// Marks each carbon as a copy that may be lost, and says whether its message was resent after a crash.
     pub(super) custody: StanzaRecoveryMode,
 }
 

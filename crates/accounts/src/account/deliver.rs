@@ -39,8 +39,8 @@ impl Account {
         let Some((last, others)) = to.split_last() else {
             return self.bounce_or_drop(stanza, step.next_effects());
         };
-        // A groupchat message needs no push notification here. It is for one session only, which triggers the
-        // notification itself if it loses its connection.
+        // A groupchat message needs no push notification here. It goes to one session only, and that session
+        // triggers the notification if it loses its connection.
         let is_unseen = treatment.push != PushUrgency::No
             && stanza.kind != StanzaType::Message(MessageType::Groupchat)
             && self.is_unseen(to, cx);
@@ -73,8 +73,8 @@ impl Account {
 
     /// Handles a message that has no recipient session and is not stored.
     ///
-    /// If only a hint (XEP-0334 §4) prevented storing it, it bounces (RFC 6121 §8.5.2.2.1), provided that its sender
-    /// may see the account's presence.
+    /// The message bounces (RFC 6121 §8.5.2.2.1) if only a hint (XEP-0334 §4) prevented storing it, and its sender may
+    /// see the account's presence.
     fn bounce_or_drop(&self, stanza: Stanza, out: &mut AccountEffects) {
         let is_missed = matches!(
             stanza.kind,
@@ -87,8 +87,10 @@ impl Account {
         out.ignore(&stanza);
     }
 
-    /// Adds a message's id in the message log as its stanza id (XEP-0359 §3). On a host with archives an unarchived
-    /// message gets none, because clients would look the id up in the archive (XEP-0313 §3.5).
+    /// Adds a `<stanza-id/>` (XEP-0359 §3) with the message's id in the message log.
+    ///
+    /// On a host with archives an unarchived message gets none, because clients would look the id up in the archive
+    /// (XEP-0313 §3.5).
     pub(super) fn with_stanza_id(
         &self,
         mut message: Stanza,

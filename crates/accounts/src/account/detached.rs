@@ -22,7 +22,7 @@ impl Account {
         step: &mut AccountStep,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
-            // The session was unbound, and its unconfirmed messages are offline messages now.
+            // The session has already ended. Its unconfirmed messages became offline messages, so do nothing.
             return;
         };
         self.owed.allow_renotify(session);

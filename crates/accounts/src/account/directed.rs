@@ -1,8 +1,8 @@
 //! Directed presence to other servers (RFC 6121 §4.6), such as to their rooms.
 //!
-//! Only a session and its home know the recipients, and both may crash with one node. So the account stores a record
-//! for each recipient. The next home sends them unavailable presence (§4.6.3); after a crash of all nodes, at the
-//! account's next login.
+//! Only the nodes that hold a session and its account know the recipients, and both may be the same node, which can
+//! crash. So the account stores a record for each recipient. The node that takes over the account sends them
+//! unavailable presence (§4.6.3). After a crash of all nodes, that happens at the account's next login.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +16,15 @@ use super::{Account, AccountContext, CrashedSessionPresence};
 /// resource and the recipient's JID, separated by a line feed.
 pub(crate) const DIRECTED: &str = "directed_presence";
 
-/// Pairs of a session's full JID and a remote recipient of its directed presence. A pair may outlive that presence.
+/// The remote JIDs to which each session of an account has sent directed presence, as (session, recipient) pairs. A
+/// pair may remain after that presence has ended.
 #[derive(Debug, Default)]
 pub(super) struct DirectedPresence(BTreeSet<(Jid, Jid)>);
 
 // === impl DirectedPresence ===
 
 impl DirectedPresence {
-    /// Builds the set from the records of an account.
+    /// Rebuilds the recipients of directed presence from the account's stored records.
     pub(super) fn read(account: &BareJid, records: &[AccountRecord]) -> Self {
         let records = records.iter().filter(|record| record.kind == DIRECTED);
         let read = |record: &AccountRecord| {
@@ -120,7 +121,7 @@ impl Account {
             RecordUpdate {
                 account: self.jid.clone(),
                 writes,
-                // No quota is needed here, because the number of a session's recipients is already limited.
+                // These records are exempt from the storage quota, because a session's recipients are limited.
                 limit: u64::MAX,
             },
         )));

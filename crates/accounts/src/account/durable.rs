@@ -20,7 +20,7 @@ pub(crate) enum StoreResult {
     Duplicate(StoredMessageId),
     /// The store refused the write, because a quota is exceeded or the account does not exist.
     Refused,
-    /// Another node is the home of the account by now. Nothing was appended.
+    /// Another node has taken over the account, so nothing was appended to the message log.
     Fenced,
     /// The store failed, and the change may or may not have been made.
     Failed,
@@ -88,7 +88,7 @@ impl Account {
                 self.finish_request(*asking.request, *outcome, cx, step);
             }
             (AccountStoreOperation::Data(update), StoreResult::Refused | StoreResult::Failed) => {
-                tracing::warn!(account = %update.account, "feature data not saved: the store refused or failed the write");
+                tracing::warn!(account = %update.account, "a background update of an account's stored data may be lost: the store refused or failed the write");
             }
             (_, StoreResult::Refused) => step.append(refused),
             (_, StoreResult::Done) => step.append(then),

@@ -32,7 +32,7 @@ pub enum AccountEffect {
     /// Send a session's presence to a service such as a room. The session id lets the service tell this session from a
     /// later one with the same JID.
     SendSessionPresence(Stanza, SessionId),
-    /// Send one stanza to each of several addresses.
+    /// Send a copy of one stanza to each of several addresses.
     FanOut {
         /// The stanza; its `to` is replaced.
         stanza: Stanza,
@@ -56,7 +56,7 @@ pub enum AccountEffect {
     AnswerLater(Box<Stanza>, BoxFuture<'static, IqResult>),
     /// Stream the result messages of a query to the session that sent this IQ request, then answer the request.
     Results(Box<Stanza>, ResultMessageStream),
-    /// Count a message as accepted in the metrics.
+    /// Count in the metrics that the server has accepted a message for delivery.
     Accepted,
     /// Count a stanza of this kind in the metrics as delivered, stored, bounced or dropped.
     Settled(StanzaType, Counted),
@@ -66,11 +66,11 @@ pub enum AccountEffect {
     ArchiveCopyLost(Stanza),
     /// Record in the message log that a client has received the messages with these ids.
     Confirm(Vec<StoredMessageId>),
-    /// Count in the metrics that something was refused because it exceeded this limit.
+    /// Count in the metrics that a stanza or request was refused because it exceeded the given limit.
     Limited(ExceededLimit),
     /// Answer a session's request to bind a resource.
     Bound(SessionId, Result<BoundResource, Box<StanzaError>>),
-    /// Handle this input again, ahead of the queued ones, on whichever node is the account's home by then.
+    /// Handle this input again, ahead of the queued ones, on whichever node owns the account by then.
     Redo(Box<AccountInput>),
     /// Ask a session to end.
     Close(SessionId, SessionCloseReason),
@@ -94,7 +94,7 @@ pub enum AccountEffect {
 #[derive(Debug, Default)]
 pub struct AccountEffects(pub Vec<AccountEffect>);
 
-/// A store operation, with the actions to perform for each possible result.
+/// A store operation of an account, with the actions to perform if it succeeds, is refused or fails.
 #[derive(Debug)]
 pub struct AccountWrite {
     /// The store operation to run.
@@ -114,13 +114,13 @@ pub(crate) enum AccountStoreOperation {
     Roster(RosterUpdate),
     /// Update the records that features keep for the account.
     Data(RecordUpdate),
-    /// Run a feature's store access for a request.
+    /// Run the handler of an IQ request that needs the store.
     FeatureRequest(FeatureRequest),
     /// Append a message to the account's message log.
     Append(Box<LogAppend>),
     /// Read a page of stored messages that no client has confirmed, starting after this id.
     Read(Option<StoredMessageId>),
-    /// Wait until all earlier delivery confirmations are persisted.
+    /// Wait until the message log has recorded all messages that clients have confirmed so far.
     AwaitConfirmations,
     /// Read the archive's range and the undelivered messages, for a session that has just bound (XEP-0386).
     SummarizeLog(SessionKey),
@@ -146,8 +146,8 @@ pub struct AccountStep {
     pub writes: Vec<(AccountWrite, AccountEffects)>,
     /// A copy of the message that caused this step, if the step has no writes.
     ///
-    /// If an earlier append is rejected because the home has moved, the next home handles that append and then this
-    /// message again, which keeps their order.
+    /// An earlier append to the message log may still be rejected because another node has taken over the account. That
+    /// node then handles the rejected message and this one again, which keeps their order.
     pub(crate) redo: Option<Box<AccountInput>>,
 }
 
@@ -213,7 +213,7 @@ impl AccountEffects {
 // === impl AccountWrite ===
 
 impl AccountWrite {
-    /// Creates a write with no follow-up actions.
+    /// Wraps a store operation that has no actions to perform afterwards.
     pub(crate) fn new(change: AccountStoreOperation) -> Self {
         Self {
             change,
@@ -256,7 +256,7 @@ impl AccountWrite {
 // === impl AccountStoreOperation ===
 
 impl AccountStoreOperation {
-    /// This operation's contribution to the metric of messages in flight, until the operation is done.
+    /// How many messages this store operation adds to the in-flight messages metric until it is done.
     pub(crate) fn messages(&self) -> i64 {
         match self {
             Self::Append(append) => append.messages(),
@@ -280,7 +280,7 @@ impl AccountStoreOperation {
 // === impl AccountStep ===
 
 impl AccountStep {
-    /// The list to which the next action is added. Its actions run after all writes that the step has so far.
+    /// Returns the list to which new actions are added. They are performed after all store writes added so far.
     pub fn next_effects(&mut self) -> &mut AccountEffects {
         match self.writes.last_mut() {
             Some((_, after)) => after,
@@ -320,7 +320,7 @@ impl rookery_homes::ScheduledStep for AccountStep {
 }
 
 impl AccountEffect {
-    /// Whether this action requeues an input, so that the account's current home handles it again.
+    /// Whether this action puts an input back into the queue, to be handled again by the node that owns the account.
     pub(crate) fn is_redo(&self) -> bool {
         matches!(self, Self::Redo(_))
     }
@@ -341,7 +341,7 @@ impl AccountEffect {
         )
     }
 
-    /// The number of messages that count as in flight until this action is performed.
+    /// How many messages this action adds to the in-flight messages metric until it is performed.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Accepted => -1,
@@ -358,7 +358,7 @@ impl AccountEffect {
 }
 
 impl AccountStep {
-    /// The number of messages that count as in flight until this step is performed.
+    /// How many messages these actions and store writes add to the in-flight messages metric until they are done.
     pub fn messages(&self) -> i64 {
         let of =
             |effects: &AccountEffects| effects.0.iter().map(AccountEffect::messages).sum::<i64>();

@@ -1,5 +1,6 @@
-//! Runs an account on the [`HomeScheduler`]: picks its next input, and decides which actions need not wait for a
-//! pending store write.
+//! An account's *home*: its state machine, input queue and [`HomeScheduler`], on the node that owns the account.
+//!
+//! Picks the account's next input, and decides which actions need not wait for a pending store write.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -15,14 +16,14 @@ use super::{
     UnconfirmedMessageSummary,
 };
 
-/// The outputs of handled inputs that wait for store writes, each with the origin of its input.
+/// An account's actions that wait for store writes, grouped by the input that caused them, with that input's origin.
 pub type StepsAwaitingStore = Vec<(AccountStep, InputOrigin)>;
 
 /// A batch of an account's inputs that are handled together.
 pub type AccountInputBatch = rookery_homes::HomeInputBatch<(AccountStep, InputOrigin)>;
 /// What to do after a batch of an account's inputs, such as starting a store write or loading the account.
 pub type AccountNextAction = rookery_homes::SchedulerAction<(AccountStep, InputOrigin)>;
-/// A finished store job of an account.
+/// A finished batch of an account's store reads and writes, with its results.
 pub type FinishedAccountJob =
     rookery_homes::FinishedJob<(AccountStep, InputOrigin), StoreJobResults>;
 
@@ -33,7 +34,7 @@ pub struct AccountHome {
     pub account: Account,
     /// The inputs that the account has not handled yet.
     pub queue: InputQueue,
-    /// Tracks the home's lifecycle and pending store writes.
+    /// Tracks whether the account is loaded and still owned by this node, and its pending store writes.
     pub scheduler: HomeScheduler<(AccountStep, InputOrigin), StoreJobResults>,
 }
 
@@ -46,7 +47,7 @@ pub struct AccountPanic;
 pub struct StoreJobContinuation {
     /// The actions and further writes that follow from the store's results.
     pub steps: StepsAwaitingStore,
-    /// The batch of steps that need another store operation. The writes of `steps` are queued after them.
+    /// The actions and writes that need another store job. The writes of `steps` are queued after them.
     pub turn: AccountInputBatch,
     /// The account's state machine has panicked.
     pub has_panicked: bool,
@@ -55,7 +56,8 @@ pub struct StoreJobContinuation {
 // === impl AccountHome ===
 
 impl AccountHome {
-    /// Creates a home that must load its account first. The home of a host's own domain has nothing to load.
+    /// Wraps an account that has yet to be loaded from the store. A host's own domain, which is handled like an
+    /// account, has nothing to load.
     pub fn new(mut account: Account) -> Self {
         let is_host = account.jid().local().is_none();
         if is_host {
@@ -84,7 +86,7 @@ impl AccountHome {
         self.account.load(stored);
         self.account.set_owed(owed_summary);
         if self.account.needs_offline_scan() {
-            // Registering an empty list of sessions makes the existing ones read their stored messages right away.
+            // Queue an input that registers no sessions. It makes the existing sessions read their stored messages now.
             // Otherwise they would get the next live message from the message log too, wrongly marked as delayed.
             let nobody_new = AccountInput::Registered(Vec::new());
             self.queue.push_front((nobody_new, InputOrigin::default()));
@@ -92,7 +94,7 @@ impl AccountHome {
         self.scheduler.is_stale = false;
     }
 
-    /// Handles a failed load of the account. The next input retries the load.
+    /// Handles a failure to load the account from the store. The account's next input retries the load.
     ///
     /// Returns the inputs to refuse, and the actions of the other inputs, which are handled with the state in memory.
     pub fn load_failed(
@@ -157,8 +159,8 @@ impl AccountHome {
 
     /// Takes the next input while a session is moving to another node. Only sessions' status reports are handled then.
     ///
-    /// Stanzas wait, because the home may move along with the session, and only unprocessed inputs can be returned to
-    /// their senders in order.
+    /// Stanzas wait, because the account may move along with the session, and only unprocessed inputs can be returned
+    /// to their senders in order.
     fn next_while_paused(
         &mut self,
         turn: &AccountInputBatch,
@@ -204,7 +206,8 @@ impl AccountHome {
         Ok(())
     }
 
-    /// Splits an input's output: actions that depend on no pending write stay in `step`, and the rest waits in `turn`.
+    /// Splits the result of handling an input. Actions that can be performed at once stay in `step`. Store writes, and
+    /// the actions that must wait for them, move to the batch `turn`.
     #[inline]
     pub fn hold(
         &mut self,
@@ -262,7 +265,7 @@ impl AccountHome {
         self.scheduler.is_stale |= answers.uncertain;
         match answers.fenced {
             // The store was last written by a cluster, whose higher epoch (fencing number) blocks our appends. This
-            // node now runs alone, so it can safely take over that epoch.
+            // node runs without a cluster, so no other node owns the account, and it is safe to adopt that epoch.
             Some(epoch) if cx.is_only_home => self.account.begin_epoch(epoch),
             Some(_) => self.scheduler.is_fenced = true,
             None => {}

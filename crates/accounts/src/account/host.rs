@@ -1,5 +1,6 @@
-//! Handles stanzas that components or other servers address to a host's domain (RFC 6120 §10.5.1, §10.5.2). Such
-//! stanzas from the host's own accounts are handled at the homes of those accounts.
+//! Handles stanzas that components or other servers address to a host's domain (RFC 6120 §10.5.1, §10.5.2).
+//!
+//! When one of the host's own accounts sends such a stanza, that account handles it (see `outbound`).
 
 use rookery_stanza::{Condition, Jid, Stanza, StanzaType};
 
@@ -37,7 +38,7 @@ impl Account {
         }
     }
 
-    /// Lets a feature handle the stanza, and routes the resulting messages.
+    /// Offers a stanza to the host's domain to the installed features, and routes the messages that they send.
     fn read_at_host(&self, stanza: Stanza, cx: &AccountContext<'_>, out: &mut AccountEffects) {
         let read = |host| {
             cx.env

@@ -26,10 +26,10 @@ pub enum AccountInput {
         session: SessionKey,
         /// The stanza that the client sent.
         stanza: Stanza,
-        /// The id for deduplication, if the message was sent to another home before.
+        /// The deduplication id that the message was given, if another node began to handle it before.
         ingress: Option<StanzaDedupId>,
     },
-    /// A stanza addressed to the account. A message may have an id for deduplication, set by its sender's home.
+    /// A stanza addressed to the account. A message may have a deduplication id, set by the sender's account.
     Received(Stanza, Option<StanzaDedupId>),
     /// The server of a contact asks for presence, since the contact became available (RFC 6121 §4.3.1).
     Probed {
@@ -72,10 +72,10 @@ pub enum AccountInput {
     },
     /// A session that was told to close, or has disappeared, did not unbind in time.
     Expired(SessionId),
-    /// The account's home has moved here, and takes over these existing sessions.
+    /// This node has taken over the account, and with it these existing sessions.
     Registered(Vec<SessionRegistration>),
-    /// Another node has seen the home move. It asks for the stanzas that it sent here and that are still unprocessed,
-    /// so that it can resend them to the new home.
+    /// Another node has learnt that the account is moving away from this node. It asks for its stanzas that are still
+    /// unprocessed here, to resend them to the account's new node.
     Recall,
     /// These sessions were lost when the account's state machine panicked.
     SessionsLost(Vec<CrashedSessionPresence>),
@@ -99,7 +99,7 @@ pub struct ResourceBind {
     pub session: SessionId,
     /// The resource that the client asked for.
     pub resource: Option<String>,
-    /// An unguessable resource, for when the server chooses (§7.6).
+    /// An unguessable resource, used if the server has to choose one (RFC 6120 §7.6).
     pub random: String,
     /// Options of the bind request.
     pub params: BindParams,
@@ -135,10 +135,10 @@ impl AccountInput {
         }
     }
 
-    /// Whether this input must wait for earlier store writes, which may still be rejected because the home has moved.
+    /// Whether this input must wait for earlier store writes, which fail if another node has taken over the account.
     ///
-    /// Messages need not wait, because they alone can be redone at the next home. The end of a session waits, because
-    /// its undelivered stanzas must be rerouted together, in order (RFC 6120 §10.1).
+    /// Messages need not wait, because they alone can be handled again by that node. The end of a session waits,
+    /// because its undelivered stanzas must be rerouted together, in order (RFC 6120 §10.1).
     #[inline]
     pub(crate) fn waits_for_writes(&self) -> bool {
         match self {
@@ -154,7 +154,8 @@ impl AccountInput {
     #[inline]
     pub fn needs_offline_account(&self) -> bool {
         match self {
-            // A confirmation may be for messages that a former home delivered, and must still reach the message log.
+            // A client may confirm messages that the account's previous node delivered. The message log must still
+            // record that.
             Self::Bind(_) | Self::Sent { .. } | Self::Confirmed { .. } => true,
             Self::Registered(sessions) => !sessions.is_empty(),
             Self::Received(stanza, _) => match stanza.kind {
@@ -195,8 +196,8 @@ impl AccountInput {
         }
     }
 
-    /// This input's contribution to the metric of messages in flight. It is 0 for a message from the account's own
-    /// client, which enters the metric only once it has been handled.
+    /// How many messages this input adds to the in-flight messages metric. A message from the account's own client
+    /// adds 0, because it is counted only once it has been handled.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Received(stanza, _) => messages(stanza.kind),
@@ -231,7 +232,7 @@ impl AccountInput {
     /// Whether this input may be refused with an error when the account's queue is full.
     ///
     /// An IQ reply may not, because its request gets no other (RFC 6120 §8.2.3). Nor may a bounced message, whose
-    /// sender would never learn of the failure. Their senders' credit bounds how many of these are queued.
+    /// sender would never learn of the failure. Each sender's flow-control limit bounds how many of these are queued.
     pub fn may_be_refused(&self) -> bool {
         match self {
             Self::Bind(_) | Self::Probed { .. } => true,
@@ -245,8 +246,8 @@ impl AccountInput {
     }
 }
 
-/// Whether the stanza reports that one of the account's own resources is gone. A node sends this after the session's
-/// home has crashed.
+/// Whether the stanza is unavailable presence from one of the account's own resources to its bare JID. A node sends
+/// this to report a session that was lost when the account's previous node crashed.
 pub(super) fn is_departure(stanza: &Stanza) -> bool {
     let (Some(from), Some(to), StanzaType::Presence(PresenceType::Unavailable)) =
         (&stanza.from, &stanza.to, stanza.kind)

@@ -11,12 +11,13 @@ use rookery_telemetry::TraceSpan;
 
 use super::AccountInput;
 
-/// Where an input came from, and the sender's flow-control credit that it holds.
+/// Where an input of an account came from, and the share of its sender's in-flight limit that it occupies.
 #[derive(Clone, Debug, Default)]
 pub struct InputOrigin {
-    /// The sender's flow-control credit, released when the input and all resulting stanzas are fully processed.
+    /// Counts the input against its sender's in-flight limit, until it and all resulting stanzas are fully processed.
     pub permit: Option<FlowControlPermit>,
-    /// The node and peer message that the input came from, so that it can be sent back if the home moves.
+    /// The node and cluster message that the input came from, so that it can be sent back if the account moves to
+    /// another node.
     pub source: InputSource,
 }
 
@@ -53,7 +54,7 @@ impl From<Option<FlowControlPermit>> for InputOrigin {
 // === impl InputQueue ===
 
 impl InputQueue {
-    /// Whether one more input fits within these limits. An oversized input fits into an empty queue.
+    /// Whether `input` fits into a queue limited to `inputs` entries and `bytes`. An empty queue accepts any size.
     pub fn has_room(&self, input: &AccountInput, inputs: usize, bytes: usize) -> bool {
         let fits = self.bytes.saturating_add(input.size()) <= bytes || self.list.is_empty();
         fits && self.list.len() < inputs
@@ -71,8 +72,8 @@ impl InputQueue {
         self.list.push_front(waiting);
     }
 
-    /// Queues session registrations at the front as one input. Registering them together keeps a message that one
-    /// session already has from being delivered to another.
+    /// Queues, at the front and as one input, the existing sessions that the account must take over. Adding them
+    /// together keeps a message that one session already has from being delivered to another.
     pub fn register(&mut self, sessions: Vec<SessionRegistration>) {
         if let Some((AccountInput::Registered(registered), _)) = self.list.front_mut() {
             return registered.extend(sessions);
@@ -80,7 +81,7 @@ impl InputQueue {
         self.push_front((AccountInput::Registered(sessions), InputOrigin::default()));
     }
 
-    /// The session with this full JID, if its registration is still queued.
+    /// The session with this full JID, if it is still queued to be added to the account after a change of node.
     pub fn registration(&self, jid: &Jid) -> Option<SessionId> {
         let registered = self.list.iter().filter_map(|(input, _)| match input {
             AccountInput::Registered(sessions) => Some(sessions),
@@ -180,7 +181,7 @@ impl InputQueue {
         taken
     }
 
-    /// Removes and returns the deliveries that this session has rejected.
+    /// Removes and returns the queued stanzas that this session could not accept, because it was full or had ended.
     pub(crate) fn take_refused(&mut self, by: SessionId) -> Vec<SessionDelivery> {
         let is_by = |(input, _): &QueuedInput| matches!(input, AccountInput::Refused { session, .. } if *session == by);
         let mut refused = Vec::new();

@@ -116,8 +116,10 @@ impl Account {
         reply(request, answer, step);
     }
 
-    /// The sender's relation to the account. Everyone is a stranger to a nonexistent account, and gets the same
-    /// answer as from an existing one: by default `service-unavailable` (§8.5.1).
+    /// Whether the sender is the account itself, a presence subscriber or a stranger.
+    ///
+    /// Everyone is a stranger to a nonexistent account, and gets the same answer as a stranger to an existing one: by
+    /// default `service-unavailable` (RFC 6121 §8.5.1).
     fn relation(&self, from: Option<&Jid>) -> SenderRelation {
         match from {
             _ if !self.exists() => SenderRelation::Stranger,

@@ -54,9 +54,9 @@ impl Account {
         };
         let session = self.sessions.at(to).filter(|_| to.is_full());
         match (kind, session) {
-            // §8.5.3.1
+            // The addressed resource is connected (RFC 6121 §8.5.3.1).
             (_, Some(session)) => MessageRecipients::Sessions(vec![session.key.id]),
-            // §8.5.2.1.1, §8.5.2.2.1, §8.5.3.2.1
+            // A chat message goes to the most available resources (RFC 6121 §8.5.2.1.1, §8.5.2.2.1, §8.5.3.2.1).
             (MessageType::Chat, None) => self.most_available(stanza, cx),
             (MessageType::Normal, None) if to.is_bare() => self.most_available(stanza, cx),
             (MessageType::Headline, None) if to.is_bare() => self.all_non_negative(stanza, cx),
@@ -109,8 +109,8 @@ impl Account {
         hidden.collect()
     }
 
-    /// Whether a stanza filter forbids storing an undelivered message offline. It does if it blocked the message for a
-    /// session that accepts messages, or blocks it for future sessions.
+    /// Whether a stanza filter forbids storing this message offline. That is so if the filter blocked the message for
+    /// a session that accepts messages, or would block it for future sessions.
     fn is_storage_filtered(
         &self,
         message: &Stanza,

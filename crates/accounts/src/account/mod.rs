@@ -1,7 +1,7 @@
-//! The home of one account: everything that it sends and everything addressed to it, in one order.
+//! The state machine of one account. It handles all stanzas from and to the account, in one order.
 //!
-//! [`Account`] is a pure state machine. [`Account::handle`] turns an input into a [`AccountStep`], in which every effect
-//! waits until the writes that it depends on are durable. [`AccountHome`] runs it.
+//! [`Account`] does no I/O. [`Account::handle`] turns an input into an [`AccountStep`], in which every action waits
+//! until the writes that it depends on are durable. [`AccountHome`] runs it on the node that owns the account.
 //!
 //! * `outbound`: stanzas from the account's clients (RFC 6120 §10.3, RFC 6121 §4.6.3);
 //! * `host`: stanzas to a host from elsewhere (RFC 6120 §10.5.1, §10.5.2);
@@ -14,7 +14,7 @@
 //! * `bind` (RFC 6120 §7), `log_summary` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `attention`: which
 //!   clients the user is actively using;
 //! * `anonymous`: keeps anonymous logins from federating (XEP-0175);
-//! * `registration`: sessions that a new home learns of from their nodes;
+//! * `registration`: existing sessions, which a node learns of when it takes over the account;
 //! * `orders`: actions that features request; `notifications`: reports pending messages to features.
 
 mod anonymous;
@@ -98,7 +98,7 @@ pub struct AccountEnv {
     pub hosts: VirtualHosts,
     /// The installed features.
     pub features: InstalledFeatures,
-    /// The services that handle domains other than the hosts.
+    /// The handlers of domains other than the hosts, such as room services and components.
     pub services: rookery_delivery::DomainServices,
 }
 
@@ -141,8 +141,8 @@ pub struct Account {
     /// Recent messages that were sent as carbons. Allocated on first use.
     copied: Option<Box<RecentCarbonCopies>>,
     ingress: DeduplicationIdGenerator,
-    /// Assigns ids to the entries that the account appends to its message log, and holds the home's epoch (its
-    /// generation number, with which the log rejects writes of older homes).
+    /// Assigns ids to the entries that the account appends to its message log. Also holds this node's epoch (fencing
+    /// number) for the account, with which the log rejects writes of earlier owners.
     pub(crate) writer: MessageIdAssigner,
     /// The features' state for the account.
     feature_state: FeatureStateMap,
@@ -191,7 +191,7 @@ impl Account {
             (None, AccountExistence::Anonymous) => AccountExistence::Anonymous,
             (None, _) => AccountExistence::Missing,
         };
-        // Keep the roster of a removed account, whose contacts must still be notified.
+        // If the account was just removed, keep its roster in memory, because its contacts must still be notified.
         if stored.is_some() || (self.is_idle() && !is_removed) {
             let (state, kept, tail) = stored.unwrap_or_default();
             self.roster = AccountRoster::from(state.roster);
@@ -202,18 +202,19 @@ impl Account {
         }
     }
 
-    /// Sets the epoch (generation number) of this home. The message log rejects appends from homes with an older one.
+    /// Sets this node's epoch (fencing number) for the account. The message log rejects appends with an older epoch.
     pub fn begin_epoch(&mut self, epoch: u64) {
         self.writer.set_epoch(epoch);
     }
 
-    /// Continues the message ids of the `former` state machine that this one replaces, because its appends to the
-    /// message log may still be pending.
+    /// Continues the sequence of message ids of `former`, the state machine that this one replaces. The ids must not
+    /// restart, because appends of `former` to the message log may still be pending.
     pub fn keep_log_position(&mut self, former: &Self) {
         self.writer = former.writer.clone();
     }
 
-    /// The generation number of this home. Every append carries it, so that the message log can reject an older home.
+    /// This node's epoch (fencing number) for the account. Every append carries it, so that the message log can reject
+    /// a node that no longer owns the account.
     pub fn epoch(&self) -> u64 {
         self.writer.epoch()
     }
@@ -280,8 +281,8 @@ impl Account {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.suspend();
                 }
-                // Wait until confirmations are persisted. The next home may open as soon as the session has left, and
-                // would deliver every unconfirmed message again.
+                // Wait until the message log has recorded which messages clients confirmed. Another node may take over
+                // the account once the session has left, and would deliver every unconfirmed message again.
                 step.write(AccountWrite::new(AccountStoreOperation::AwaitConfirmations));
                 step.next_effects().push(AccountEffect::Suspended(id));
             }
@@ -292,7 +293,7 @@ impl Account {
             } => self.refused(session, why, batch, cx, step),
             AccountInput::Expired(session) => self.expired(session, cx, step),
             AccountInput::Registered(sessions) => self.register(sessions, cx, step),
-            // The actor that runs the account returns the unprocessed inputs, so there is nothing to do here.
+            // Another node asks for its unprocessed stanzas back. The account's actor returns them, not this method.
             AccountInput::Recall => {}
             AccountInput::SessionsLost(sessions) => self.announce_lost_sessions(sessions, cx, step),
         }

@@ -13,8 +13,8 @@ use super::effect::AccountStep;
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
-/// How many messages are remembered for a push notification in case their session ends before it delivers them. Few
-/// are needed, because one notification is enough to wake a device.
+/// How many messages with a skipped push notification are remembered. It is still sent if their session ends before
+/// delivering them. Few are needed, because one notification wakes a device.
 const MAX_EXPECTED: usize = 16;
 
 impl Account {
@@ -74,8 +74,8 @@ impl Account {
         }
     }
 
-    /// Called when a session has ended or lost its connection. Requests push notifications for the messages that got
-    /// none because that session was about to deliver them.
+    /// Requests the push notifications that were skipped because a session in active use was about to deliver the
+    /// messages. Called when a session has ended or lost its connection.
     pub(super) fn notify_of_expected(&mut self, cx: &AccountContext<'_>, step: &mut AccountStep) {
         let expected = std::mem::take(&mut self.owed.expected);
         if !expected.is_empty() {

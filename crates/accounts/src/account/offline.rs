@@ -1,7 +1,7 @@
 //! Requests about offline messages (XEP-0013 §2): the stored messages that no client has confirmed or is receiving.
 //!
-//! The home lists them after pending confirmations are persisted, and handles nothing else meanwhile. So the list has
-//! no message that a client has just received.
+//! The account lists them after pending delivery confirmations are persisted, and handles nothing else meanwhile. So
+//! the list has no message that a client has just received.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Executes the actions that features request from the account's home.
+//! Executes the actions that features request for an account, such as sending a stanza or ending a session.
 
 use std::collections::BTreeSet;
 
@@ -158,7 +158,7 @@ impl Account {
         }
     }
 
-    /// Sends an IQ set to every matching session.
+    /// Sends an IQ set, as a push, to each of the account's sessions that the caller selects.
     fn push_to(
         &mut self,
         payload: Element,
@@ -172,8 +172,8 @@ impl Account {
         }
     }
 
-    /// Queries the client of a session, unless the same query is still unanswered. The reply is addressed to the
-    /// account.
+    /// Sends a feature's IQ query to a session's client, unless the same query is still unanswered. The client's reply
+    /// is addressed to the account.
     fn query_client(&mut self, question: IqToClient, out: &mut AccountEffects) {
         let IqToClient {
             session,

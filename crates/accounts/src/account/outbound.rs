@@ -182,8 +182,8 @@ impl Account {
         }
     }
 
-    /// Routes a stanza. A stanza to the account itself is handled at once, because the client's next stanza could
-    /// change its outcome (RFC 6120 §10.1).
+    /// Routes a client's stanza. One that is addressed to the account itself is handled at once, so that the client's
+    /// next stanza cannot overtake it (RFC 6120 §10.1).
     fn route_or_receive(
         &mut self,
         stanza: Stanza,
@@ -253,7 +253,7 @@ impl Account {
         self.filter_sent(session, copy, cx, step);
     }
 
-    /// Handles a remote stanza while federation is off (RFC 6120 §10.4). Cancellations and pre-approvals of
+    /// Handles a stanza to another server while federation is off (RFC 6120 §10.4). Cancellations and pre-approvals of
     /// subscriptions (RFC 6121 §3.4) still change the roster; errors and results are dropped.
     fn sent_without_federation(
         &mut self,
@@ -303,7 +303,7 @@ fn without_forged_delay(stanza: Stanza, cx: &AccountContext<'_>) -> Stanza {
     };
     let mut children = children.into_iter();
     let mut stanza = stanza;
-    // `retain` visits the child names in the same order as `children`.
+    // `retain` visits the children in the same order as `children`, so each call checks the matching child.
     stanza.retain(|_| children.next().is_none_or(|child| !is_forged(&child)));
     stanza
 }

@@ -38,9 +38,9 @@ pub struct UnconfirmedMessageIds(VecDeque<StoredMessageId>);
 pub(super) struct OfflineMessageState {
     /// The id of the newest entry in the account's message log.
     pub(super) last: Option<StoredMessageId>,
-    /// The id of the newest entry in the message log when this home opened it.
+    /// The id of the newest message log entry at the time this node loaded the account.
     pub(super) last_at_open: Option<StoredMessageId>,
-    /// The id of the newest stored message that this home delivered live.
+    /// The id of the newest stored message that this node delivered on arrival, not by reading the message log.
     pub(super) last_delivered: Option<StoredMessageId>,
     /// Whether the message log may hold offline messages that are not yet assigned to any session.
     pub(super) has_unclaimed: bool,
@@ -48,7 +48,7 @@ pub(super) struct OfflineMessageState {
     pub(super) offline_recipient: Option<SessionId>,
     /// The session for which a page of stored messages is being read.
     pub(super) reading: Option<SessionId>,
-    /// Whether the page that is being read is stale and must be discarded.
+    /// Whether the page of stored messages that is being read is stale, and must be discarded when it arrives.
     pub(super) is_outdated: bool,
     /// The approximate number of offline messages.
     pub(super) rows: u64,
@@ -168,7 +168,7 @@ impl OfflineMessageState {
         }
     }
 
-    /// Schedules a scan for offline messages after this home has taken over existing sessions.
+    /// Schedules a scan for offline messages after this node has taken over the account with its existing sessions.
     ///
     /// The messages that those sessions have are subtracted from the offline count. The result is approximate, because
     /// the store may have recorded some of them as delivered already.
@@ -264,8 +264,8 @@ impl OfflineMessageState {
         }
     }
 
-    /// Lets the unacknowledged messages of an inactive client (XEP-0352) cause push notifications again when it
-    /// disconnects. Earlier notifications skipped that client, because it was connected.
+    /// Lets the unacknowledged messages of an inactive client (XEP-0352) cause push notifications again once it has
+    /// lost its connection. The first notifications skipped its device, which was still connected.
     pub(super) fn allow_renotify(&mut self, gone: &AccountSession) {
         if gone.state() == SessionStateLabel::Inactive {
             for row in gone.unconfirmed.iter() {

@@ -48,7 +48,7 @@ impl Account {
         match kind {
             PresenceType::Available => self.available(session, stanza, cx, step),
             PresenceType::Unavailable => self.unavailable(session, stanza, cx, step),
-            // A subscription stanza needs a recipient.
+            // Subscription requests and answers cannot be broadcast: they need a `to`.
             PresenceType::Subscribe
             | PresenceType::Subscribed
             | PresenceType::Unsubscribe
@@ -380,7 +380,7 @@ impl Account {
                 return out.ignore(stanza);
             };
             match (stanza.kind, &stanza.from) {
-                // §4.6.1
+                // The sender is gone, so it is no longer a recipient of directed presence (RFC 6121 §4.6.1).
                 (StanzaType::Presence(PresenceType::Unavailable), Some(from)) => {
                     session.remove_directed_recipient(from);
                 }

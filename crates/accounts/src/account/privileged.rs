@@ -87,7 +87,7 @@ impl Account {
         out: &mut AccountEffects,
     ) -> Option<Result<(), Condition>> {
         let wrapped = stanza.child("privilege", PRIVILEGE).ok()??;
-        // COMPAT: components write the message in the namespace of their streams.
+        // COMPAT: components put the wrapped message in `jabber:component:accept`, so convert it to `jabber:client`.
         let wrapped = wrapped.with_namespace_replaced(COMPONENT_NS, ns::CLIENT);
         let host = self.host(cx)?;
         let privileges = stanza.from.as_ref().and_then(|from| host.privileges(from));

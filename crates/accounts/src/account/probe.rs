@@ -7,7 +7,7 @@ use super::{Account, AccountContext};
 use crate::labels::RoutingOutcome;
 
 impl Account {
-    /// Answers a probe from the home of a local contact that became available. No answer means unavailable.
+    /// Answers a presence probe from a local contact that became available. Sends nothing if the account is offline.
     pub(super) fn probed(&mut self, from: &Jid, cx: &AccountContext<'_>, out: &mut AccountEffects) {
         let features = &cx.env.features;
         if !self.exists() || !features.shares_presence(from, self.view(cx)) {

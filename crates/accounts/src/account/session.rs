@@ -15,14 +15,14 @@ use super::effect::{AccountEffect, AccountEffects};
 use super::owed::UnconfirmedMessageIds;
 use crate::labels::{RoutingOutcome, SessionStateLabel};
 
-/// Maximum recipients of one session's directed presence. Further presence bounces, because its recipient could not
-/// be notified when the session ends.
+/// Maximum recipients of one session's directed presence. Presence to further recipients bounces, because the server
+/// could not send them unavailable presence when the session ends.
 const MAX_DIRECTED_RECIPIENTS: usize = 1000;
 
 /// Maximum stanzas that are buffered for a closing session, to be rerouted when it unbinds. Further ones bounce.
 const MAX_HELD_DELIVERIES: usize = 1000;
 
-/// Maximum bytes held for a closing session until it unbinds.
+/// Maximum bytes of stanzas that are buffered for a closing session, to be rerouted when it unbinds.
 const MAX_HELD_BYTES: usize = 1024 * 1024;
 
 /// Maximum unanswered queries to one client.
@@ -121,7 +121,7 @@ impl AccountSession {
         }
     }
 
-    /// Delivers a stanza, or holds it if the session is closing.
+    /// Delivers a stanza to the session. If the session is closing, buffers the stanza for rerouting instead.
     pub(crate) fn deliver(
         &mut self,
         delivery: impl Into<SessionDelivery>,

@@ -85,7 +85,7 @@ impl AccountSessions {
         self.list.iter().find(|session| session.key.jid == *jid)
     }
 
-    /// Whether this stored message was delivered to any session, or waits in any backlog.
+    /// Whether this stored message was delivered to any session of the account, or is queued for one.
     pub(super) fn have_row(&self, row: StoredMessageId) -> bool {
         self.list.iter().any(|session| session.has(row))
     }
@@ -137,8 +137,8 @@ impl AccountSessions {
         before.is_none()
     }
 
-    /// Whether another session also got every message to the bare JID that the `ended` session got. This holds if that
-    /// session's presence priority was never lower.
+    /// Whether another session also got every message to the bare JID that the `ended` session got. That is so if the
+    /// other session's presence priority was never lower.
     pub(crate) fn cover(&self, ended: &AccountSession) -> bool {
         self.covering(ended).next().is_some()
     }

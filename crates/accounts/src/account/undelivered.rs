@@ -1,4 +1,4 @@
-//! Reroutes the stanzas that an ending session returns undelivered.
+//! Reroutes the stanzas that a session had not delivered to its client when it ended.
 
 use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
 use rookery_stanza::payload::delay::DelayedDelivery;
@@ -83,7 +83,7 @@ impl Account {
             return step.next_effects().ignore(&stanza);
         }
         // Drop a groupchat message if a new session has the same JID. That session gets the room's history when it
-        // joins, and bouncing the message would make the room remove it.
+        // joins, and a bounce would make the room kick the new session.
         let has_successor = || {
             stanza
                 .to

@@ -1,5 +1,5 @@
-//! Queues unstored messages for a session that is behind in the message log, so that they do not overtake earlier
-//! messages (RFC 6120 §10.1).
+//! Queues messages that are not stored, while a session still has older stored messages to receive. This keeps them
+//! from overtaking the stored ones (RFC 6120 §10.1).
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use super::Account;
 use super::effect::AccountEffects;
 use super::session::AccountSession;
 
-/// How many unstored messages (and, below, bytes) may wait behind a session's stored ones. Beyond that all are
+/// Maximum unstored messages that may wait until a session has received its older stored messages. Beyond it all are
 /// delivered at once, because out of order is better than lost.
 const MAX_MESSAGES: usize = 1000;
 const MAX_BYTES: usize = 1024 * 1024;
@@ -74,8 +74,8 @@ impl UnstoredMessageQueue {
 impl AccountSession {
     /// Delivers an unstored message to the session, after its backlog if it has one.
     ///
-    /// Room messages skip the queue, to stay in order with the room's presence. So do errors, or the client might
-    /// assume that its message was delivered.
+    /// Room messages skip the queue, to stay in order with the room's presence. Errors skip it too, because a client
+    /// that gets a late error might assume that its message was delivered.
     pub(super) fn deliver_after_backlog(&mut self, message: Stanza, out: &mut AccountEffects) {
         let comes_at_once = matches!(
             message.kind,

@@ -111,7 +111,7 @@ impl Handler<HomeDroppedSessionHandle> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: HomeDroppedSessionHandle, ctx: &mut Self::Context) {
-        // The account's home also drops its handle when the session has moved to another node, before this actor
+        // The account's actor also drops its handle when the session has moved to another node, before this actor
         // learns of the move. So a session that is being transferred must not be ended here.
         if !self.undelivered.is_empty() && !self.is_in_transit() {
             self.finish(Vec::new(), ctx);

@@ -1,4 +1,4 @@
-//! The session actor, which runs on the same worker thread as its connection and its account's home.
+//! The actor of one client session. It runs on the same worker thread as its connection and its account's actor.
 
 mod handlers;
 
@@ -35,14 +35,14 @@ use crate::stream_management::DetachedSessionEndReason;
 
 /// Capacity of a session's mailbox.
 pub(crate) const MAILBOX_CAPACITY: usize = 4096;
-/// Pause before retrying a call to the account's home after its mailbox was full.
+/// Pause before a session retries a call to its account's actor, whose mailbox was full.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The actor that runs a session.
 ///
-/// The actor itself asks the account's home to bind the resource, so it can unbind it even if the connection closes
-/// meanwhile. It stops once its connection has closed and the home has dropped its handle to it. Stanzas that arrive
-/// after the session has ended go back to the home for rerouting.
+/// The session itself asks the account's actor to bind the resource, so it can unbind it even if the connection closes
+/// meanwhile. It stops once its connection has closed and the account's actor has dropped its handle to the session.
+/// Stanzas that arrive after the session has ended go back to the account's actor for rerouting.
 ///
 /// With stream management (`managed.rs`) it keeps what the client has not acknowledged, and can outlive its
 /// connection (`detached.rs`).
@@ -61,7 +61,7 @@ pub struct SessionActor {
     pub(crate) gate: InactiveClientFilter,
     /// Stanzas that could not be sent because the connection or session had ended, or the session was moving.
     pub(crate) undelivered: Vec<SessionDelivery>,
-    /// Number of pending retries to tell the account's home that stored messages were delivered. Its mailbox was full.
+    /// Number of delivery confirmations that wait for a retry, because the mailbox of the account's actor was full.
     pub(crate) retried_confirmations: u32,
     /// The client's stanzas that the server was still processing when the connection closed.
     pub(crate) in_flight: Option<Box<InFlightStanzas>>,
@@ -86,17 +86,17 @@ pub(crate) enum SessionConnectionState {
     Moved,
 }
 
-/// Stanzas that the account's home delivers to the session.
+/// Stanzas that the account's actor delivers to the session.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct DeliverStanzas(pub(crate) Vec<SessionDelivery>);
 
-/// The home's request to close the session.
+/// A request from the account's actor to close the session.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct CloseSession(pub(crate) SessionCloseReason);
 
-/// Notifies the session that the home has dropped its handle to it, so no more deliveries follow.
+/// Notifies the session that the account's actor has dropped its handle to the session, so no more stanzas follow.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct HomeDroppedSessionHandle;
@@ -104,7 +104,7 @@ pub(crate) struct HomeDroppedSessionHandle;
 // === impl SessionActor ===
 
 impl SessionActor {
-    /// Starts a session for `connection` on this worker thread. The session asks the home for its resource at once.
+    /// Starts a session for `connection` on this worker thread. The session at once asks to bind its resource.
     pub fn launch(
         session: SessionId,
         wanted: SessionBindRequest,
@@ -135,8 +135,8 @@ impl SessionActor {
         })
     }
 
-    /// Asks the account's home to bind the resource. If Bind 2 also enables stream management, that counts stanzas
-    /// from the very first one.
+    /// Asks the account's actor to bind the resource. If the Bind 2 request also enables stream management, stanzas
+    /// are counted from the very first one.
     fn bind(&mut self, wanted: SessionBindRequest, ctx: &mut Context<Self>) {
         let SessionBindRequest {
             account,
@@ -209,13 +209,14 @@ impl SessionActor {
             }
             Err(SendError::Closed(message)) => message,
         };
-        // The connection has stopped. Keep this batch until `ConnectionClosed` hands back the earlier unsent stanzas.
+        // The connection has stopped. Keep these stanzas until `ConnectionClosed` hands back the older unsent ones, so
+        // that they stay in order.
         if let SessionToConnection::Deliver(batch) = refused {
             self.undelivered.extend(batch);
         }
     }
 
-    /// Sets the `from` of the client's stanzas and submits them to the account's home.
+    /// Sets the `from` of the client's stanzas and submits them to the account's actor.
     fn submit(&mut self, stanzas: Vec<Stanza>, permit: FlowControlPermit, ctx: &mut Context<Self>) {
         if self.session.key().is_none() {
             return;
@@ -244,7 +245,7 @@ impl SessionActor {
         self.submit_to_home(stamped, permit, ctx);
     }
 
-    /// Passes the client's stanzas to the account's home. If its mailbox is full, they bounce with an error.
+    /// Passes the client's stanzas to the account's actor. If its mailbox is full, the stanzas bounce with an error.
     ///
     /// IQ responses are retried instead, because the requester would otherwise never get a response (RFC 6120 §8.2.3).
     fn submit_to_home(
@@ -281,7 +282,7 @@ impl SessionActor {
         self.send_own_replies(replies, ctx);
     }
 
-    /// Sends replies that the session generated itself. Ends the session if they exceed its output limit.
+    /// Sends replies that the session generated itself. Ends the session if they exceed `session.max_outgoing_bytes`.
     fn send_own_replies(&mut self, replies: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
         if self.budget.try_reserve(total_bytes(&replies)) {
             self.deliver(replies, ctx);
@@ -300,7 +301,7 @@ impl SessionActor {
         match what {
             ClientInput::Nonza(element) => match ClientState::parse(&element) {
                 Some(state) => {
-                    // Report `<active/>` to the account's home even if the state is unchanged: it shows user activity.
+                    // Report `<active/>` to the account's actor even if the state is unchanged: it shows user activity.
                     let is_news = state != self.gate.state() || state == ClientState::Active;
                     let waited = self.gate.indicate(state);
                     self.update_ack_timeout(ctx);
@@ -320,8 +321,8 @@ impl SessionActor {
         }
     }
 
-    /// Accepts stanzas for the client from the account's home. Without a connection, they are queued until the client
-    /// resumes, within the memory limits for such sessions.
+    /// Accepts stanzas for the client from the account's actor. Without a connection, they are queued until the client
+    /// resumes, within the memory limits for disconnected sessions.
     fn accept_deliveries(&mut self, mut batch: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
         self.drop_duplicates(&mut batch);
         if self.is_in_transit() {
@@ -348,8 +349,8 @@ impl SessionActor {
         self.send(passed.send, ctx);
     }
 
-    /// Marks the client as active, as each new connection starts (XEP-0352 §5.2), and sends the stanzas held back so
-    /// far.
+    /// Marks the client as active, and sends the stanzas that were held back while it was inactive. Every new
+    /// connection starts as active (XEP-0352 §5.2).
     pub(crate) fn open_gate(&mut self, ctx: &mut Context<Self>) {
         let waited = self.gate.open();
         self.update_ack_timeout(ctx);
@@ -369,7 +370,7 @@ impl SessionActor {
                 tracing::error!(
                     session,
                     count = batch.len(),
-                    "dropped stanzas that arrived after the session moved to another node"
+                    "stanzas arrived for a session that has already moved to another node; they are dropped"
                 );
             }
             (_, Some(_)) => self.send_and_retain(batch, ctx),
@@ -377,7 +378,7 @@ impl SessionActor {
         }
     }
 
-    /// Confirms to the home that the client has received these stored messages. Retries if the home is busy.
+    /// Tells the account's actor that the client has received these stored messages. Retries if its mailbox is full.
     pub(crate) fn confirm(&mut self, rows: Vec<StoredMessageId>, ctx: &mut Context<Self>) {
         let Some(key) = self.session.key() else {
             return;
@@ -394,7 +395,7 @@ impl SessionActor {
     }
 }
 
-/// Total size of the stanzas, as counted against the session's output limit.
+/// Total size of the stanzas, as counted against `session.max_outgoing_bytes`.
 pub(crate) fn total_bytes(batch: &[SessionDelivery]) -> usize {
     batch.iter().map(|delivery| delivery.stanza.size()).sum()
 }

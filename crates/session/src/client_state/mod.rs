@@ -3,14 +3,14 @@
 //! An [`InactiveClientFilter`] filters the stanzas for a client. It runs before stream management (XEP-0198) numbers
 //! them, so held stanzas do not count as sent.
 //!
-//! The gate is open while the client is active. Otherwise it holds back presence and chat states (`importance.rs`),
-//! and keeps only the latest of each sender (`queue.rs`). An important stanza flushes everything before it, so the
-//! order is preserved.
+//! While the client is active, the filter passes everything. Otherwise it holds back presence and chat states
+//! (`importance.rs`), and keeps only the latest of each sender (`queue.rs`). An important stanza flushes everything
+//! before it, so the order is preserved.
 //!
-//! The gate keeps its state when the connection is lost, and continues to filter. A client that resumes counts as
-//! active (§5.2), which opens the gate.
+//! The filter keeps its state when the connection is lost, and continues to hold stanzas back. A client that resumes
+//! counts as active (§5.2), and is sent the held stanzas.
 //!
-//! The gate has no timer. [`ClientStateConfig`] bounds the queue, and a full queue is flushed.
+//! The filter has no timer. [`ClientStateConfig`] bounds the queue, and a full queue is flushed.
 
 mod config;
 mod importance;
@@ -43,7 +43,7 @@ pub struct InactiveClientFilterOutput {
     pub send: Vec<SessionDelivery>,
     /// Number of stanzas that later ones replaced. The client never gets them.
     pub replaced: usize,
-    /// Total [size](rookery_stanza::Stanza::size) of the replaced stanzas, to be freed in the session's output limit.
+    /// Total [size](rookery_stanza::Stanza::size) of the replaced stanzas, which no longer count as queued output.
     pub replaced_bytes: usize,
     /// Whether the queue was flushed because it was full.
     pub overflowed: bool,
@@ -85,7 +85,7 @@ impl InactiveClientFilter {
         self.waiting.is_none()
     }
 
-    /// Filters a batch of stanzas from the home into those to send now and those to hold back.
+    /// Splits a batch of stanzas for the client into those to send now and those to hold back.
     ///
     /// Held stanzas still count against the session's output limit; replaced ones do not.
     pub fn deliver(

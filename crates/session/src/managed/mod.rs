@@ -224,7 +224,8 @@ impl SessionActor {
         self.send_to_connection(SessionToConnection::Reply(bytes));
     }
 
-    /// Frees the stanzas that the client acknowledged, and confirms the stored messages among them to the home.
+    /// Frees the stanzas that the client acknowledged, and tells the account's actor which stored messages they
+    /// include.
     pub(crate) fn acknowledged(
         &mut self,
         stanzas: &[UnacknowledgedStanza],
@@ -243,8 +244,8 @@ impl SessionActor {
         }
     }
 
-    /// Numbers the client's stanzas for stream management (XEP-0198). They count as handled once `permit` is dropped,
-    /// which happens when they are delivered, stored or bounced.
+    /// Numbers the client's stanzas for stream management (XEP-0198). `permit` is dropped once they are all delivered,
+    /// stored or bounced, and that marks them as handled.
     pub(crate) fn number_stanzas(
         &mut self,
         count: usize,

@@ -30,7 +30,8 @@ pub(super) struct SavedInboundCounts {
     pub(super) answered: u64,
 }
 
-/// Most stanzas that a saved session may list after its first unhandled one. A record with more is corrupt.
+/// Maximum distance between a saved session's first unhandled stanza and a later handled one. A saved session that
+/// exceeds it is corrupt.
 const MAX_UNSETTLED: u64 = 1 << 20;
 
 /// Upper bound on a saved session's count of received stanzas. A record that reaches it is corrupt.
@@ -127,7 +128,8 @@ impl InboundStanzaCounter {
             asked,
             answered,
         };
-        // One flag is allocated per stanza up to the last handled one. Limit that, in case the record is corrupt.
+        // Restoring allocates one flag per stanza, up to the last handled one. Bound that number, so that a corrupt
+        // record cannot exhaust memory.
         let gaps_fit = ahead
             .last()
             .is_none_or(|last| last.saturating_sub(settled) <= MAX_UNSETTLED && *last <= received);

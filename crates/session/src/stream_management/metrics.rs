@@ -176,7 +176,7 @@ impl StreamManagementMetrics {
 // === impl ResumeResult ===
 
 impl ResumeResult {
-    /// The reason why [`may_resume`](super::may_resume) refused.
+    /// The metric label that says why [`may_resume`](super::may_resume) refused a client's request to resume.
     pub(crate) fn refused(asker: ResumeRequester<'_>, former: PreviousStream<'_>) -> Self {
         match former {
             _ if asker.bound || asker.account.is_none() => Self::OutOfOrder,

@@ -112,7 +112,7 @@ impl StreamManagement {
         }
     }
 
-    /// Applies this server's limits to a state that was read from a record.
+    /// Sets this node's queue limits on a restored state, because the serialised form does not include them.
     pub fn with_limits(self, limits: StreamManagementLimits) -> Self {
         Self { limits, ..self }
     }

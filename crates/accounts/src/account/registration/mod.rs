@@ -1,8 +1,8 @@
-//! Registers existing sessions with a new home of their account.
+//! Restores an account's existing sessions on the node that takes over the account.
 //!
-//! A home starts from the store, which has no session state. So a home sends that state to the session's node
-//! whenever it changes ([`Account::serialize_session`]), and the node passes it to the next home. Losing a home thus
-//! loses no state.
+//! That node starts from the store, which has no session state. So the node that owns an account sends that state to
+//! the session's node whenever it changes ([`Account::serialize_session`]), and the session's node passes it to the
+//! next owner. A crash of the owner thus loses no state.
 //!
 //! `record` defines the format, with golden bytes; `session` converts a session to and from it.
 
@@ -70,8 +70,8 @@ impl Account {
             .collect()
     }
 
-    /// Takes over sessions that were bound at an earlier home of the account. For a session that is already known,
-    /// adds the messages that another home has delivered to it meanwhile.
+    /// Adds the sessions that were bound before this node took over the account. For a session that is already known,
+    /// adds the messages that another node has delivered to it meanwhile.
     ///
     /// If state that a filter needs cannot be read, the session is closed and its client binds again.
     pub(super) fn register(
@@ -120,7 +120,8 @@ impl Account {
         }
     }
 
-    /// Adds a session that was bound at an earlier home. Closes it if the account is gone or its state is unreadable.
+    /// Adds a session that was bound before this node took over the account. Closes the session if the account no
+    /// longer exists or the session's state is unreadable.
     fn add_registered(
         &mut self,
         key: SessionKey,
@@ -136,7 +137,7 @@ impl Account {
             (!self.exists()).then_some(SessionCloseReason::NotAuthorized),
         );
         if let Err(error) = self.restore_session(key.clone(), state, cx) {
-            tracing::error!(session = %key.jid, %error, "closing a session: its state from the previous home cannot be decoded");
+            tracing::error!(session = %key.jid, %error, "cannot decode a session's saved state after this node took over its account; the session is closed and the client must log in again");
             if self.sessions.get(id).is_none() {
                 self.sessions.add(key);
             }
@@ -159,7 +160,7 @@ impl Account {
         cx: &AccountContext<'_>,
     ) -> Result<(), StoreError> {
         if state.is_empty() {
-            // The session's previous home crashed before it sent any state, so the session starts with none.
+            // The account's previous node crashed before it sent any state for this session, so start with none.
             self.sessions.add(key);
             return Ok(());
         }

@@ -17,7 +17,7 @@ pub(super) struct LegacyAccountRecord {
     pub(super) kept: Vec<FeatureStateRecord>,
 }
 
-/// The state that the home of an account keeps for a session.
+/// The serialised state that an account keeps for one session, such as its presence. Survives a change of node.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct HomeSessionRecord {
     /// The session's full JID. Set only inside an [`LegacyAccountRecord`].
@@ -83,7 +83,7 @@ pub(super) struct PendingQueryRecord {
     pub(super) tag: String,
 }
 
-/// The backlog of a session.
+/// The serialised backlog of a session: the messages that it has yet to receive.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct BacklogRecord {
     /// Ids of the stored messages that wait for this session and that no client has received. Those that another
@@ -97,7 +97,8 @@ pub(super) struct BacklogRecord {
     pub(super) unlogged: Vec<UnstoredMessageRecord>,
 }
 
-/// An unstored message in a backlog, with the id of the stored message that follows it.
+/// A serialised message that waits for a session but is not in the message log. Has the id of the stored message that
+/// follows it, to keep their order.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct UnstoredMessageRecord {
     #[prost(message, optional, tag = "1")]
@@ -106,7 +107,7 @@ pub(super) struct UnstoredMessageRecord {
     pub(super) xml: Vec<u8>,
 }
 
-/// The id of an entry in the message log, as two 64-bit halves: its position in the order, and a salt.
+/// The id of an entry in the message log, as two 64-bit halves: a sort key, and a salt that keeps ids unique.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct MessageLogIdRecord {
     #[prost(uint64, tag = "1")]

@@ -17,8 +17,8 @@ use crate::account::durable;
 use crate::account::session::AccountSession;
 use crate::account::unlogged::UnstoredMessageQueue;
 
-/// Serialises the state of a session, such as its presence, which the client does not resend when the home moves.
-/// `of_account` is the account's feature state.
+/// Serialises the state of a session, such as its presence, which the client does not resend when the account moves to
+/// another node. `of_account` is the account's feature state.
 pub(super) fn write(
     session: &AccountSession,
     of_account: &FeatureStateMap,

@@ -6,7 +6,8 @@ use std::hash::{Hash, Hasher};
 use rookery_stanza::BareJid;
 use rookery_storage::{RosterItem, Subscription};
 
-/// Terminates a string. XML does not allow this character (XML 1.0 §2.2), so no string contains it.
+/// Terminates each string in the contacts' shared buffer. XML forbids this character (XML 1.0 §2.2), so no JID, name or
+/// group contains it.
 const TERMINATOR: char = '\0';
 
 /// The roster's contacts and pending subscription requests, sorted by JID.
@@ -113,7 +114,7 @@ impl CompactContacts {
             .binary_search_by(|entry| self.view(entry).jid().cmp(jid))
     }
 
-    /// The offset of the strings of the contact at this index, or the end.
+    /// The buffer offset at which the strings of the contact at this index begin; past the last contact, the length.
     fn start(&self, at: usize) -> usize {
         let entry = self.entries.get(at);
         entry.map_or(self.texts.len(), ContactEntry::start)
@@ -139,7 +140,7 @@ impl From<Vec<RosterItem>> for CompactContacts {
     }
 }
 
-/// Encodes the strings of an item.
+/// Joins a roster item's JID, name and groups into the form that the shared string buffer holds.
 fn texts(item: &RosterItem) -> String {
     let name = item.name.as_deref().unwrap_or_default();
     let groups = item.groups.iter().map(String::as_str);

@@ -156,7 +156,7 @@ impl AccountRoster {
         stored.filter_map(|xml| match durable::read(xml.clone()) {
             Ok(stanza) => Some(stanza),
             Err(error) => {
-                tracing::error!(%error, "a stored subscription request cannot be read, and is not delivered");
+                tracing::error!(%error, "a stored presence subscription request cannot be parsed, so the user will not see it");
                 None
             }
         })
@@ -245,8 +245,8 @@ impl AccountRoster {
             .retain(|tombstone| tombstone.removed >= floor);
     }
 
-    /// The changes since a client's version, in order. `None` if they are unknown, or not shorter than the whole
-    /// roster (§2.6.3).
+    /// The roster changes since the version that a client has, in order (RFC 6121 §2.6.3). `None` if they are unknown,
+    /// or if sending the whole roster takes no more items.
     fn changes_since(&self, version: &str) -> Option<Vec<RosterChange<'_>>> {
         let version: u64 = version.parse().ok()?;
         if version == self.version() {

@@ -1,8 +1,10 @@
-//! Unique roster versions (RFC 6121 §2.6). They match neither those of an earlier account with the same name, nor
-//! those issued after a backup that was later restored.
+//! Generates unique roster versions (RFC 6121 §2.6).
 //!
-//! A version combines the time of the change with a number of the home. It is odd and has at most 53 bits, because
-//! some stores keep it as a floating-point number and format trailing zeros differently.
+//! A new version never repeats one of an earlier account with the same name, or one that was lost by restoring a
+//! backup.
+//!
+//! A version combines the time of the change with a random number of the account's actor. It is odd and has at most 53
+//! bits, because some stores keep it as a floating-point number and format trailing zeros differently.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -11,11 +13,11 @@ use super::contacts::CompactContacts;
 /// The bit that is set in every unique roster version. Earlier releases counted versions from 1 for each account.
 const UNIQUE_BIT: u64 = 1 << 52;
 
-/// How many bits of a roster version are taken from a random number of the account's home, to keep versions unique.
+/// How many bits of a roster version come from a random number that the account's actor holds, to keep versions unique.
 const HOME_BITS: u32 = 10;
 
-/// Generates a roster version greater than `before`, from the time `now` in unix milliseconds and the home's random
-/// number.
+/// Generates a roster version greater than `before`, from the time `now` in unix milliseconds and the random number
+/// `home`.
 pub(super) fn next(before: u64, now: u64, home: u64) -> u64 {
     let made = (now << HOME_BITS) | (home & ((1 << HOME_BITS) - 1));
     let made = UNIQUE_BIT | (made & (UNIQUE_BIT - 1));

@@ -1,5 +1,5 @@
-//! Makes room for a subscription request when `router.subscription_requests` are pending, so that spam cannot lock
-//! out others.
+//! Evicts pending subscription requests once an account has reached the limit `router.subscription_requests`, so that
+//! spam cannot keep out genuine requests.
 //!
 //! An evicted request is dropped without a reply. Its sender's server can send it again (RFC 6121 §3.1.2).
 
@@ -46,7 +46,8 @@ impl Account {
     }
 }
 
-/// Picks the pending subscription request to evict: one from the group of domains that has the most.
+/// Picks the pending subscription request to evict. Requests are grouped by their senders' domains, and the largest
+/// group loses one.
 ///
 /// Picks none if that group would then have fewer requests than the group of `newcomer`, the new request's domain.
 ///

@@ -17,7 +17,7 @@ use crate::labels::RoutingOutcome;
 /// Maximum size of a stored subscription request. For a larger one only the addresses are stored (RFC 6121 §3.1.3).
 const MAX_REQUEST_BYTES: usize = 8 * 1024;
 
-/// A contact's subscription action, and the row of the state table that applies to it.
+/// A subscription stanza from a contact, with the state transition that RFC 6121 Appendix A prescribes for it.
 #[derive(Clone, Copy)]
 struct ReceivedSubscription {
     action: SubscriptionAction,
@@ -38,7 +38,7 @@ impl Account {
         else {
             return step.next_effects().ignore(&stanza);
         };
-        // §8.5.3.2.2
+        // Check for a stanza to a full JID that has no session (RFC 6121 §8.5.3.2.2).
         let absent = stanza
             .to
             .as_ref()
@@ -96,8 +96,8 @@ impl Account {
         step.write(write);
     }
 
-    /// Handles a stanza that changes no state. A request from an existing subscriber is approved again (§3.1.3, rule
-    /// 2).
+    /// Handles a subscription stanza that leaves the subscription state unchanged. A request from an existing
+    /// subscriber is approved again (RFC 6121 §3.1.3, rule 2).
     fn unchanged(
         &self,
         stanza: &Stanza,

@@ -1,8 +1,8 @@
 //! Ends all subscriptions, requests and pre-approvals with a contact whose account was removed (XEP-0077 §3.2), so
 //! that the next owner of the name is a stranger.
 //!
-//! The account keeps a record of the removal ([`removal::REMOVED_CONTACT_KIND`]) until its roster is updated. The home
-//! loads the record with the account, or is notified by a stanza from the host, which cannot be forged.
+//! The account keeps a record of the removal ([`removal::REMOVED_CONTACT_KIND`]) until its roster is updated. It finds
+//! the record when it is loaded, or is notified by a stanza from the host, which cannot be forged.
 
 use rookery_auth::AccountManager;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType, ns};
@@ -68,7 +68,7 @@ impl Account {
         step: &mut AccountStep,
     ) {
         if *contact == self.jid {
-            // A removal notice about this account itself is sent only to make its home reload it. That has happened.
+            // A notice of this account's own removal only serves to reload it from the store, which is already done.
             return;
         }
         if let Some(item) = self.roster.get(contact).filter(has_relationship) {

@@ -3,7 +3,7 @@
 use super::SubscriptionAction;
 use super::state::RosterSubscriptionState;
 
-/// The transition for a stanza from the user (A.2).
+/// How a subscription stanza from the user changes the subscription state (RFC 6121 Appendix A.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OutboundTransition {
     /// Whether the stanza is routed to the contact.
@@ -14,7 +14,7 @@ pub(super) struct OutboundTransition {
     pub(super) is_pre_approval: bool,
 }
 
-/// The transition for a stanza from the contact (A.3).
+/// How a subscription stanza from a contact changes the subscription state (RFC 6121 Appendix A.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct InboundTransition {
     /// Whether the stanza is delivered to the user.
@@ -36,7 +36,7 @@ pub(super) fn sent(
         is_pre_approval: false,
     };
     match action {
-        // Table 2
+        // RFC 6121 Appendix A, Table 2: outbound `subscribe`.
         SubscriptionAction::Subscribe => to(
             true,
             match state {
@@ -46,9 +46,9 @@ pub(super) fn sent(
                 other => other,
             },
         ),
-        // Table 3
+        // RFC 6121 Appendix A, Table 3: outbound `unsubscribe`.
         SubscriptionAction::Unsubscribe => to(true, state.without_to()),
-        // Table 4
+        // RFC 6121 Appendix A, Table 4: outbound `subscribed`.
         SubscriptionAction::Subscribed => match state {
             RosterSubscriptionState::NonePendingIn
             | RosterSubscriptionState::NonePendingOutIn
@@ -64,7 +64,7 @@ pub(super) fn sent(
             | RosterSubscriptionState::FromPendingOut
             | RosterSubscriptionState::Both => to(false, state),
         },
-        // Table 5
+        // RFC 6121 Appendix A, Table 5: outbound `unsubscribed`.
         SubscriptionAction::Unsubscribed => {
             let after = state.without_from();
             to(after != state, after)
@@ -86,7 +86,7 @@ pub(super) fn received(
         }
     };
     match action {
-        // Table 6
+        // RFC 6121 Appendix A, Table 6: inbound `subscribe`.
         SubscriptionAction::Subscribe => match state {
             RosterSubscriptionState::None => to(RosterSubscriptionState::NonePendingIn, None),
             RosterSubscriptionState::NonePendingOut => {
@@ -104,11 +104,11 @@ pub(super) fn received(
                 reply: Some(SubscriptionAction::Subscribed),
             },
         },
-        // Table 7
+        // RFC 6121 Appendix A, Table 7: inbound `unsubscribe`.
         SubscriptionAction::Unsubscribe => {
             to(state.without_from(), Some(SubscriptionAction::Unsubscribed))
         }
-        // Table 8
+        // RFC 6121 Appendix A, Table 8: inbound `subscribed`.
         SubscriptionAction::Subscribed => to(
             match state {
                 RosterSubscriptionState::NonePendingOut => RosterSubscriptionState::To,
@@ -118,7 +118,7 @@ pub(super) fn received(
             },
             None,
         ),
-        // Table 9
+        // RFC 6121 Appendix A, Table 9: inbound `unsubscribed`.
         SubscriptionAction::Unsubscribed => to(state.without_to(), None),
     }
 }
