@@ -77,7 +77,7 @@ pub(crate) async fn load_valid_identity(
     tracing::warn!(
         member,
         directory = %directory.display(),
-        "this node was removed from its cluster; its old files are archived and it joins as a new member"
+        "this node was removed from its cluster; it moves its old cluster state aside and joins as a new member"
     );
     identity.archive_files(directory)?;
     Ok(None)

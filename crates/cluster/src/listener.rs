@@ -89,7 +89,7 @@ pub(crate) fn serve(
             Box::pin(server.serve_with_incoming(sockets)).await
         };
         if let Err(error) = served {
-            tracing::error!(%error, "the cluster listener failed");
+            tracing::error!(%error, "the cluster listener failed; other nodes cannot connect to this node until it is restarted");
         }
     };
     scope

@@ -1,4 +1,4 @@
-//! The RPCs that homes and sessions make to other nodes: `forwarding.proto` and `sessions.proto`.
+//! The RPCs that forward stanzas and move sessions to other nodes: `forwarding.proto` and `sessions.proto`.
 
 use std::fmt;
 

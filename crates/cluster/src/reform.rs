@@ -150,14 +150,14 @@ pub(crate) async fn leave_if_replaced(
         tracing::warn!(
             %directory,
             cluster,
-            "the cluster was marked as lost; this node archives its old files and founds a new cluster"
+            "the cluster was marked as lost; this node moves its old cluster state aside and founds a new cluster"
         );
         return founder_identity(settings).map(Some);
     }
     tracing::warn!(
         %directory,
         cluster,
-        "the cluster was replaced; this node archives its old files and joins the new cluster"
+        "the cluster was replaced; this node moves its old cluster state aside and joins the new cluster"
     );
     Ok(None)
 }

@@ -1,4 +1,4 @@
-//! The interface through which sessions submit their clients' stanzas to the homes of their accounts.
+//! The interface through which a session submits its client's stanzas to its *home*, the actor of its account.
 //!
 //! The home of an account is the one place that, at any moment, sequences everything that the account
 //! sends and everything addressed to it.
@@ -62,7 +62,7 @@ pub struct BindRefused(pub StanzaError);
 #[derive(Debug)]
 pub struct HomeOverloaded<T>(pub T);
 
-/// The homes of all accounts.
+/// The interface through which sessions bind resources and submit stanzas to the actors of their accounts.
 pub trait AccountHomes: Send + Sync + fmt::Debug {
     /// The index of the worker thread that runs the home, sessions and connections of `account`.
     fn arbiter(&self, account: &BareJid) -> usize;

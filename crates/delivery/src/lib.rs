@@ -1,4 +1,4 @@
-//! Interfaces and flow control for passing stanzas between sessions, homes, services and nodes.
+//! Interfaces and flow control for passing stanzas between sessions, *homes* (accounts' actors), services and nodes.
 //!
 //! Sessions and account homes meet only at two traits: [`SessionPort`] (home to session) and [`AccountHomes`] (session
 //! to home). Passing a batch never blocks and never loses a stanza: the receiver either accepts the batch, or returns

@@ -1,4 +1,4 @@
-//! Metrics shared by connections, sessions and homes.
+//! Metrics shared by connections, sessions and the actors of accounts.
 
 use std::time::Instant;
 

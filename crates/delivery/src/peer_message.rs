@@ -1,7 +1,7 @@
-//! Peer messages: the protocol between the homes of different nodes.
+//! Peer messages: how nodes exchange stanzas and session state with an account's or room's *home*, its one actor.
 //!
-//! On each node, one shard handles all traffic of an account. If the account's home is on another node, the shard
-//! forwards the stanzas from and to the account there, and delivers the replies to the local sessions.
+//! On each node, one *shard* (a worker thread's actor) handles all traffic of an account. If the home is on another
+//! node, the shard forwards the stanzas from and to the account there, and delivers the replies to the local sessions.
 //!
 //! The sender keeps a peer message until the receiver has acknowledged it as processed. A node that is not the
 //! account's home returns the unprocessed messages ([`ReturnedMessages`]). The sender resends them to the next home,

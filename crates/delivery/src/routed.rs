@@ -1,4 +1,4 @@
-//! Stanzas in transit from one home to another.
+//! Stanzas in transit from the actor of their sender to the actor of their recipient.
 
 use rookery_stanza::{Jid, Stanza, StanzaDedupId, StanzaType};
 

@@ -1,4 +1,4 @@
-//! The interface through which the home of an account delivers stanzas to a bound resource.
+//! The interface through which an account's *home* (the actor that handles its stanzas) delivers to a bound resource.
 
 use std::fmt;
 use std::time::Instant;

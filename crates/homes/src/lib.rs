@@ -1,4 +1,4 @@
-//! Keeps stanzas in order while homes move between nodes.
+//! Keeps stanzas in order while a *home* (the actor that handles one account, room or domain) moves between nodes.
 //!
 //! A *key* names an account, a room, a pubsub service, a remote domain or a component. One node is its *owner*.
 //!

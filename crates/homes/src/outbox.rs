@@ -1,4 +1,4 @@
-//! The sender's side of a home move: stanzas for one account, room or domain go to one owner node at a time.
+//! Keeps this node's stanzas for one account, room or domain in order while its owner node (its *home*) changes.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The receiver's side of a home move: a node that does not have a home returns the unprocessed messages for it.
+//! Sends unprocessed stanzas back to the node that they came from, if this node does not own their account or room.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -40,9 +40,9 @@ pub enum RoutingCommand {
         /// The protocol versions that the node supports.
         versions: ProtocolVersionRange,
     },
-    /// The node starts accepting new sessions and homes.
+    /// The node starts accepting new sessions, and can become the owner of accounts and rooms.
     Serve(MemberId),
-    /// The node stops accepting new sessions and homes.
+    /// The node stops accepting new sessions, and becomes the owner of no further accounts or rooms.
     Drain(MemberId),
     /// Declares a node process dead, which frees its sessions and rooms.
     Down(NodeProcessId),
@@ -155,7 +155,7 @@ pub enum RoutingCommandRefusal {
     #[error("the cluster has declared this node process dead")]
     NoRun,
     /// The node does not support the cluster's version.
-    #[error("the cluster uses version {active}, but the node supports only {min} to {max}")]
+    #[error("the cluster uses protocol version {active}, but the node supports only {min} to {max}")]
     Version {
         /// The cluster's active version.
         active: u32,
@@ -233,7 +233,7 @@ pub enum RoutingEvent {
         /// The session whose bind fails.
         session: SessionRef,
     },
-    /// The account's home has moved. Emitted on its old node, and on nodes where the account has sessions.
+    /// Another node now owns the account. Emitted on its former owner, and on nodes where the account has sessions.
     HomeMoved(BareJid),
     /// A session has moved to another node.
     SessionMoved {
@@ -250,7 +250,7 @@ pub enum RoutingEvent {
     Up(NodeProcessId),
     /// A node process has ended. Sessions that waited for a resource held on that node now get it.
     Down(NodeProcessId),
-    /// The members or their states have changed. Homes whose node is chosen by hashing the JID may have moved.
+    /// The members or their states have changed. Owners that are chosen by hashing a JID may have changed too.
     MembersChanged,
     /// A component has connected, so its streams on other nodes must be closed.
     Attached {

@@ -27,7 +27,7 @@ pub struct ProtocolVersionRange {
 pub enum MemberState {
     /// The node has just started, and accepts nothing yet.
     Joining,
-    /// The node accepts sessions, homes and rooms.
+    /// The node accepts sessions, and can become the owner of accounts and rooms.
     Serving,
     /// The node is about to stop, and accepts nothing new.
     Draining,
@@ -127,7 +127,7 @@ impl ClusterMembers {
             .map(|(id, _)| id)
     }
 
-    /// The nodes that can host homes: the serving nodes, or all live nodes while none serves.
+    /// The nodes that can own accounts and rooms: the serving nodes, or all live nodes while none serves.
     pub fn hosting(&self) -> impl Iterator<Item = MemberId> {
         let fallback = self.serving().next().is_none().then(|| self.iter());
         let alive = fallback

@@ -1,4 +1,4 @@
-//! The [`AccountRouter`]: the entry point to account homes for sessions and administration.
+//! The [`AccountRouter`]: lets sessions and administration reach an account's *home*, the actor for its stanzas.
 
 use std::fmt;
 use std::hash::BuildHasher;
@@ -62,7 +62,7 @@ pub struct AccountRouterDeps {
     pub registry: MetricRegistry,
 }
 
-/// The homes of all accounts of this node. Cheap to clone.
+/// Passes stanzas and commands to the actors that run this node's accounts. Cheap to clone.
 #[derive(Clone)]
 pub struct AccountRouter {
     pub(crate) shards: Arc<ShardDirectory>,
@@ -228,7 +228,7 @@ impl AccountRouter {
         counts.into_iter().filter_map(Result::ok).sum()
     }
 
-    /// Whether a home is about to move to another node, or stanzas are queued for one.
+    /// Whether an account is about to move to another node, or stanzas are held back for another node.
     pub async fn waits_for_nodes(&self) -> bool {
         let shards = self.shards.all();
         let waits = join_all(shards.iter().map(|shard| shard.send(CheckPendingPeerWork))).await;

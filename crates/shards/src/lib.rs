@@ -1,8 +1,8 @@
 //! The actors that run accounts, on one node or on many.
 //!
-//! Every worker thread has one shard, an actor that runs the homes of its share of the accounts. A client's session
-//! runs on the thread of its home, so only the hop from the sender's home to the recipient's may cross threads. Every
-//! stanza from or to an account passes through its home, strictly in order.
+//! An account's *home* is the place that orders its stanzas: every stanza from or to the account passes through it.
+//! Every worker thread has one *shard*, an actor that runs the homes of its share of the accounts. A client's session
+//! runs on the thread of its home, so only the hop from the sender's home to the recipient's may cross threads.
 //!
 //! * `shard`: the actor that runs [`rookery_accounts::AccountHome`]s;
 //! * `saving`, `saved`: saves sessions across a restart of the node;

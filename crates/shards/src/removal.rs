@@ -1,4 +1,4 @@
-//! Notifies the contacts of a removed account, on whichever node their homes are.
+//! Notifies the contacts of a removed account, through their *homes* (the actors of their accounts) on any node.
 //!
 //! Removing an account stores a record for each of its contacts ([`removal::REMOVED_CONTACT_KIND`]). A home reads these records
 //! when it loads its account. This module notifies the homes that are loaded already.
@@ -77,12 +77,12 @@ impl RemovalNotifier {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%account, %error, "cannot look up the contacts of a removed account; they are updated when next loaded");
+                    tracing::warn!(%account, %error, "cannot look up the contacts of a removed account; each contact's roster is corrected when the server next loads that contact's account");
                     return;
                 }
             }
         }
-        tracing::warn!(%account, "some contacts of a removed account did not respond; they are updated when next loaded");
+        tracing::warn!(%account, "a removed account is still in some contacts' rosters; each roster is corrected when the server next loads that contact's account");
     }
 
     /// The contacts that have a removal record for this account.

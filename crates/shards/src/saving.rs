@@ -131,7 +131,7 @@ impl SessionSaver {
         };
         if timeout(REGISTER_TIMEOUT, registered).await.is_err() {
             tracing::warn!(
-                "some restored sessions are not yet registered with their homes; room messages to them may bounce"
+                "some restored sessions are not yet known to the nodes that handle their accounts; room messages to these sessions may bounce"
             );
         }
         tracing::info!(count, "restored saved sessions; their clients can resume");
@@ -264,7 +264,7 @@ impl SessionsToSave {
         };
         if timeout(within, gathered).await.is_err() {
             tracing::info!(
-                "some sessions cannot be saved: timed out waiting for their stanzas to be processed"
+                "some sessions cannot be saved: timed out waiting for their stanzas to be processed; their clients must log in again"
             );
         }
     }

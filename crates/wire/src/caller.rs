@@ -50,7 +50,7 @@ pub struct SameClusterInterceptor {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RpcCallerError {
     /// A metadata field is missing or invalid.
-    #[error("the call's metadata has no valid {0}")]
+    #[error("RPC refused: the calling node's metadata has no valid {0}")]
     Missing(&'static str),
     /// The caller belongs to another cluster.
     #[error("RPC refused: this is cluster {ours}, the caller belongs to {theirs}")]

@@ -27,7 +27,7 @@ pub mod raft {
     tonic::include_proto!("rookery.cluster.v1");
 }
 
-/// Peer messages between the homes of two nodes.
+/// The messages that carry stanzas between two nodes.
 pub use raft as forwarding;
 
 /// Session transfer between nodes.

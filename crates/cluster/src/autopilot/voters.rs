@@ -46,7 +46,8 @@ impl VoterCandidates {
         }
     }
 
-    /// Returns a better set of voters than `voters`, or `None` if no change is needed.
+    /// Returns new voters if they tolerate more node failures than `voters`, or if `voters` is invalid. `None` if no
+    /// change is needed.
     pub(crate) fn choose(&self, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
         let is_member = |id: &u64| self.members.contains_key(id);
         let is_valid = voters.iter().all(is_member)

@@ -42,7 +42,7 @@ impl PeerForwarder {
             .await
             .is_err()
         {
-            tracing::warn!("a peer did not answer before this node exits; it may resend stanzas");
+            tracing::warn!("exiting although another node has not confirmed that nothing is in flight; that node may send some stanzas twice");
         }
     }
 

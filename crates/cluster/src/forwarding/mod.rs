@@ -1,12 +1,12 @@
-//! Forwards peer messages between the homes of two nodes, in order and exactly once. The sender keeps a message until
-//! it is *settled*: the receiver has delivered, stored or bounced its stanzas.
+//! Forwards messages between two nodes, in order and exactly once. The sender keeps a message until it is *settled*:
+//! the receiver has delivered, stored or bounced its stanzas.
 //!
 //! Each peer process has a queue of numbered messages. `sending` keeps one gRPC stream to the peer, and resumes after
 //! a reconnect. `receiving` dispatches each message with a drop guard (`FlowControlPermit`); `answers` acknowledges the
 //! message when that guard is dropped.
 //!
-//! When the routing table shows that a peer's process has ended, its queue is closed and the homes reroute the
-//! unacknowledged messages.
+//! When the routing table shows that a peer's process has ended, its queue is closed, and the actors of accounts and
+//! rooms reroute the unacknowledged messages.
 
 mod answers;
 pub mod codec;
@@ -156,8 +156,8 @@ impl PeerForwarder {
         Ok(answers::PeerAckReporter::new(inbox, messages).boxed())
     }
 
-    /// Stops acknowledging incoming messages. Call it before stopping this node's homes: messages that the homes drop
-    /// then stay unacknowledged, and the senders reroute them.
+    /// Stops acknowledging messages from other nodes. Call it before stopping the actors of accounts and rooms:
+    /// messages that these drop then stay unacknowledged, and the senders reroute them.
     pub fn stop_acknowledging(&self) {
         self.shared
             .stopped_acknowledging
@@ -235,7 +235,7 @@ impl PeerForwarder {
             tracing::error!(
                 node = node.0,
                 %closed,
-                "cannot start the forwarding task; messages to this node stay queued"
+                "cannot start the task that forwards stanzas to another node; they stay queued"
             );
         }
         forwarder.push(Arc::clone(&queue));

@@ -37,7 +37,7 @@ pub(super) struct PeerInbox {
     pub(super) receive_state: Arc<PeerReceiveState>,
 }
 
-/// The task that passes the messages from one peer process to this node's homes.
+/// The task that passes the messages from one process of another node to this node's accounts and rooms.
 struct PeerMessageDispatcher {
     from: NodeId,
     receive_state: Arc<PeerReceiveState>,
@@ -205,7 +205,7 @@ impl PeerMessageDispatcher {
                         node = self.from.0,
                         number,
                         %error,
-                        "dropped a peer message that cannot be decoded"
+                        "cannot decode a message from another node; any stanzas in it are lost"
                     );
                     self.metrics.unreadable.increment();
                 }

@@ -68,7 +68,7 @@ impl ClusterView {
         if part == 0 {
             self.table.sweep_rooms();
         }
-        // If the account's home survived, it has already sent the session's unavailable presence.
+        // If the node that owns the account survived, it has already sent the session's unavailable presence.
         let untold = over.filter(|it| it.lost_home);
         let here = untold.filter(|it| self.table.hashed_home(&it.account) == Some(self.own));
         here.filter_map(|it| it.account.with_resource(&it.route.resource).ok())
@@ -195,7 +195,7 @@ impl ClusterView {
             return self.sessions_service.arriving.remove(id);
         }
         // The sending node took too long to commit the move.
-        tracing::error!(session = %session.jid, "the saved state of an incoming session has expired; the session ends");
+        tracing::error!(session = %session.jid, "moving a session here from another node took too long, and its saved state has expired; the session ends");
         self.released(&session);
     }
 

@@ -1,8 +1,8 @@
-//! Gives this node's sessions access to account homes on any node.
+//! Connects this node's sessions to their account's *home*: the actor, on any node, that handles its stanzas.
 //!
-//! A session calls the local actor for its account (a *shard*), which routes to the home. Only resource binding goes
-//! through the Raft log first (RFC 6120 §7.7.2.2). Log order decides which session gets a resource, and a displaced
-//! session stops before its replacement starts.
+//! A session calls the local *shard* (one actor per worker thread) that its account belongs to, and the shard forwards
+//! to the home. Only resource binding goes through the Raft log first (RFC 6120 §7.7.2.2). Log order decides which
+//! session gets a resource, and a displaced session stops before its replacement starts.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub enum ResourceConflictPolicy {
     Rename,
 }
 
-/// The homes of all accounts, for the sessions of this node.
+/// Lets this node's sessions reach the actor of their account, on whichever node it runs.
 #[derive(Clone, Debug)]
 pub struct ClusterAccountHomes {
     view: Arc<ClusterView>,
@@ -80,8 +80,8 @@ impl ClusterAccountHomes {
         if bound.is_err() {
             self.release_resource(&key);
         } else if self.view.displaced_ref(&key).is_some() {
-            // A newer session has claimed this resource. Close this session directly, because the home ignores a close
-            // request that arrives before the bind.
+            // A newer session has claimed this resource. Close this session directly, because the account's actor
+            // ignores a close request that arrives before the bind.
             port.close(SessionCloseReason::Conflict);
         }
         bound.map_err(|BindRefused(error)| error)
@@ -132,7 +132,7 @@ impl ClusterAccountHomes {
                     tracing::warn!(
                         account = %request.account,
                         %error,
-                        "resource binding failed: the cluster did not commit it"
+                        "a client's login fails: the cluster did not confirm its resource binding"
                     );
                     // The bind may have been committed despite the error, so release the resource.
                     self.release_resource(&key);

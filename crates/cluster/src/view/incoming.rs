@@ -1,4 +1,4 @@
-//! Saved sessions that are moving to this node, held until the log confirms the move.
+//! Serialised sessions that are moving to this node, held until their move is committed to the Raft log.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use tokio::time::Instant;
 /// Maximum total size of the saved sessions that are moving to this node. Beyond it, further transfers are refused.
 const MAX_BYTES: usize = 256 << 20;
 
-/// How long an incoming session's saved state is held. If the move is not committed by then, it is assumed to have
-/// failed.
+/// How long the saved state of a session that is moving to this node is held. If the move is not committed by then, it
+/// is assumed to have failed.
 const EXPIRY: Duration = Duration::from_secs(300);
 
 /// The saved sessions that are moving to this node.

@@ -1,4 +1,4 @@
-//! The cluster as this node's homes and sessions see it.
+//! The cluster as seen by this node's sessions and *homes* (the actors that each handle one account or room).
 //!
 //! * [`ClusterView`] connects homes to other nodes: it looks up homes in the routing table and queues peer messages;
 //! * [`ClusterAccountHomes`] connects sessions to homes: the log grants a resource before the home binds it, and frees it
@@ -49,7 +49,7 @@ pub struct ClusterViewDependencies {
     pub member: MemberId,
     /// The id under which this node process is registered in the cluster.
     pub run: NodeProcessId,
-    /// The base of the fencing tokens with which homes write to the store. It exceeds all tokens of earlier clusters.
+    /// The base of the fencing tokens for store writes of accounts and rooms. Exceeds all tokens of earlier clusters.
     pub first_epoch: u64,
     /// This node's copy of the routing table.
     pub table: Arc<ClusterRoutingTable>,
@@ -63,7 +63,7 @@ pub struct ClusterViewDependencies {
     pub sessions_service: SessionTransferService,
 }
 
-/// Locates homes and sessions in the cluster, and sends messages to them.
+/// Finds the node that owns an account or room, or hosts a session, and sends messages to that node.
 #[derive(Debug)]
 pub struct ClusterView {
     own: MemberId,
@@ -99,7 +99,7 @@ impl ClusterView {
         })
     }
 
-    /// Starts delivering peer messages and routing table events to this node's homes and services.
+    /// Starts delivering other nodes' messages and routing table events to this node's accounts, rooms and services.
     ///
     /// # Errors
     /// When the node is being stopped.

@@ -196,7 +196,7 @@ impl ClusterSessionTransfer {
             tracing::info!(
                 session = %session.jid,
                 %status,
-                "the target node did not accept the session; it stays on this node"
+                "cannot move a session: the other node did not accept it; the session stays on this node"
             );
             return Err(SessionMoveError::NotMoved);
         }
@@ -281,7 +281,7 @@ impl SessionRestorePeers for ClusterSessionTransfer {
             let change = RouteChange::Bind(named.clone(), OnResourceConflict::Yield);
             let outcome = proposals.change(change).await;
             if let Err(error) = &outcome {
-                tracing::warn!(session = %session.jid, %error, "cannot register a restored session with the cluster");
+                tracing::warn!(session = %session.jid, %error, "cannot register a session saved at shutdown with the cluster; its client must log in again");
                 // The bind may have been committed despite the error, so release the resource.
                 proposals.propose_in_background(RouteChange::Unbind(named));
             }

@@ -75,7 +75,7 @@ impl SessionTransferService {
         Ok(GiveResponse { given, handled })
     }
 
-    /// Stores an incoming saved session until the log confirms its move.
+    /// Holds the saved state of a session that is moving to this node, until the move is committed to the Raft log.
     ///
     /// # Errors
     /// When too many sessions are arriving, or the request is invalid.

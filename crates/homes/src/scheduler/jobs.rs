@@ -1,4 +1,4 @@
-//! The jobs that the store is running for one home, and the steps that wait for them.
+//! The running store jobs of one account, room or pubsub service, and the *steps* (writes and actions) awaiting them.
 //!
 //! Jobs that only append run concurrently: the message log takes them in order, and one sync may cover several. Any
 //! other job starts when all of those are done, so a read sees every earlier write.
@@ -10,7 +10,7 @@ use super::{FinishedJob, ScheduledStep};
 /// Maximum concurrent store jobs of one home. Later inputs wait, and are then batched into one job.
 const MAX_JOBS: usize = 4;
 
-/// The running jobs, oldest first.
+/// The running store jobs of one account, room or pubsub service, oldest first.
 #[derive(Debug)]
 pub(super) struct RunningJobs<S, A> {
     running: VecDeque<RunningJob<S, A>>,

@@ -1,4 +1,4 @@
-//! Schedules the loading, store writes and outgoing stanzas of a home, for accounts, rooms and pubsub alike. No I/O.
+//! Schedules the loading, store writes and outgoing stanzas of a *home*: one account, room or pubsub service. No I/O.
 //!
 //! A home is *opening*, *open* with or without running store jobs, or *leaving*. The actor that runs it works in
 //! *turns*, each a batch of inputs:

@@ -1,4 +1,4 @@
-//! The homes of a service's entities on this node: one actor for each room or pubsub domain in use.
+//! The *homes* of rooms or pubsub domains on this node: one actor for each room or pubsub domain in use.
 
 mod actor;
 mod entity;

@@ -1,5 +1,5 @@
-//! Keeps stanzas in order while their recipient's home moves: holds back new ones, gets the unprocessed ones back from
-//! the former node, and sends both to the new node.
+//! Keeps stanzas in order while another node takes over their room or domain: holds back new ones, gets unprocessed
+//! ones back from the former node, and sends both to the new node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,7 +103,7 @@ impl ServiceRouter {
         let spawned = self.deps.scope.spawn("service-outboxes", task);
         state.is_watched = spawned.is_ok();
         if let Err(error) = spawned {
-            tracing::warn!(%error, "cannot start the resend task; stanzas for a moved home are held until the next stanza is sent");
+            tracing::warn!(%error, "cannot start resending stanzas for a room or domain that moved to another node; they are held until the next stanza is sent");
         }
     }
 

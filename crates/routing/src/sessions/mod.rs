@@ -24,7 +24,7 @@ use crate::members::{ClusterMembers, NodeProcessId};
 /// Number of partitions of the session table. No stored or wire format depends on it.
 pub(crate) const SHARDS: usize = 1024;
 
-/// Maximum number of sessions of one account across all nodes. Homes enforce a lower limit of their own.
+/// Maximum number of sessions of one account across all nodes. The account's actor enforces a lower limit of its own.
 pub const MAX_SESSIONS_OF_ACCOUNT: usize = 1000;
 
 /// A cluster-wide reference to a session.
@@ -56,7 +56,7 @@ pub struct DeadNodeSession {
     pub account: BareJid,
     /// The session's removed entry in the routing table.
     pub route: SessionRoute,
-    /// Whether the account's home died too. If so, no home is left to send the session's unavailable presence.
+    /// Whether the node that owned the account died too. If so, it cannot send the session's unavailable presence.
     pub lost_home: bool,
 }
 

@@ -194,7 +194,7 @@ impl UnpersistedConfirmations {
     ) {
         let noted = log.confirm(&account, self.rows.clone()).await;
         if let Err(error) = &noted {
-            tracing::warn!(%account, %error, "cannot persist delivery confirmations in the message log; will retry");
+            tracing::warn!(%account, %error, "cannot record in the message log which messages a client has received; will retry");
         }
         let is_noted = noted.is_ok();
         if is_noted == self.is_retry {

@@ -1,5 +1,5 @@
-//! The accounts whose home is on this node. `work` runs their inputs, `perform` their actions, and `loading` opens
-//! them.
+//! The accounts that this node owns. `work` handles their inputs, `perform` carries out their actions, and `loading`
+//! reads them from the store.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};

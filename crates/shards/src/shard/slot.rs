@@ -1,4 +1,4 @@
-//! The home of an account on this node.
+//! An account's *home* on this node: its state in memory, and the scheduling of its stanzas and store writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

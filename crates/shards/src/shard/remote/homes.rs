@@ -1,4 +1,4 @@
-//! Sends inputs to account homes on other nodes, and keeps them in order while those homes move.
+//! Sends inputs to an account's *home* (its actor) on another node, and keeps them in order while that home moves.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Closes homes that move to another node, and returns their unprocessed inputs to the senders.
+//! Closes an account's *home* (its actor) when it moves to another node, and sends unprocessed inputs back to senders.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Local sessions whose homes are on other nodes, and sessions that move to or from this node.
+//! Local sessions whose account's *home* (its actor) is on another node, and sessions that move to or from this node.
 
 use rookery_accounts::{AccountHome, AccountInput, InputOrigin, QueuedInput};
 use rookery_delivery::{

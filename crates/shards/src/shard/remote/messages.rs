@@ -1,4 +1,4 @@
-//! Converts account inputs to peer messages for remote homes, and back.
+//! Converts the inputs of an account to messages for the node that owns the account, and back.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;

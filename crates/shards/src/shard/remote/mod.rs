@@ -1,7 +1,7 @@
-//! Accounts whose homes are on other nodes, and homes here whose accounts have sessions elsewhere.
+//! Handles sessions and stanzas that are on another node than their account's *home*, the actor for its stanzas.
 //!
-//! On each node, one shard handles all traffic of an account. If the home is on another node, the shard forwards the
-//! stanzas from and to the account there. A single node uses none of this.
+//! On each node, one *shard* (a worker thread's actor) handles all traffic of an account. If the home is on another
+//! node, the shard forwards the stanzas from and to the account there. A single node uses none of this.
 //!
 //! **A home that has moved** returns its unprocessed inputs. The sender waits for them, and resends them to the next
 //! home ahead of newer ones, so the order from one node to one account never changes. `homes` is the sender's side,

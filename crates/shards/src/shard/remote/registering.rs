@@ -1,4 +1,4 @@
-//! Registers an account's sessions, from all nodes, with its new home.
+//! Registers an account's sessions, from all nodes, with its *home* (its actor) after that has moved to a new node.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! A home's handle to a session on another node.
+//! The handle through which an account's actor delivers to a session on another node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

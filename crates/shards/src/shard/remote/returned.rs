@@ -1,4 +1,4 @@
-//! Handles peer messages that came back because their node is down or is no longer the home.
+//! Handles messages that another node did not process, because it is down or no longer owns their account.
 
 use rookery_accounts::{self as account, AccountInput, InputOrigin};
 use rookery_delivery::{

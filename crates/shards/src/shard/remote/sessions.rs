@@ -1,4 +1,4 @@
-//! Sessions that are on other nodes and have their homes on this node.
+//! Sessions on other nodes whose account's *home* (the actor that handles its stanzas) is on this node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Sessions that move between nodes, or whose homes do.
+//! Sessions that move between nodes, or whose account's *home* (the actor that handles its stanzas) does.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A shard's entry for one session: its handle, pending deliveries and cached state.
+//! What the actor that runs an account keeps for each of its sessions: a handle, pending deliveries and cached state.
 
 use std::collections::VecDeque;
 use std::fmt;
