@@ -99,7 +99,7 @@ impl CertificateRenewalTask {
         self.challenges.clone()
     }
 
-    /// Keeps a certificate for the current `names` valid. Never returns.
+    /// Orders and renews the certificate for the DNS names that `names` currently returns. Never returns.
     pub async fn run(mut self, names: impl Fn() -> Vec<String>) -> ! {
         loop {
             self.step(names()).await;
@@ -123,7 +123,7 @@ impl CertificateRenewalTask {
 
     async fn renew(&mut self) {
         let (names, directory) = (self.names.join(","), self.config.directory.clone());
-        tracing::info!(names, directory, "ordering a certificate");
+        tracing::info!(names, directory, "ordering a certificate from the ACME CA");
         let (result, retry_after) = match self.client() {
             Ok(client) => (self.order(&client).await, client.retry_after()),
             Err(error) => (Err(error), None),
@@ -133,7 +133,7 @@ impl CertificateRenewalTask {
                 self.certificates.reload();
                 self.schedule.record_issued(self.now(), lifetime.as_secs());
                 if let Err(error) = self.store_due_time() {
-                    tracing::error!(%error, "cannot save the renewal time; a restart will order another certificate");
+                    tracing::error!(%error, "cannot save when the new ACME certificate is due for renewal; after a restart, the server orders another one");
                 }
                 self.orders.of(AcmeOrderOutcome::Issued).increment();
                 let days = lifetime.as_secs() / 86_400;
@@ -149,8 +149,11 @@ impl CertificateRenewalTask {
     }
 
     async fn order(&self, client: &AcmeClient) -> Result<IssuedCertificate, AcmeError> {
-        // Save the renewal time before ordering, so that an unwritable directory wastes none of the CA's rate limit.
-        // After a change of CA, this also keeps the old certificate due for renewal once the account file is replaced.
+        // Save the renewal time before ordering. If the directory is unwritable, this fails before an order has
+        // counted against the CA's rate limit.
+        //
+        // The saved time also matters after a change of CA. The order replaces the account file, after which only that
+        // time shows that the old certificate is due for renewal.
         self.store_due_time()?;
         let current = self.current();
         let pem = client.order(&self.names, current.as_ref(), &self.challenges);
@@ -169,7 +172,7 @@ impl CertificateRenewalTask {
         };
         let window = window.unwrap_or_else(|error| {
             let directory = &self.config.directory;
-            tracing::warn!(%error, directory, "cannot fetch ACME renewal information; renewal time unchanged");
+            tracing::warn!(%error, directory, "cannot ask the ACME CA when to renew the certificate; it is renewed at the time already planned");
             None
         });
         tracing::debug!(?window, "ACME renewal information");

@@ -41,7 +41,8 @@ impl RenewalSchedule {
         self.renew_at
     }
 
-    /// Sets the renewal time after the certificate's DNS names have changed. A wait after failed orders still applies.
+    /// Sets the renewal time after the certificate's DNS names have changed. The back-off after a failed order still
+    /// applies.
     pub(super) fn set_due(&mut self, renew_at: u64) {
         self.renew_at = renew_at;
     }
@@ -59,8 +60,8 @@ impl RenewalSchedule {
         }
     }
 
-    /// Schedules the renewal of a new certificate. Its lifetime is counted from `now`, not from its own dates, so that
-    /// a wrong clock cannot cause a loop of orders.
+    /// Schedules the renewal of a new certificate. Its lifetime is counted from `now`, not from the dates in it.
+    /// Otherwise a wrong system clock could make every new certificate seem due, and cause endless orders.
     pub(super) fn record_issued(&mut self, now: u64, lifetime: u64) {
         *self = Self {
             renew_at: now + lifetime / 3 * 2,

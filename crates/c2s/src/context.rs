@@ -20,7 +20,7 @@ use crate::service::C2sStreamFeatureProvider;
 /// Settings and services shared by all client connections of a node.
 #[derive(Debug)]
 pub(crate) struct ClientConnectionContext {
-    /// The worker threads. `homes` refers to the thread of an account's home by its index in this list.
+    /// The worker threads. `homes` identifies the thread that runs an account's actor by its index in this list.
     pub(crate) arbiters: Vec<ArbiterHandle>,
     pub(crate) admission: ConnectionAdmission,
     pub(crate) login_limit: ConcurrentLoginLimit,
@@ -29,7 +29,7 @@ pub(crate) struct ClientConnectionContext {
     /// Signals that the node is draining.
     pub(crate) drain: DrainSignal,
     pub(crate) homes: Arc<dyn AccountHomes>,
-    /// The node's cluster lease. Clients are served only while it is valid.
+    /// The node's time-limited permission from the cluster quorum to serve. Clients are served only while it is valid.
     pub(crate) lease: Lease,
     pub(crate) metrics: C2sMetrics,
     /// Limits the CPU time of unauthenticated connections.

@@ -50,7 +50,8 @@ pub(crate) type HandshakeReadTurn = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
 struct HandshakeCpuAllowance {
-    /// Admits one TLS key exchange at a time to the wait for CPU time in `remaining`, so that cheaper reads go first.
+    /// Lets only one TLS key exchange at a time wait for CPU time. The others queue here, so that cheaper reads can
+    /// overtake them.
     key_exchange_queue: Semaphore,
     /// CPU time that unauthenticated connections may still use in this event loop pass, counted in small socket reads.
     remaining: Semaphore,
@@ -61,8 +62,8 @@ struct HandshakeCpuAllowance {
     is_exhausted: AtomicBool,
 }
 
-/// Actor on each worker thread that grants unauthenticated connections new CPU time, one event loop pass after they
-/// have used theirs up.
+/// The actor that refills the CPU allowance of a worker thread's unauthenticated connections. It does so one event
+/// loop pass after the allowance was used up.
 struct HandshakeCpuRefillActor(Arc<HandshakeCpuAllowance>);
 
 // === impl HandshakeScheduler ===
@@ -159,8 +160,8 @@ impl HandshakeCpuAllowance {
         }
     }
 
-    /// Deducts one socket read from the CPU time of unauthenticated connections. If none remains, asks for more in the
-    /// next event loop pass, because other connections may be waiting.
+    /// Deducts the cost of one socket read from the CPU allowance. If that uses the allowance up, requests a refill
+    /// for the next event loop pass, because other connections may be waiting.
     fn consume(&self, permit: SemaphorePermit<'_>) {
         self.used.fetch_add(permit.num_permits(), Ordering::Relaxed);
         permit.forget();

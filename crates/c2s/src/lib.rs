@@ -67,7 +67,7 @@ pub struct C2sConfig {
 
 /// Dependencies of the client listeners.
 pub struct C2sDependencies {
-    /// The worker threads. `homes` refers to the thread of an account's home by its index in this list.
+    /// The worker threads. `homes` identifies the thread that runs an account's actor by its index in this list.
     pub arbiters: Vec<ArbiterHandle>,
     /// Authenticates clients with SASL.
     pub authenticator: Authenticator,
@@ -77,13 +77,13 @@ pub struct C2sDependencies {
     pub clock: Clock,
     /// The enabled server features, which add their own stream features.
     pub features: InstalledFeatures,
-    /// The account homes, which bind sessions.
+    /// Access to each account's actor (its *home*), which binds the account's sessions.
     pub homes: Arc<dyn AccountHomes>,
-    /// Transfers sessions between nodes, if that is available.
+    /// Moves sessions between cluster nodes; `None` if this server cannot do that.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
     /// The served hosts.
     pub hosts: VirtualHosts,
-    /// The node's cluster lease. Clients are served only while it is valid.
+    /// The node's time-limited permission from the cluster quorum to serve. Clients are served only while it is valid.
     pub lease: Lease,
     /// The host to use when a stream header names none.
     pub default_host: String,

@@ -186,8 +186,8 @@ impl ClientAcceptLoop {
         socket.into_std()?.write_all(&stream_error)
     }
 
-    /// Passes the socket to the next worker thread, round-robin. After authentication, the connection migrates to the
-    /// thread of its account's home.
+    /// Passes the socket to the next worker thread, round-robin. After authentication, the connection moves to the
+    /// thread that runs its account's actor.
     fn dispatch_to_thread(
         &self,
         socket: TcpStream,

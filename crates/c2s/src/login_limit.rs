@@ -14,7 +14,7 @@ pub(crate) struct ConcurrentLoginLimit {
     waits: Counter,
 }
 
-/// Permit for one login, held from accept until the connection authenticates or closes.
+/// One slot in the limit on concurrent logins. A connection holds it from accept until it authenticates or closes.
 #[derive(Debug)]
 pub(crate) struct LoginPermit {
     in_progress: Gauge,

@@ -96,7 +96,7 @@ pub struct C2sMetrics {
     pub handshake_seconds: HistogramFamily<ClientListenerKind>,
     /// Time from accepting a connection to binding its resource.
     pub login_seconds: HistogramFamily<SaslProfile>,
-    /// Time from a read until its stanzas are passed to the session.
+    /// Time from reading a client's stanzas from the socket until they are passed to the session.
     pub processing_seconds: Histogram,
 }
 

@@ -112,7 +112,8 @@ impl ClientOutputQueue {
         }
     }
 
-    /// Sets the queued stanzas aside unsent, so that a slow client gets the stream error without reading them first.
+    /// Takes the unsent stanzas out of the queue. A slow client then gets the stream error at once, instead of having
+    /// to read all those stanzas first.
     ///
     /// [`undelivered`](Self::undelivered) returns them. Stream-level output, such as acknowledgements (XEP-0198 §4),
     /// stays queued.
@@ -146,8 +147,8 @@ impl ClientOutputItem {
         }
     }
 
-    /// The stanza that the session must get back if this item is never sent. `None` for stream-level output, and for a
-    /// stanza of which the session has a copy.
+    /// The stanza to hand back to the session if this item is never sent. `None` for stream-level output, and if the
+    /// session has kept its own copy of the stanza.
     pub(crate) fn delivery(self) -> Option<SessionDelivery> {
         match self {
             Self::Delivery(delivery) => Some(delivery),

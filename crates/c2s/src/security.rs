@@ -23,7 +23,7 @@ label! {
     }
 }
 
-/// Placeholder TLS version for streams over HTTPS, where a proxy may have terminated TLS.
+/// Stands in for the TLS version of WebSocket and BOSH streams. The real one is unknown if a proxy terminated TLS.
 pub(crate) const HTTPS: &str = "https";
 
 /// Gauges that count sessions by TLS version, SASL mechanism and channel binding.

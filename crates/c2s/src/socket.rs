@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Number of bytes read ahead from a pipe to test whether it is readable.
+/// How many bytes are read ahead from the in-memory pipe to the HTTP listener, to test whether it is readable.
 const READ_AHEAD_BYTES: usize = 4096;
 
 /// A client's socket that is registered with a worker thread's event loop.

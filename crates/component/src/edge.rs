@@ -30,7 +30,7 @@ pub(crate) struct ComponentListenerContext {
     pub(crate) drain: DrainSignal,
     /// The node's time-limited permission from the cluster quorum to serve. Without it, components must disconnect.
     pub(crate) lease: Lease,
-    /// Receives inbound stanzas for routing.
+    /// Takes the stanzas received from components, and routes them to their recipients.
     pub(crate) inlet: Arc<dyn ServiceStanzaSink>,
     /// The limit on stanzas and bytes from one component that may be in processing at once.
     pub(crate) in_flight: TrafficLoad,

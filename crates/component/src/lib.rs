@@ -8,8 +8,8 @@
 //! * `queue`: a component's outgoing queue, as a pure state machine; `components`: the registry;
 //! * `listener`, `connection`: the I/O.
 //!
-//! This crate knows neither accounts nor routing. It reaches the homes through the traits
-//! [`Service`](rookery_delivery::DomainService) and [`ServiceStanzaSink`].
+//! This crate knows neither accounts nor routing. It exchanges stanzas with the rest of the server through the traits
+//! [`DomainService`](rookery_delivery::DomainService) and [`ServiceStanzaSink`].
 
 mod components;
 mod config;
@@ -55,7 +55,7 @@ pub struct ComponentListenerDependencies {
     pub components: ComponentRegistry,
     /// The node's time-limited permission from the cluster quorum to serve. Without it, components must disconnect.
     pub lease: Lease,
-    /// Receives inbound stanzas for routing.
+    /// Takes the stanzas received from components, and routes them to their recipients.
     pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The task scope that runs the accept loops.
     pub scope: TaskScope,

@@ -35,7 +35,7 @@ label! {
 }
 
 label! {
-    /// Why a stanza was returned to its sender.
+    /// Why a stanza for a component was bounced to its sender.
     pub(crate) enum ComponentBounceReason("reason") {
         /// The component is not connected.
         Absent = "absent",

@@ -17,7 +17,7 @@ const MAX_THREADS: usize = 1024;
 /// The lowest allowed limit on concurrent logins; with less, a few slow clients could block all other logins.
 const MIN_CONCURRENT_LOGINS: usize = 16;
 
-/// Maximum shutdown grace period. A load balancer that needs longer is not checking readiness.
+/// Maximum of `shutdown.grace_seconds`. A load balancer that checks readiness notices a shutdown sooner than this.
 const MAX_GRACE_SECONDS: u64 = 300;
 
 /// Returns the key and description of every problem.
@@ -313,7 +313,7 @@ impl ConfigValidator {
         self.add_keyed_error(config.uploads.validate(is_cluster).err());
     }
 
-    /// An error whose message begins with its key: `auth.retries must be …`, `log.level: …`.
+    /// Records an error whose message already begins with its key, such as `auth.retries must be …` or `log.level: …`.
     fn add_keyed_error(&mut self, error: Option<impl ToString>) {
         let Some(message) = error.map(|error| error.to_string()) else {
             return;

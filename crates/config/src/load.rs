@@ -136,7 +136,7 @@ impl ConfigSources {
 
 impl fmt::Debug for ConfigSources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Variables may hold secrets.
+        // Leave the environment variables out of the `Debug` output, because they may hold secrets.
         let file = &self.file;
         f.debug_struct("ConfigSources")
             .field("file", file)

@@ -59,7 +59,7 @@ pub fn decode(bytes: &[u8], named: Option<&'static Encoding>) -> Result<String, 
     }
 }
 
-/// Reads the first line, and no further if possible: the writer may leave the pipe open.
+/// Reads the first line. Avoids reading further, which would block if the input is a pipe that its writer keeps open.
 pub fn first_line(from: &mut impl BufRead) -> io::Result<String> {
     let mut bytes = Vec::new();
     from.read_until(b'\n', &mut bytes)?;

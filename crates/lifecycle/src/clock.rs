@@ -115,8 +115,8 @@ impl ClockState {
             .store(elapsed.saturating_add(CHECK_INTERVAL_MS), Relaxed);
         let before = self.epoch.load(Relaxed);
         let now = millis((self.source)());
-        // Read twice and compare: a thread that is preempted between reading the system and monotonic clocks sees a
-        // false jump, but not the same one twice.
+        // Confirm the jump with a second reading. A thread that is preempted between reading the system clock and the
+        // monotonic clock sees a false jump, but will not see the same one twice.
         let again = millis((self.source)());
         if now.abs_diff(before) < JUMP_THRESHOLD_MS || now.abs_diff(again) >= JUMP_THRESHOLD_MS {
             return;

@@ -82,7 +82,7 @@ pub async fn handle_accept(
         Err(error) if is_connection_error(&error) => return None,
         Err(error) => error,
     };
-    tracing::error!(listener = name, %error, "accepting connections failed");
+    tracing::error!(listener = name, %error, "accepting connections failed; the listener retries after a short pause");
     tokio::time::sleep(ACCEPT_BACKOFF).await;
     None
 }

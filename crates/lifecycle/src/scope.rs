@@ -16,7 +16,7 @@ pub enum TaskSpawnError {
     #[error("the task scope is closed")]
     Ended,
     /// The scope has reached its task limit.
-    #[error("cannot start a task: the task scope has reached its task limit")]
+    #[error("cannot start a background task: too many tasks of its kind are already running")]
     Full,
 }
 
@@ -132,7 +132,7 @@ impl TaskScope {
             tracing::info!(
                 scope = self.name,
                 running = self.running(),
-                "cancelling tasks that outlasted the grace period"
+                "background tasks did not finish in time at shutdown; cancelling them"
             );
         }
         self.cancelled.cancel();

@@ -51,11 +51,12 @@ impl TokenBucket {
 
     /// Spends tokens, overdrawing the bucket if necessary, and returns how long the caller must pause.
     ///
-    /// If the caller pauses as told, its total stays within the burst size plus the refill, plus the tokens of one
-    /// call.
+    /// If the caller always pauses for the returned time, it spends at most the burst size, plus the tokens refilled
+    /// over time, plus the tokens of one call.
     pub fn spend(&mut self, rate: RefillRate, tokens: usize, now: Instant) -> Option<Duration> {
         let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
-        // The burst may have been lowered since the last call.
+        // Cap the remaining tokens at the burst size, which a configuration reload may have lowered since the last
+        // call.
         self.left = self.left.min(rate.burst.into()).saturating_sub(tokens);
         if self.left >= 0 {
             return None;

@@ -7,8 +7,8 @@ use tokio::time::MissedTickBehavior;
 use crate::drain::DrainSignal;
 use crate::scope::{TaskScope, TaskSpawnError};
 
-/// Poll interval. Comparing contents detects every kind of change: writes in place, renames, and the swap of a
-/// Kubernetes volume's `..data` link.
+/// How often watched files are checked. Comparing their contents detects every kind of change: writes in place,
+/// renames, and the swap of a Kubernetes volume's `..data` link.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts a task that periodically calls `look` to check files for changes. `look` may block.
@@ -29,7 +29,7 @@ pub fn watch_files(
                 _ = ticks.tick() => {}
             }
             if let Err(error) = tokio::task::spawn_blocking(look.clone()).await {
-                tracing::error!(task, %error, "files could not be checked for changes");
+                tracing::error!(task, %error, "cannot check configuration, certificate or block list files for changes; retrying shortly");
             }
         }
     })

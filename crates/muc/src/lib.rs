@@ -1,7 +1,7 @@
 //! XEP-0045: Multi-User Chat.
 //!
 //! * [`room`]: a room as a pure state machine, one file for each concern;
-//! * `home`: a room's writes, and the output that is held back until they are durable;
+//! * `home`: the state of the actor that owns a room: its store writes, and the output that waits for them;
 //! * [`MucService`]: the service, whose rooms are actors.
 //!
 //! This crate knows neither accounts nor the routing table; it uses them through the traits of `rookery_delivery`.

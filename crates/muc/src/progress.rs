@@ -1,20 +1,20 @@
-//! Tracks the timestamp up to which all of a room's stanzas have been delivered. After a crash, the room's next home
-//! resends only newer messages.
+//! Tracks the timestamp up to which all of a room's stanzas have been delivered. After a crash, the node that loads
+//! the room next resends only newer messages.
 
 use std::collections::VecDeque;
 
 use rookery_delivery::InFlightCounter;
 
-/// A room counts its undelivered stanzas per time period, for at most this many periods. With that many outstanding,
-/// the current period is extended instead of starting a new one.
+/// Maximum number of time periods for which a room counts its undelivered stanzas separately. Once this many periods
+/// have undelivered stanzas, the room extends the current period instead of starting a new one.
 const MAX_PERIODS: usize = 8;
 
 /// Tracks which of the stanzas that a room has sent to its occupants have been delivered.
 #[derive(Debug)]
 pub(crate) struct RoomDeliveryProgress {
-    /// Counts the undelivered stanzas that the room has sent since its delivery progress was last computed.
+    /// Counts the undelivered stanzas of the current period, which began when the room last computed its progress.
     current: InFlightCounter,
-    /// Timestamp of the last input whose resulting stanzas were sent.
+    /// Timestamp of the last incoming stanza for which the room has sent its resulting stanzas.
     sent_until: u64,
     /// Earlier time periods that still have undelivered stanzas, each with its end timestamp.
     periods: VecDeque<(u64, InFlightCounter)>,
@@ -44,7 +44,8 @@ impl RoomDeliveryProgress {
         self.sent_until
     }
 
-    /// Returns the timestamp up to which all of the room's stanzas are delivered. Later sends count in a new period.
+    /// Returns the timestamp up to which all of the room's stanzas are delivered. Stanzas that the room sends after
+    /// this call are counted in a new time period.
     pub(crate) fn settled_until(&mut self) -> u64 {
         if self.periods.len() < MAX_PERIODS {
             let period = (self.sent_until, std::mem::take(&mut self.current));

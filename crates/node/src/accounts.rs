@@ -42,7 +42,8 @@ impl AccountDependencies<'_> {
     pub fn authenticator(&self) -> Authenticator {
         let services = AuthenticatorDependencies {
             store: self.stores.store(),
-            // Password hashing uses only this scope's blocking threads. The authenticator limits concurrent hashes.
+            // The task limit can be 1, because password hashing uses only the blocking threads of this scope's
+            // runtime. The authenticator itself limits how many hashes run at once.
             scope: TaskScope::new("auth", self.runtime.clone(), 1),
             clock: Clock::system(),
             registry: self.registry.clone(),

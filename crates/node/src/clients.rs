@@ -18,8 +18,8 @@ use rookery_config::RookeryConfig;
 /// File descriptors reserved for the store, message log, components, operators and other nodes.
 const RESERVED_FILES: u64 = 512;
 
-/// What client sessions need from the node: the account homes, session transfer between nodes, and the node's lease
-/// (its time-limited permission to serve).
+/// What client sessions need from the node: access to the accounts' actors, session transfer between nodes, and the
+/// node's lease (its time-limited permission to serve).
 pub(crate) type SessionDependencies = (
     Arc<dyn AccountHomes>,
     Option<Arc<dyn SessionTransfer>>,

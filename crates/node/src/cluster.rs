@@ -34,9 +34,10 @@ const EVENT_QUEUE_CAPACITY: usize = 4096;
 /// Timeout for announcing that this node stops. Without the announcement, the other nodes detect the stop themselves.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a joining node has to start serving, counted from its registration by a quorum. After that it exits.
+/// How long a joining node has to start serving. The time starts when the cluster registers the node. A node that
+/// misses this deadline exits.
 ///
-/// Must outlast stale DNS caches, since nodes of the previous release find each other by DNS only.
+/// It must be longer than DNS answers are cached, because nodes of the previous release find each other only by DNS.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// This node's cluster membership.
@@ -44,7 +45,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct ClusterMembership {
     /// This node's Raft member.
     pub(crate) node: Arc<ClusterNode>,
-    /// The placement of homes and sessions across the nodes.
+    /// This node's view of which node hosts each account, room and session.
     view: Arc<ClusterView>,
     scope: TaskScope,
 }
@@ -83,7 +84,8 @@ impl ClusterMembership {
         stores: &OpenedStores,
         certificates: &CertificateStore,
     ) -> Result<Option<(Self, AppliedEntryReceiver)>, NodeError> {
-        // Only a store that nodes can share has claims. Validation rejects a cluster on any other store.
+        // `claims` holds the values through which nodes form a cluster. Only a store that nodes can share has them,
+        // and configuration validation rejects a cluster on any other store.
         let Some(claims) = stores.claims() else {
             return Ok(None);
         };
@@ -91,8 +93,8 @@ impl ClusterMembership {
             if let Some(cluster) = rookery_cluster::cluster_of(&*claims).await {
                 tracing::warn!(
                     cluster,
-                    "the store belongs to a cluster, but this node is standalone: if other nodes use it, \
-                     messages are lost; set cluster.listen"
+                    "the store belongs to a cluster, but this node is configured as standalone: if other nodes use the \
+                     same store, messages are lost; set cluster.listen to join the cluster"
                 );
             }
             return Ok(None);
@@ -136,12 +138,12 @@ impl ClusterMembership {
         context.scopes.cluster.spawn("join", join)?;
         let ended = rookery_lifecycle::TaskSpawnError::Ended;
         let (cluster, events) = joined.await.unwrap_or(Err(ended.into()))?;
-        // With a shared secret, a login token issued by one node is valid on all.
+        // Adopt the cluster's secret, so that a login token issued by one node is valid on all nodes.
         context.directory.replace_secret(&cluster.node.secret().0)?;
         Ok(Some((cluster, events)))
     }
 
-    /// The interface through which this node's homes reach the other nodes.
+    /// The interface through which this node's accounts, rooms and other services reach the other nodes.
     pub(crate) fn nodes(&self) -> Arc<dyn ClusterNodes> {
         self.view.clone()
     }
@@ -156,7 +158,8 @@ impl ClusterMembership {
         self.view.clone()
     }
 
-    /// Connects the local homes to the cluster, and returns the cluster-wide `AccountHomes` for sessions.
+    /// Connects this node's account actors to the cluster. Returns the interface through which sessions reach an
+    /// account's actor on any node.
     pub(crate) fn open(
         &self,
         router: &AccountRouter,
@@ -223,14 +226,15 @@ impl ClusterMembership {
 
     /// Announces to the other nodes that this process stops, and leaves the cluster.
     pub(crate) async fn leave(&self) {
-        // Step down again: since the drain began, another node may have left or have made this node the leader.
+        // Give up the Raft leadership once more. The drain has already done so, but another node may since have left
+        // or have made this node the leader.
         if self.node.has_leader() {
             self.node.step_down().await;
         }
         let down = RoutingCommand::Down(self.node.run_id());
         let told = tokio::time::timeout(LEAVE_TIMEOUT, self.node.propose(&down)).await;
         if !matches!(told, Ok(Ok(_))) {
-            tracing::info!("could not announce this node's shutdown to the cluster");
+            tracing::info!("could not announce this node's shutdown to the cluster; the other nodes will detect it themselves");
         }
         self.node.stop().await;
         self.scope.close(Duration::ZERO).await;

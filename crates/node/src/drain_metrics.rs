@@ -22,7 +22,7 @@ label! {
         Moved = "moved",
         /// The session was closed, and its client must log in again.
         Closed = "closed",
-        /// Saved until this node restarts, since no other node serves.
+        /// Saved to disk until this node restarts, because no other node is serving and could take the session.
         Saved = "kept",
     }
 }

@@ -46,7 +46,7 @@ pub enum NodeError {
     #[error("cluster: {0}")]
     Cluster(#[from] ClusterError),
     /// Messages stored by an earlier version cannot be migrated into the message log.
-    #[error("messages of an earlier version cannot be moved into the message log: {0}")]
+    #[error("cannot convert the messages that an earlier Rookery version stored to the current format: {0}")]
     MessageMigration(#[from] StoreError),
     /// A federation block list cannot be loaded, or the DNS resolver cannot be set up.
     #[error(transparent)]
@@ -94,7 +94,7 @@ pub enum NodeError {
         what: String,
     },
     /// No random bytes are available.
-    #[error("no random bytes available: {0}")]
+    #[error("no random bytes available from the operating system: {0}")]
     Randomness(getrandom::Error),
     /// Two features conflict.
     #[error(transparent)]

@@ -95,7 +95,8 @@ pub(crate) fn watch(
     Ok(scope.spawn("gates", watch)?)
 }
 
-/// Updates readiness (has a leader and a lease, is not draining) and liveness from the cluster state.
+/// Updates the node's readiness and liveness from the cluster state. To be ready, the node needs a cluster leader and
+/// a lease (its permission to serve), and must not be draining.
 fn update_cluster_gates(node: &ClusterNode, follows: bool, health: &NodeHealth) {
     health.set(ReadinessGate::Cluster, follows);
     if follows {

@@ -1,4 +1,4 @@
-//! Moves a node's sessions and homes to other nodes, during shutdown or a drain.
+//! Moves a node's sessions, accounts and rooms to other nodes, during shutdown or a drain.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::drain_metrics::DrainMetrics;
 use crate::quiet::until_idle;
 use crate::settings::RunningSettings;
 
-/// Timeout for recording the drain in the Raft log. Shutdown continues without it, and the other nodes detect the stop
-/// themselves.
+/// Timeout for recording the drain in the Raft log. After a timeout, shutdown continues, and the other nodes find out
+/// by themselves that this node has stopped.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a draining node looks for late sessions, whose resource binding finished after the drain began.
@@ -30,7 +30,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait for other nodes to acknowledge everything sent to them.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Moves this node's sessions and homes to other nodes during a drain or shutdown. Cheap to clone.
+/// Moves this node's sessions, accounts and rooms to other nodes during a drain or shutdown. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeHandover {
     pub(crate) node: Arc<ClusterNode>,
@@ -111,7 +111,7 @@ impl NodeHandover {
         let noted = timeout(ANNOUNCE_TIMEOUT, self.node.propose(&drain)).await;
         let is_noted = matches!(noted, Ok(Ok(_)));
         if !is_noted {
-            tracing::info!("could not announce this node's drain to the cluster");
+            tracing::info!("could not announce this node's drain to the cluster; shutdown continues without that");
         }
         let can_give = is_noted || self.node.has_leader();
         if can_give && !self.peer_sessions.is_only_serving_node() {
@@ -160,7 +160,8 @@ impl NodeHandover {
         tracing::info!(gone, left, "sessions moved to other nodes");
     }
 
-    /// Waits until other nodes have acknowledged all that this node sent them, including account homes.
+    /// Waits until other nodes have acknowledged all that this node sent them, including the accounts that it handed
+    /// over.
     pub(crate) async fn flush(&self) {
         let waits =
             async || self.router.waits_for_nodes().await || !self.peer_sessions.are_queues_empty();
@@ -170,7 +171,7 @@ impl NodeHandover {
             until_idle(waits).await;
         };
         if timeout(FLUSH_TIMEOUT, finished).await.is_err() {
-            tracing::warn!("timed out waiting for other nodes to acknowledge forwarded stanzas");
+            tracing::warn!("timed out waiting for other nodes to acknowledge forwarded stanzas; shutdown continues without their confirmation");
         }
     }
 

@@ -120,8 +120,8 @@ async fn run_node(loaded: LoadedConfig, control: Handle) -> Result<(), NodeError
                 }
                 SignalAction::Shutdown => break,
             },
-            // Other nodes have taken over this node's sessions and homes. Exit as in a crash, and let the supervisor
-            // restart the process.
+            // Other nodes have taken over this node's sessions, accounts and rooms. Exit as in a crash, and let the
+            // supervisor restart the process.
             () = node.declared_dead() => return Err(NodeError::DeclaredDead),
             // Shut down gracefully, so that the sessions can resume in the new cluster.
             () = node.cluster_replaced() => {

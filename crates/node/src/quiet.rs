@@ -5,7 +5,7 @@ use std::time::Duration;
 /// How often [`until_idle`] checks whether work is still in flight.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How many checks in a row must find no work. One is not enough: work may be in transit between two homes.
+/// How many checks in a row must find no work. One check can miss a stanza that is on its way between two actors.
 const IDLE_CHECKS: u32 = 3;
 
 /// Waits until `is_busy` is false several times in a row.

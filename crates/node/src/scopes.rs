@@ -9,7 +9,7 @@ const MAX_NODE_TASKS: usize = 32;
 const MAX_LISTENER_TASKS: usize = 256;
 /// Limit of tasks for server-to-server connections and dialback verifications.
 const MAX_FEDERATION_TASKS: usize = 65_536;
-/// Limit of concurrent tasks in which an account waits for the store or for an XMPP feature's handler.
+/// Maximum number of concurrent tasks for accounts. Each waits for the store or runs an XMPP feature's handler.
 const MAX_ACCOUNT_TASKS: usize = 65_536;
 /// Limit of concurrent administration operations.
 const MAX_ADMIN_TASKS: usize = 16;

@@ -106,7 +106,9 @@ impl RunningSettings {
         self.inner.listeners.lock().push(Box::new(part));
     }
 
-    /// Starts watching the configuration file for changes. If there is none, one created later needs a restart.
+    /// Starts watching the configuration file for changes.
+    ///
+    /// Does nothing if the node started without a file. A file that is created later is read only after a restart.
     pub(crate) fn watch(
         &self,
         scope: &TaskScope,
@@ -133,8 +135,9 @@ impl RunningSettings {
 // === impl RunningSettingsInner ===
 
 impl RunningSettingsInner {
-    /// Reloads the files if they have changed and were stable since the last poll. Rejected files are
-    /// retried on each poll, since a file that they refer to may have appeared.
+    /// Reloads the configuration files if they have changed, and have then stayed the same since the last poll.
+    ///
+    /// A rejected configuration is retried on each poll, because a missing file that it names may have appeared.
     fn poll_files(&self) {
         let mut seen = self.file_hashes.lock();
         let now = hash_watched_files(&self.sources, &self.current.get());
@@ -223,10 +226,10 @@ impl RunningSettingsInner {
     }
 }
 
-/// Applies a reloaded log level. This reload callback is registered from the start, since logging starts first.
+/// Applies a reloaded log level. Logging starts before all other subsystems, so this callback is always registered.
 fn apply_log_level(config: &RookeryConfig) {
     if let Err(error) = rookery_telemetry::change_level(&config.log) {
-        tracing::error!(%error, "cannot change the log level");
+        tracing::error!(%error, "cannot apply the reloaded log.level; the previous level stays in use");
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn ready(context: &NodeContext) {
         }
     });
     if let Err(error) = watched {
-        tracing::error!(%error, "cannot start the systemd watchdog task");
+        tracing::error!(%error, "cannot start sending watchdog pings; systemd will treat the server as hung after WatchdogSec");
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn reloading() {
     match NotifyState::monotonic_usec_now() {
         // `Type=notify-reload` needs the timestamp to tell reloads apart.
         Ok(now) => send(&[NotifyState::Reloading, now]),
-        Err(error) => tracing::warn!(%error, "cannot notify systemd of the reload"),
+        Err(error) => tracing::warn!(%error, "cannot notify systemd of the reload; `systemctl reload` may time out"),
     }
 }
 
@@ -70,6 +70,6 @@ pub(crate) fn stopping(within: Duration) {
 /// Sends a notification to systemd. Does nothing if the server does not run under systemd.
 fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, "cannot notify systemd");
+        tracing::warn!(%error, "cannot notify systemd of the server's state; systemd may time out waiting for it");
     }
 }

@@ -1,4 +1,4 @@
-//! A pubsub domain as an [`Entity`]: its nodes are in memory, and their items in the store.
+//! The state machine of one pubsub domain. Its pubsub nodes are in memory, and their items are in the store.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -173,7 +173,7 @@ impl PubsubDomainHome {
         decide(service, &requester)
     }
 
-    /// Removes a deleted account from all nodes, so that the next owner of its name inherits nothing.
+    /// Removes a deleted account from all pubsub nodes, so that a new account with the same JID inherits nothing.
     fn remove_account(&mut self, account: &BareJid) -> Vec<RecordWrite> {
         let mut writes = self.nodes.remove_account(account);
         let (kind, name) = (removal::REMOVED_CONTACT_KIND, account.to_string());
@@ -229,7 +229,8 @@ impl RoomOrPubsubMachine for PubsubDomainHome {
                 is_stored,
                 count: 0,
             };
-            // Clean up after accounts that were deleted while the domain was not loaded on any node.
+            // Remove the affiliations and subscriptions of accounts that were deleted while this domain was not
+            // loaded.
             let removed = removed
                 .iter()
                 .filter_map(|it| BareJid::parse(&it.name).ok());
@@ -267,8 +268,8 @@ impl RoomOrPubsubMachine for PubsubDomainHome {
         output.is_stale = true;
     }
 
-    /// Runs the store operation for a batch of pubsub requests. There is at most one, because a request that needs the
-    /// store is always the last of its batch.
+    /// Runs the store operation that a batch of pubsub requests needs. A batch needs at most one, because it ends at
+    /// the first request that uses the store.
     fn write(&mut self, steps: Vec<&mut PubsubDomainAction>) -> StoreFuture<PubsubStoreResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps
@@ -344,7 +345,7 @@ impl RoomOrPubsubMachine for PubsubDomainHome {
     }
 }
 
-/// The deleted account, if this stanza is a host's notice of an account deletion.
+/// The deleted account, if this is the internal stanza by which a local XMPP domain reports an account deletion.
 fn removed_account(stanza: &Stanza, from: &Jid) -> Option<BareJid> {
     let is_presence = matches!(stanza.kind, StanzaType::Presence(_));
     let item = is_presence.then(|| stanza.child("item", ns::ROSTER))?;

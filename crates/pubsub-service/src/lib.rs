@@ -1,5 +1,5 @@
-//! The standalone pubsub service (XEP-0060). Each domain has one home in the cluster, which handles its requests in
-//! order.
+//! The standalone pubsub service (XEP-0060). One actor in the cluster, the domain's *home*, handles all requests to a
+//! pubsub domain in order.
 
 mod domain;
 
@@ -20,10 +20,10 @@ use rookery_telemetry::{Counter, MetricRegistry};
 
 use domain::PubsubDomainHome;
 
-/// Maximum bytes that a domain may store.
+/// Maximum total size of the data that one pubsub domain may store, in bytes.
 const MAX_BYTES: u64 = 16 << 30;
 
-/// The settings and dependencies of the service that exist before the node runs.
+/// The settings and dependencies of the pubsub service that are available at start-up.
 #[derive(Debug)]
 pub struct PubsubDependencies {
     /// The `[pubsub]` settings.

@@ -1,4 +1,4 @@
-//! Access control for nodes (§4.1, §4.5).
+//! Access control for pubsub nodes (XEP-0060 §4.1, §4.5).
 
 use rookery_stanza::{Condition, Jid, StanzaError};
 
@@ -7,7 +7,7 @@ use crate::configuration::AccessModel;
 use crate::error::specific;
 use crate::node::PubsubNode;
 
-/// The roster of the account that owns the nodes.
+/// The roster of the account that owns a set of PEP nodes.
 pub trait OwnerRoster: Sync {
     /// Whether the JID is subscribed to the account's presence.
     fn sees_presence(&self, jid: &Jid) -> bool;
@@ -141,7 +141,8 @@ impl PubsubNode {
         }
     }
 
-    /// Whether the JID may receive notifications. Access is checked now, not as of the time of subscription.
+    /// Whether the JID may receive notifications from this node. Its current access decides, not the access that it
+    /// had when it subscribed.
     pub(crate) fn may_notify(&self, jid: &Jid, contacts: &dyn OwnerRoster) -> bool {
         match self.affiliation(jid) {
             Some(

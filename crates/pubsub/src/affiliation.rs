@@ -1,4 +1,4 @@
-//! §4.1: affiliations with a node.
+//! Affiliations with a pubsub node (XEP-0060 §4.1).
 
 /// A user's affiliation with a pubsub node. The affiliation `none` is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

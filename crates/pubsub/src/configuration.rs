@@ -1,4 +1,4 @@
-//! §8.2: the configuration of a node, and its form.
+//! The configuration of a pubsub node, and its form (XEP-0060 §8.2).
 
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 
@@ -13,7 +13,7 @@ const LANGUAGES: [&str; 12] = [
     "ar", "de", "en", "es", "fr", "hi", "it", "ja", "pl", "pt", "ru", "zh",
 ];
 
-/// The kind of pubsub service, which determines the defaults.
+/// Whether a pubsub service is an account's PEP service or a standalone one. This determines its nodes' defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PubsubServiceKind {
     /// The PEP service of an account (XEP-0163).

@@ -1,4 +1,4 @@
-//! The errors of §6 to §8, each with the condition that XEP-0060 names.
+//! The stanza errors of pubsub requests, with the conditions that XEP-0060 §6 to §8 specify.
 
 use rookery_stanza::{Condition, StanzaError, StanzaErrorType};
 use rookery_xml::Element;

@@ -18,7 +18,8 @@ pub const PERSONAL_EVENTING: &str = "urn:rookery:personal-eventing:0";
 
 /// Name of the internal element that marks a PEP notification to a contact who has no explicit subscription.
 ///
-/// The contact's home delivers it only to clients that announce `+notify` for the node (XEP-0163 §4.3.2).
+/// The actor of the contact's account delivers such a notification only to clients that announce `+notify` for the
+/// node (XEP-0163 §4.3.2).
 pub const IMPLICIT: &str = "implicit";
 
 /// A notification and its recipients.

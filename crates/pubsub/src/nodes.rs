@@ -1,4 +1,4 @@
-//! The nodes of one service.
+//! The set of pubsub nodes that one account or pubsub domain has.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::configuration::AccessModel;
 use crate::node::PubsubNode;
 use crate::store;
 
-/// All nodes of an account or of a service, by name. Cheap to clone for an account, which has few.
+/// All pubsub nodes of an account or of a pubsub domain, by name. Cloning is cheap only for an account's few nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PubsubNodeMap {
     by_name: BTreeMap<Arc<str>, Arc<PubsubNode>>,

@@ -1,4 +1,4 @@
-//! Parses pubsub requests (§5 to §8).
+//! Parses pubsub requests (XEP-0060 §5 to §8).
 
 use rookery_stanza::payload::data_form::{DataForm, FormType, MalformedForm};
 use rookery_stanza::payload::result_set::ResultSetRequest;
@@ -237,9 +237,11 @@ fn named<'a>(parent: &'a Element, name: &'static str) -> impl Iterator<Item = &'
     parent.children().filter(move |child| child.name() == name)
 }
 
-/// Reads the form that accompanies `<publish/>` or `<create/>`, in `<publish-options/>` (§7.1.5) or `<configure/>`
-/// (§8.1.3). An empty element or a cancelled form asks for the defaults; any other content is refused, since it may
-/// have been meant to restrict access.
+/// Reads the form in the `<publish-options/>` of a publish request (§7.1.5), or the `<configure/>` of a create request
+/// (§8.1.3).
+///
+/// An empty element or a cancelled form selects the default settings. Any other content is refused instead of ignored,
+/// because the client may have meant it to restrict access to the node.
 fn node_options(pubsub: &Element) -> Result<Option<DataForm>, MalformedForm> {
     let mut wrappers = pubsub.children().filter(|it| {
         matches!(it.name(), "publish-options" | "configure") && it.children().next().is_some()

@@ -1,4 +1,4 @@
-//! §8.2: the table of node settings, with their names, labels, types and defaults.
+//! The table of pubsub node settings (XEP-0060 §8.2), with their names, labels, types and defaults.
 
 use rookery_stanza::payload::data_form::{FormField, FormFieldType};
 

@@ -1,4 +1,4 @@
-//! Stores nodes and items as records of an account. A shared service is stored like an account.
+//! Stores pubsub nodes and items as records of an account. A standalone pubsub domain is stored like an account.
 //!
 //! | kind | name | content |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! §4.2: subscriptions to a node.
+//! Subscriptions to a pubsub node (XEP-0060 §4.2).
 
 use rookery_stanza::Jid;
 

@@ -37,7 +37,8 @@ const CONNECTIONS_PER_MINUTE: u32 = 60;
 const MAX_TRACKED_NETWORKS: usize = 10_000;
 /// A stream is closed after this long without traffic in either direction.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Number of tasks allowed beyond those for `max_streams` transfers. They serve clients that are not yet paired.
+/// How many tasks the proxy may run in addition to one per transfer (`max_streams`). The extra tasks serve clients
+/// that are still waiting for the other side of their transfer.
 const SPARE_TASK_SLOTS: usize = 1024;
 /// Size of the copy buffer.
 const BUFFER_BYTES: usize = 32 * 1024;
@@ -130,7 +131,7 @@ impl Socks5Relay {
                 }
                 let serving = self.clone().serve(socket, peer);
                 if let Err(error) = self.shared.tasks.spawn("client", serving) {
-                    tracing::warn!(%peer, %error, "relay connection refused: cannot start a task for it");
+                    tracing::warn!(%peer, %error, "file transfer proxy: client connection refused, because no task can be started for it");
                 }
             }
         }
@@ -142,7 +143,8 @@ impl Socks5Relay {
         match greeted.map_err(io::Error::from).flatten() {
             Ok(stream) => {
                 sleep(ACTIVATION_TIMEOUT).await;
-                // Close the stream's connections if they are still waiting. Activation has removed them otherwise.
+                // The activation timeout has passed. Close the stream's connections if they are still waiting; those
+                // of an activated stream are no longer in this map.
                 self.shared.waiting.lock().remove(&stream);
             }
             Err(error) => tracing::debug!(%peer, %error, "relay connection refused"),
@@ -166,7 +168,8 @@ impl Socks5Relay {
         if !self.has_slot(&waiting, stream) {
             return Ok(Some(socket));
         }
-        // Reply under the lock: the client may request activation at once, and must be registered by then.
+        // Send the SOCKS5 reply while holding the lock. The client may ask for activation as soon as it has the reply,
+        // and must be registered by then.
         let accepted = socks5::accepted(stream);
         if socket.try_write(&accepted)? != accepted.len() {
             return Err(io::ErrorKind::WriteZero.into());

@@ -1,4 +1,4 @@
-//! XEP-0065 §4 and §6: the relay's XMPP service. It tells clients the proxy address and activates streams.
+//! The XMPP side of the SOCKS5 file transfer proxy (XEP-0065 §4, §6): tells clients its address and activates streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,9 +26,9 @@ pub struct RelayService {
 
 struct RelayServiceState {
     relay: Socks5Relay,
-    /// The relay's host and port, by service domain.
+    /// The host and port of the SOCKS5 proxy that clients are told, by the XMPP domain of the proxy.
     stream_hosts: BTreeMap<String, (String, u16)>,
-    /// The hosts whose users may use the relay.
+    /// The XMPP domains whose users may use the SOCKS5 proxy.
     hosts: BTreeSet<String>,
     running: OnceLock<(Arc<dyn ServiceStanzaSink>, TaskScope)>,
 }
@@ -60,7 +60,7 @@ impl RelayService {
     /// Starts to accept stanzas.
     pub fn open(&self, inlet: Arc<dyn ServiceStanzaSink>, scope: TaskScope) {
         if self.shared.running.set((inlet, scope)).is_err() {
-            tracing::error!("bug: the relay service was opened twice; the second call is ignored");
+            tracing::error!("bug: the file transfer proxy was started twice; the second start is ignored");
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::pair::DomainPair;
 pub(crate) const FEATURE: &str = "urn:xmpp:features:bidi";
 pub(crate) const NAMESPACE: &str = "urn:xmpp:bidi";
 
-/// The bidirectional streams (XEP-0288) that remote servers opened and that we are not yet sending on, by remote
-/// domain. Each can send for one outbound queue at a time.
+/// The bidirectional streams (XEP-0288) that remote servers opened and that are free to carry our stanzas, by remote
+/// domain. A stream carries the stanzas of only one outbound queue at a time.
 #[derive(Debug, Default)]
 pub(crate) struct BidiStreams {
     free: Mutex<HashMap<String, Vec<BidiStream>>>,
@@ -43,7 +43,7 @@ impl BidiStreams {
         self.added.notify_waiters();
     }
 
-    /// Unregisters a stream that is now in use or has ended.
+    /// Removes a bidirectional stream from the available ones, because it now carries our stanzas or has ended.
     pub(crate) fn remove(&self, remote: &str, orders: &mpsc::Sender<FlushOutboundQueueRequest>) {
         let mut free = self.free.lock();
         if let Some(carriers) = free.get_mut(remote) {
@@ -57,8 +57,8 @@ impl BidiStreams {
         }
     }
 
-    /// Asks an unused bidirectional stream that is authenticated for `pair` to send a queue's stanzas. Returns the
-    /// request if there is no such stream.
+    /// Asks a free bidirectional stream that is authenticated for `pair` to send a queue's stanzas. If there is no
+    /// such stream, hands the request back to the caller.
     ///
     /// With `id`, only the stream with that resumption id qualifies.
     pub(crate) fn assign(

@@ -57,7 +57,8 @@ pub async fn check(
     }
     let pair = DomainPair { local, remote };
     let outbound = outbound(&connector, &pair, &tell).await;
-    // A broken return path is the usual reason why dialback fails, so it is tested in any case.
+    // Test the connection back to this server even if the outbound stream failed: dialback usually fails because the
+    // remote server cannot reach us.
     let return_path = return_path(&connector, &pair, &|step| {
         tell(format!("return path: {step}"));
     })
@@ -111,7 +112,8 @@ async fn return_path(
     .await
     {
         Ok(talked) => talked,
-        // With split DNS, other servers may get a public address for our domain, so this is not a failure.
+        // Our own domain resolves to a private address here. That is no failure: with split DNS, other servers may get
+        // a public one.
         Err(S2sConnectError::NotFound(ServerLookupError::Private(address))) => {
             tell(format!(
                 "warning: not tested, because {local} resolves to the private address {address} from here"

@@ -34,7 +34,7 @@ const MAX_PARALLEL_ATTEMPTS: usize = 3;
 /// Timeout of the TCP connection attempt to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Negotiation timeout for one server while other addresses remain to be tried.
+/// Timeout for the stream negotiation with one address of a remote server, if other addresses remain to be tried.
 const NEGOTIATION_TIMEOUT_PER_SERVER: Duration = Duration::from_secs(10);
 
 /// An outbound TLS connection whose stream negotiation has succeeded.
@@ -178,7 +178,8 @@ async fn resolve_and_negotiate(
 ) -> Result<NegotiatedConnection, S2sConnectError> {
     let mut time_limit = Duration::from_secs(connector.stream.get().negotiation_timeout_seconds);
     if let OutboundStreamPurpose::Verify { .. } = request.purpose {
-        // Leave time to send the dialback result before the peer that asked for it times out.
+        // Use a shorter timeout to verify a dialback key. The peer that sent the key is waiting for our result, and
+        // must get it before its own timeout expires.
         time_limit = time_limit * 2 / 3;
     }
     let deadline = Instant::now() + time_limit;
@@ -386,7 +387,7 @@ impl S2sConnectError {
         }
     }
 
-    /// The reason with which queued stanzas bounce (RFC 6120 §8.3.3.16, §8.3.3.17).
+    /// The reason to report to the senders when this failure bounces their stanzas (RFC 6120 §8.3.3.16, §8.3.3.17).
     pub(crate) fn bounce_reason(&self) -> UnreachableReason {
         match self {
             Self::NotFound(

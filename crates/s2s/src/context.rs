@@ -27,7 +27,7 @@ pub(crate) struct S2sConnector {
 /// The dependencies and state shared by all s2s streams.
 pub(crate) struct S2sContext {
     pub(crate) connector: S2sConnector,
-    /// Receives inbound stanzas for routing.
+    /// Takes the stanzas received from remote servers, and routes them to their recipients.
     pub(crate) inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
     pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,

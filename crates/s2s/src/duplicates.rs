@@ -2,7 +2,8 @@
 //!
 //! When a remote node crashes or a stream is not resumed, the peer resends its unacknowledged stanzas, some of which
 //! had arrived. A message is a duplicate if an earlier stream delivered the same addresses, `id` and payload. If that
-//! stream went to another node, the recipient's home detects the duplicate (see [`StanzaDedupId`]).
+//! stream went to another cluster node, the actor of the recipient's account or room detects the duplicate instead
+//! (see [`StanzaDedupId`]).
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +19,8 @@ use crate::pair::{DomainPair, DomainPairSet};
 
 /// Maximum number of received messages that are remembered per domain pair, to detect duplicates.
 const MAX_MESSAGES_PER_PAIR: usize = 2048;
-/// How long a resent message is recognised as a duplicate. This is longer than it takes to detect a crashed node.
+/// How long a resent message is recognised as a duplicate. A peer resends only once it notices that a node has
+/// crashed, so this is longer than that takes.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(180);
 /// Maximum number of domain pairs whose recent messages are remembered.
 const MAX_PAIRS: usize = 4096;
@@ -53,9 +55,10 @@ struct SeenMessage {
     in_flight: WeakInFlightCounter,
 }
 
-/// A received batch without its duplicates: the stanzas to route, and handles to the duplicates' originals.
+/// A batch of received stanzas after duplicate detection: the new stanzas to route, and for each dropped duplicate a
+/// handle that shows whether its first copy is still being processed.
 ///
-/// The batch is acknowledged only after those originals are delivered, stored or bounced.
+/// The batch is acknowledged only after those first copies are delivered, stored or bounced.
 pub(crate) type DeduplicatedStanzas = (
     Vec<(Stanza, Option<StanzaDedupId>)>,
     Vec<WeakInFlightCounter>,
@@ -69,7 +72,7 @@ impl DuplicateMessageFilter {
         self.next_stream_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Records a graceful close: the peer will not resend this stream's messages.
+    /// Records that a stream was closed gracefully, so that the peer will not resend its messages.
     pub(crate) fn end(&self, stream: u64, of: &DomainPairSet) {
         let mut pairs = self.pairs.lock();
         for (local, remote) in of.iter() {
@@ -153,8 +156,10 @@ impl RecentMessages {
         }
     }
 
-    /// Records a message, and returns how often the user has sent an identical one before. If the remote server
-    /// has only retransmitted it, returns `Err` with a handle that shows whether the original is still in flight.
+    /// Records a received message, and returns how often the user has sent an identical one before.
+    ///
+    /// Returns `Err` if the message is only a retransmission by the remote server. The error holds a handle that shows
+    /// whether the first copy is still being processed.
     fn record(
         &mut self,
         message: u64,

@@ -63,8 +63,8 @@ impl StanzaEnvelope {
     }
 }
 
-/// An IQ error that takes the place of a response which cannot be delivered, so that the request is answered (RFC 6120
-/// §8.2.3).
+/// Builds an IQ error to deliver instead of an IQ response that cannot be delivered. The requester then still gets an
+/// answer (RFC 6120 §8.2.3).
 pub(crate) fn error_in_place_of(response: &Stanza, condition: Condition) -> Stanza {
     let error = rookery_stanza::StanzaError::new(condition)
         .with_text("the response cannot be passed between the servers");

@@ -1,7 +1,7 @@
 //! Logs why streams with other servers fail.
 //!
-//! Logging is rate-limited per call site. Failures have a call site of their own here, so that more frequent events
-//! cannot cause them to be suppressed.
+//! Each log statement has its own rate limit. Stream failures get a statement of their own here, so that they are
+//! still logged when more frequent events have used up their limits.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -9,5 +9,5 @@ use std::net::SocketAddr;
 /// Logs a failure. `domain` is the one that the peer claims; it need not be authenticated.
 pub(crate) fn log(peer: Option<SocketAddr>, domain: Option<&str>, cause: impl Display) {
     let peer = peer.map(tracing::field::display);
-    tracing::info!(peer, domain, %cause, "s2s failure");
+    tracing::info!(peer, domain, %cause, "s2s failure: a stream with a remote server, or its authentication, failed");
 }

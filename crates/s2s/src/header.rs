@@ -162,7 +162,8 @@ pub(crate) fn write_stanza(stanza: &Stanza, to_domain: Option<&str>, out: &mut V
     out.splice(after_name..after_name, attribute);
 }
 
-/// Serialises a stream header. The initiator passes no `id`; a peer that sent no version gets none (§4.7.5).
+/// Serialises our stream header. `id` is `None` if we open the stream. The `version` attribute is omitted if the
+/// peer's header had none (RFC 6120 §4.7.5).
 pub(crate) fn write(
     from: Option<&str>,
     to: Option<&str>,

@@ -1,5 +1,5 @@
-//! The receiving half of a stream: dispatches stanzas to their homes, and acknowledges them (XEP-0198) once they are
-//! delivered, stored or bounced.
+//! The receiving half of an s2s stream: routes stanzas to the accounts and rooms that they are for, and acknowledges
+//! them (XEP-0198) once they are delivered, stored or bounced.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -22,14 +22,16 @@ use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzaCounts, settled};
 use crate::stream::S2sStream;
 
-/// Bytes that a bidirectional stream still reads while too many of its stanzas are being processed. Reading must go
-/// on for a while, because the acks for our own stanzas may arrive behind them.
+/// How many more bytes a bidirectional stream reads after it has reached its limit of stanzas in processing.
+///
+/// Reading cannot stop at once, because the peer's acks for our own stanzas may be queued behind the peer's stanzas.
 const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
 
-/// Received stanzas routed per batch. The limit on stanzas in processing is checked only between batches.
+/// Number of received stanzas that are routed together. The limit on stanzas in processing is checked between batches.
 const DISPATCH_BATCH_SIZE: usize = 64;
 
-/// If our bidirectional stream breaks within this time of the peer's last stanza, we resume it to receive any more.
+/// A peer counts as active for this long after its last stanza. If a bidirectional stream that we opened breaks while
+/// the peer is active, we resume it, because the peer may have more stanzas for us.
 const ACTIVE_PEER_WINDOW: Duration = Duration::from_secs(60);
 
 /// The receiving half of a stream.
@@ -41,7 +43,7 @@ pub(crate) struct StreamReceiveHalf {
     /// The id by which the peer can resume this stream.
     resumable: Option<String>,
     pub(crate) received: Arc<Mutex<ReceivedStanzaCounts>>,
-    /// A node-local number for this stream. A message that arrives again under another number is a duplicate.
+    /// Identifies this stream to the duplicate filter. A message that arrives again on another stream is a duplicate.
     stream_number: u64,
     /// Stanzas that were read but not yet dispatched.
     buffered: VecDeque<InboundStanza>,
@@ -201,7 +203,8 @@ impl StreamReceiveHalf {
         drop(received);
         (brought.len()..new).for_each(|_| self.context.metrics.duplicates.increment());
         if self.context.nodes.is_none() {
-            // Deduplication ids only detect a duplicate that reached another node, so a single node needs none.
+            // A standalone server needs no deduplication ids: they only detect a duplicate whose first copy arrived at
+            // another cluster node.
             for (_, id) in &mut brought {
                 *id = None;
             }
@@ -210,7 +213,8 @@ impl StreamReceiveHalf {
             stanzas: brought.len(),
             bytes: brought.iter().map(|(stanza, _)| stanza.size()).sum(),
         };
-        // Count the stanzas' age from now, not from when they were read, or their homes might refuse them as too old.
+        // Count the stanzas' age from now, not from when they were read. Otherwise the receiving accounts and rooms
+        // might refuse stanzas that have waited in the buffer as too old.
         let permit = self.credit.take(load, self.context.clock.now().into_std());
         let permit = permit.counted_on(&tracker);
         drop(tracker);
@@ -218,7 +222,7 @@ impl StreamReceiveHalf {
         true
     }
 
-    /// Sends an error reply through the normal outbound route.
+    /// Sends an error reply to the remote server through its outbound queue, like any other stanza.
     fn send_error_reply(&self, reply: Option<Stanza>) {
         let Some(reply) = reply else { return };
         let routed = RoutedStanzas {
@@ -259,7 +263,8 @@ impl StreamReceiveHalf {
     /// Dispatches the buffered stanzas despite the in-flight limit, so that the next stream cannot overtake them.
     /// Then waits briefly until they are processed and can be acknowledged, so that the peer does not resend them.
     pub(crate) async fn finish(&mut self) -> Option<String> {
-        // A stopping node may have no time to process the buffered stanzas. It leaves them for the peer to resend.
+        // A stopping node may have no time to process the buffered stanzas. With stream management it leaves them
+        // unacknowledged, so that the peer resends them.
         let is_left = self.has_stream_management && self.context.drain.is_draining();
         if !(is_left || self.dispatch_first(usize::MAX)) || !self.has_stream_management {
             return None;

@@ -68,7 +68,7 @@ pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context:
 /// Starts to serve a connection from `peer`, unless a limit refuses it.
 fn admit(context: &Arc<S2sContext>, socket: TcpStream, peer: SocketAddr, is_direct: bool) {
     let Some(place) = context.admission.admit(peer) else {
-        tracing::info!(%peer, "s2s connection refused by a connection limit");
+        tracing::info!(%peer, "s2s connection refused by a connection limit; see the limits in [federation]");
         return;
     };
     let for_connection = Arc::clone(context);
@@ -125,7 +125,7 @@ async fn serve(
         .accept(socket, stream.local(), is_direct);
     let (socket, identity) = match timeout_at(deadline, handshake).await {
         Ok(Ok(secured)) => secured,
-        // Health checks of load balancers connect and close.
+        // Do not log a connection that closes before TLS begins: the health checks of load balancers do that.
         Ok(Err(error)) if is_direct && error.kind() == ErrorKind::UnexpectedEof => {
             return S2sAttemptOutcome::Tls;
         }
@@ -190,7 +190,7 @@ async fn apply_effects(
             S2sStreamEffect::Failed(cause) => log(stream, &cause),
             S2sStreamEffect::StartTls => return Some(true),
             S2sStreamEffect::End(last) => {
-                // The peer may already have disconnected.
+                // Ignore a failed write of the final bytes, because the peer may already have disconnected.
                 drop(socket.write_all(&last).await);
                 drop(socket.shutdown().await);
                 wait_for_end(socket).await;

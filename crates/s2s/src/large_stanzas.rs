@@ -13,13 +13,14 @@ use tokio::time::Instant;
 /// Every server accepts stanzas of this size (RFC 6120 §13.12, rule 4).
 pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
 
-/// In practice, servers accept stanzas of up to this size. After writing one, the stream sends a larger stanza without
-/// waiting to see whether the peer rejects the first.
+/// The stanza size that servers accept in practice. While it is unknown whether the peer accepts a stanza of up to
+/// this size, a larger stanza may still be sent. After a bigger one, it has to wait.
 const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
 
 /// Minimum time to keep a copy of a large stanza after writing it, in case the peer rejects it as too large.
 ///
-/// The time to read the stanza at 100 kB per second, the rate of ejabberd's traffic shaper, is added.
+/// The time that the peer needs to read the stanza is added, assuming 100 kB per second, the rate of ejabberd's
+/// shaper.
 const BASE_HOLD: Duration = Duration::from_secs(2);
 const HOLD_PER_BYTE: Duration = Duration::from_micros(10);
 
@@ -34,7 +35,7 @@ pub(crate) struct LargeStanzaTracker {
     /// Size of the largest written stanza that the peer may still refuse; 0 if there is none.
     held: usize,
     held_until: Option<Instant>,
-    /// The smallest size that the peer has refused, and when that is forgotten.
+    /// The smallest stanza size that the peer has refused as too large, and when this knowledge expires.
     refused: Option<(usize, Instant)>,
 }
 

@@ -98,7 +98,7 @@ pub struct FederationIdentity {
 pub struct FederationDependencies {
     /// This server's domains and credentials.
     pub identity: FederationIdentity,
-    /// Receives inbound stanzas for routing.
+    /// Takes the stanzas received from remote servers, and routes them to their recipients.
     pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
     pub nodes: Option<Arc<dyn ClusterNodes>>,

@@ -41,7 +41,7 @@ pub(crate) enum NegotiationEffect {
 /// Why the negotiation of an outbound stream failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OutboundNegotiationError {
-    #[error("the other server offers no TLS")]
+    #[error("the remote server offers no TLS, which this server requires")]
     NoTls,
     #[error(
         "the remote server's certificate is not valid for its domain, and dialback is not allowed for it"
@@ -85,8 +85,9 @@ pub(crate) struct OutboundNegotiation {
     /// Whether the peer's certificate is valid for its domain; `None` before TLS.
     is_certificate_valid: Option<bool>,
     has_authenticated: bool,
-    /// Whether the peer supports dialback, and whether it also does on an established stream (XEP-0220 §2.4).
+    /// Whether the peer supports dialback (XEP-0220 §2.4).
     supports_dialback: bool,
+    /// Whether the peer also accepts dialback for further domains on an established stream.
     supports_piggybacking: bool,
     /// The peer supports stream management (XEP-0198 §3).
     supports_stream_management: bool,
@@ -269,7 +270,7 @@ impl OutboundNegotiation {
                 self.has_authenticated = true;
                 self.begin(effects);
             }
-            // XEP-0178 §3: the peer may still allow dialback.
+            // The peer refused our certificate (SASL EXTERNAL), but may still accept dialback (XEP-0178 §3).
             (OutboundNegotiationState::Sasl, "failure", ns::SASL) => self.send_key(effects),
             (OutboundNegotiationState::Dialback, "result" | "verify", dialback::NAMESPACE) => {
                 self.handle_dialback_response(element, effects)?;

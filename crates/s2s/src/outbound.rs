@@ -39,13 +39,13 @@ pub(crate) struct FlushOutboundQueueRequest {
 pub(crate) enum OutboundStreamEnd {
     /// The queue was empty and this server closed the stream.
     Closed,
-    /// The peer received some stanzas.
+    /// The stream ended after the peer had received at least one stanza.
     Progress,
-    /// The peer received no stanzas.
+    /// The stream ended before the peer had received any stanza.
     NoProgress,
 }
 
-/// The sending half of a stream. It sends the queued stanzas of one route (a remote domain).
+/// The sending half of an s2s stream. It sends the stanzas of one outbound queue, which is for one remote domain.
 pub(crate) struct StreamSendHalf {
     context: Arc<S2sContext>,
     request: FlushOutboundQueueRequest,
@@ -212,7 +212,8 @@ impl StreamSendHalf {
         Arc::clone(&self.wake)
     }
 
-    /// Writes the next batch once the previous one is written. A closing stream leaves the queue to the next stream.
+    /// Writes the next batch of queued stanzas once the previous batch is written. If the stream is closing, the
+    /// stanzas stay queued for the next stream.
     pub(crate) fn write(
         &mut self,
         stream: &mut S2sStream,
@@ -315,7 +316,8 @@ impl StreamSendHalf {
         } else {
             return;
         }
-        // Bouncing the stanza counts as progress, so that this failed stream does not use up a reconnect attempt.
+        // Report progress, because the offending stanza is gone. A stream that ends with progress does not use up one
+        // of the queue's reconnect attempts.
         self.end = OutboundStreamEnd::Progress;
     }
 
@@ -324,7 +326,7 @@ impl StreamSendHalf {
         self.link(|link| link.held_until()).flatten()
     }
 
-    /// Authenticates one more local domain on this stream, or moves it to another stream.
+    /// Authenticates one more local domain on this stream. If that is not possible, gives the domain its own stream.
     fn authenticate_domain(
         &mut self,
         pair: &DomainPair,
@@ -347,7 +349,7 @@ impl StreamSendHalf {
         }
     }
 
-    /// Moves a local domain that the peer rejects here to its own stream, where it may be accepted.
+    /// Gives a local domain its own stream, because the peer rejects it on this shared one.
     pub(crate) fn move_to_own_route(&self, pair: &DomainPair) {
         let FlushOutboundQueueRequest { servers, route, .. } = &self.request;
         servers.move_to_own_route(&self.context, route, &pair.local);
@@ -397,7 +399,7 @@ impl StreamSendHalf {
         self.link(|link| link.written()).unwrap_or_default()
     }
 
-    /// Stops waiting for dialback results, and moves those domains to their own streams.
+    /// Stops waiting for the peer's dialback results. Each local domain that was waiting gets its own stream instead.
     pub(crate) fn abandon_dialback(&mut self, stream: &mut S2sStream) {
         self.dialback_pending_since = None;
         for pair in stream.disable_piggybacking() {
@@ -436,7 +438,8 @@ impl StreamSendHalf {
         }
     }
 
-    /// Stops sending and reports the outcome to the route's task. `how` is `Closed` if this server closed the stream.
+    /// Stops sending, and reports the outcome to the task of the outbound queue. `how` is `Closed` if this server
+    /// closed the stream.
     pub(crate) fn finish(mut self, how: OutboundStreamEnd) {
         self.link(|link| (link.peer, link.is_bidirectional) = (None, false));
         let through = self
@@ -469,7 +472,7 @@ impl StreamSendHalf {
     }
 }
 
-/// False for stream errors that are about the peer or the connection.
+/// Whether a stanza of ours may have caused this stream error. False for errors about the peer or the connection.
 fn may_be_about_a_stanza(condition: StreamCondition) -> bool {
     !matches!(
         condition,

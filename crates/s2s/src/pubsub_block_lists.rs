@@ -1,7 +1,7 @@
 //! Block lists that other services publish by pubsub (XEP-0060), with this server as the subscriber.
 //!
-//! The cluster node that owns the stream to a service subscribes. Replies may reach any node, which forwards them to
-//! the others. A node that has missed the list requests it itself.
+//! Only the cluster node that has the s2s stream to the publishing service subscribes. The replies may reach any node,
+//! which forwards them to the others. A node that has missed a block list requests the list itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const NEXT_PAGE_ID: &str = "block-list-rest";
 
 /// How often to check whether a block list needs to be requested.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How long to wait before requesting a block list again that has not loaded.
+/// How long to wait for a requested block list before requesting it again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 /// How often a loaded block list is fetched again in full.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
@@ -141,7 +141,7 @@ impl PubsubBlockLists {
                 let id = said.id.as_deref()?;
                 let is_ours = [SUBSCRIBE, FIRST_PAGE_ID, NEXT_PAGE_ID].contains(&id);
                 if is_ours {
-                    tracing::warn!(service = %from, request = id, "block list request failed; check federation.block_list_nodes");
+                    tracing::warn!(service = %from, request = id, "a pubsub service refused our request for its block list; check federation.block_list_nodes");
                 }
                 return is_ours.then(Vec::new);
             }

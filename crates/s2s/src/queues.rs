@@ -118,7 +118,7 @@ impl OutboundQueues {
         true
     }
 
-    /// Runs `act` on the outbound queue of a route, and updates the total byte count.
+    /// Runs `act` on the outbound queue with this key, and updates the total size of all queues.
     pub(crate) fn with<T>(
         &mut self,
         route: &OutboundQueueKey,
@@ -131,7 +131,7 @@ impl OutboundQueues {
         Some(outcome)
     }
 
-    /// Removes the route's queue if it has no stanzas and no stream to resume; true if the queue is gone.
+    /// Removes an outbound queue if it has no stanzas and no stream to resume. Returns true if the queue is gone.
     pub(crate) fn remove_if_done(&mut self, route: &OutboundQueueKey) -> bool {
         let link = self.links.get(route);
         let is_over = link.is_none_or(|link| link.stanzas() == 0 && !link.needs_resume);
@@ -153,7 +153,8 @@ impl OutboundQueues {
         self.links.iter()
     }
 
-    /// Empties the queues that are still connecting and whose remote domain has moved to another node.
+    /// Takes the stanzas out of queues whose remote domain another cluster node now sends to, so that they can be
+    /// rerouted. Queues that have already begun to send are left alone.
     pub(crate) fn take_unstarted(
         &mut self,
         has_moved: impl Fn(&str) -> bool,

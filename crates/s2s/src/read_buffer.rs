@@ -13,7 +13,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_BUFFER_BYTES: usize = 512;
 const MAX_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Reads from a connection, and remembers the size for the next buffer.
+/// Reads from a connection, and remembers how large a buffer to allocate for the next read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AdaptiveReadBuffer(usize);
 

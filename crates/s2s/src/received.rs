@@ -25,9 +25,9 @@ const MAX_RESUMABLE_STREAMS: usize = 100_000;
 /// Counts of the stanzas received on one stream.
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedStanzaCounts {
-    /// A node-local number for this stream. A message that arrives again under another number is a duplicate.
+    /// Identifies this stream to the duplicate filter. A message that arrives again on another stream is a duplicate.
     pub(crate) stream_number: u64,
-    /// Number of stanzas dispatched.
+    /// Number of received stanzas that were passed on for routing.
     count: u32,
     /// How many of the dispatched stanzas, from the first on, are delivered, stored or bounced.
     settled: u32,
@@ -68,8 +68,8 @@ impl ReceivedStanzaCounts {
         self.is_resumed_elsewhere
     }
 
-    /// Counts a dispatched batch, which may be acknowledged once nothing in `settling` is in flight. False if the
-    /// stream was resumed on another connection.
+    /// Counts a batch of stanzas that was passed on for routing. The batch may be acknowledged once all deliveries
+    /// that `settling` tracks have finished. Returns false if another connection has resumed the stream.
     pub(crate) fn record_batch(
         &mut self,
         stanzas: usize,
@@ -81,7 +81,7 @@ impl ReceivedStanzaCounts {
         let stanzas = u32::try_from(stanzas).unwrap_or(u32::MAX);
         self.count = self.count.wrapping_add(stanzas);
         self.pending.push_back((self.count, settling));
-        // Prune the finished batches here, because not every peer requests acks.
+        // Drop the batches that are fully processed. Otherwise they would pile up if the peer never requests an ack.
         self.settled();
         true
     }

@@ -103,12 +103,12 @@ struct SrvRecord {
 /// Why a domain yields no address to connect to.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServerLookupError {
-    #[error("the domain has no server")]
+    #[error("the domain has no server according to DNS")]
     NoServer,
-    #[error("the domain has no server: {0} has no address")]
+    #[error("the domain has no server: its host {0} has no IP address in DNS")]
     NoAddress(String),
     #[error(
-        "the remote server's address {0} is in a private network; see federation.private_networks"
+        "the remote server's address {0} is in a private network; see federation.private_networks to allow it"
     )]
     Private(IpAddr),
     #[error("DNS lookup failed: {0}")]
@@ -220,7 +220,8 @@ impl S2sResolver {
         }
         let name = rookery_tls::to_ascii_host(domain);
         let (mut services, srv_failure) = self.all_services(&name).await?;
-        // RFC 6120 §3.2.1, rule 9: the fallback also applies when the SRV lookup gets no answer.
+        // Without SRV records, connect to the domain's own address. This fallback also applies when the SRV lookup
+        // gets no answer (RFC 6120 §3.2.1, rule 9).
         if services.is_empty() {
             services.push(SrvRecord {
                 priority: 0,
@@ -241,7 +242,8 @@ impl S2sResolver {
         }
         match (targets.refill().await, srv_failure) {
             (Ok(()), _) => Ok(targets),
-            // Report the failed SRV lookup instead of "no server": the unread records may name a server.
+            // Report the failed SRV lookup instead of "no server": the records that it would have returned may name
+            // one.
             (Err(_), Some(error)) => Err(ServerLookupError::Dns(error)),
             (Err(failure), None) => Err(failure),
         }
@@ -279,7 +281,7 @@ impl S2sResolver {
                 None => break,
             }
         }
-        // The order of equal records must not depend on which answer came first.
+        // Put direct TLS first, so that the order of equal SRV records does not depend on which DNS answer came first.
         services.sort_by_key(|service| !service.is_direct);
         Ok((services, failure))
     }

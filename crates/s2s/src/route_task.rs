@@ -141,7 +141,8 @@ impl FederationService {
         Ok(ended.await.unwrap_or(OutboundStreamEnd::NoProgress))
     }
 
-    /// Opens a stream for `pair`. False if the peer rejects only this local domain, which then gets its own route.
+    /// Opens a stream for `pair`. Returns false if the peer rejects only this local domain; the domain's stanzas then
+    /// move to a queue and stream of their own.
     async fn connect(
         &self,
         context: &Arc<S2sContext>,
@@ -158,7 +159,7 @@ impl FederationService {
                 attempts
                     .of(S2sDirection::Out, failure.metric_outcome())
                     .increment();
-                tracing::info!(domain = pair.remote, %failure, "cannot open an s2s stream");
+                tracing::info!(domain = pair.remote, %failure, "cannot open an s2s stream to a remote domain; its stanzas bounce unless a retry succeeds");
                 return if order.route.dedicated_local.is_none() && failure.is_about_sender() {
                     self.shared().with(&order.route, |link| {
                         link.resumable = None;
@@ -231,7 +232,8 @@ impl FederationService {
 impl FederationState {
     /// Waits a while for new stanzas after a stream has ended. Returns false, and removes the queue, if none came.
     ///
-    /// Keeping the task alive means that a restarting server gets several reconnect attempts, not just one.
+    /// While this task lives, the remote server counts as recently reachable. If that server restarts, it then gets
+    /// several reconnect attempts instead of one.
     async fn wait_for_more_stanzas(&self, route: &OutboundQueueKey, wake: &Arc<Notify>) -> bool {
         let over = Instant::now() + RECENTLY_REACHABLE_TTL;
         while self.with(route, |link| link.is_idle()) == Some(true) {

@@ -40,7 +40,8 @@ pub(crate) struct FederationState {
     pub(crate) settings: ReloadableSettings<FederationConfig>,
     pub(crate) block_lists: Arc<BlockListFiles>,
     pub(crate) queues: Mutex<OutboundQueues>,
-    /// Closes all s2s streams. It fires after the node's drain, during which clients and rooms still send stanzas.
+    /// The trigger that closes all s2s streams. It fires only after the node has drained, because clients and rooms
+    /// still send stanzas during the drain.
     drain: DrainTrigger,
     pub(crate) signal: DrainSignal,
 }
@@ -104,7 +105,7 @@ impl FederationService {
         if !left.is_empty() {
             tracing::info!(
                 stanzas = left.len(),
-                "undelivered s2s stanzas bounced at shutdown"
+                "stanzas for remote servers were still queued at shutdown; they are bounced to their senders"
             );
         }
         self.bounce(context, left, UnreachableReason::NoAnswer)
@@ -157,7 +158,7 @@ impl DomainService for FederationService {
         };
         let running = self.clone().run(Arc::clone(context), route.clone());
         if is_new && context.scope.spawn("s2s-out", running).is_err() {
-            // The route's task could not be started, so nothing would send the stanza: bounce it.
+            // The task for this outbound queue could not be started, so nothing would send the stanza: bounce it.
             let left = queues
                 .with(&route, RemoteServerQueue::take_all)
                 .unwrap_or_default();
@@ -171,7 +172,7 @@ impl DomainService for FederationService {
         Ok(())
     }
 
-    /// All stanzas for one domain go through one node, to keep their order.
+    /// Chooses the cluster node that sends to a remote domain. One node sends all its stanzas, to keep their order.
     fn placement(&self, to: &Jid) -> ServicePlacement {
         BareJid::parse(to.domain()).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
     }
@@ -262,7 +263,7 @@ pub(crate) fn count(stanzas: usize) -> i64 {
 // === impl FederationState ===
 
 impl FederationState {
-    /// Runs `act` on the outbound queue of a route; `None` if the route has no queue.
+    /// Runs `act` on the outbound queue with this key; `None` if there is no such queue.
     pub(crate) fn with<T>(
         &self,
         route: &OutboundQueueKey,

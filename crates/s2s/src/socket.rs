@@ -118,7 +118,7 @@ impl BufferedTlsSocket {
             self.writer.write_all(&self.out).await?;
             self.writer.shutdown().await
         };
-        // The peer may already have disconnected.
+        // Skip the graceful close if the final write fails, because the peer may already have disconnected.
         if let Ok(Ok(())) = timeout(FINAL_WRITE_TIMEOUT, writing).await {
             wait_for_end(&mut self.reader).await;
         }

@@ -14,7 +14,7 @@ use crate::context::S2sContext;
 const MINUTE: Duration = Duration::from_secs(60);
 const SUSPENSION_DURATION: Duration = Duration::from_secs(600);
 
-/// A whole remote server may write to this many times as many nonexistent accounts as a single user.
+/// The limit on nonexistent recipients for a whole remote server, as a multiple of the limit for a single remote user.
 const SERVER_LIMIT_FACTOR: usize = 10;
 
 /// Maximum number of remote users and servers whose messages to nonexistent accounts are counted.
@@ -100,7 +100,7 @@ pub(crate) fn should_report_unknown_recipient(context: &S2sContext, message: &St
     }
     let suspended = &context.connector.policy.suspended;
     for name in suspended.record_attempt(account, by, most, context.clock.now()) {
-        tracing::info!(%name, "remote sender suspended for writing to too many nonexistent accounts");
+        tracing::info!(%name, "a remote user or server wrote to too many nonexistent accounts; for ten minutes, such a user is blocked and such a server gets no errors about them");
         context.metrics.suspended.increment();
         context.notify_peers(&FederationNotice::Suspended(name));
     }

@@ -12,12 +12,13 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::resolver::{ConnectTarget, ServerLookupError};
 
-/// How long to delay connecting to a known address while the DNS lookup of a preferred SRV target is still running.
+/// How long to wait for the DNS lookup of a preferred SRV target before connecting to an address that is already
+/// known.
 pub(crate) const PREFERRED_LOOKUP_WAIT: Duration = Duration::from_secs(1);
-/// How long to delay connecting to a known address while only lookups of equal or lower priority are still running.
+/// How long to wait for DNS lookups of equal or lower priority before connecting to an address that is already known.
 const SPARE_LOOKUP_WAIT: Duration = Duration::from_millis(100);
 
-/// The most addresses that are tried.
+/// Maximum number of addresses that are tried for one remote domain.
 const MAX_TARGETS: usize = 16;
 
 /// Orders lookups: by the position of the SRV record, then IPv6 before IPv4.

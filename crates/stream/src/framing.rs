@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 use rookery_xml::{ElementSkipper, FrameScanner, XmlError, XmlLimits};
 
-/// Maximum size of an oversized element that is skipped, in bytes. A larger one ends the stream.
+/// The largest oversized element that is skipped without ending the stream, in bytes. A larger one ends the stream.
 const MAX_SKIPPED_BYTES: usize = 16 * 1024 * 1024;
 
 /// A top-level part of an XML stream: its header, an element, white space or its end tag.
@@ -50,7 +50,7 @@ struct SkippedElement {
 pub struct StreamFramer {
     scanner: FrameScanner,
     buffer: BytesMut,
-    /// Bytes returned as frames since the last reset. A saturating `u32`, to keep each connection small.
+    /// Total size of the frames returned since the count was reset. It is a saturating `u32`, to save memory.
     taken: u32,
     /// Whether an XML error has occurred. All later input is dropped.
     broken: bool,

@@ -12,7 +12,7 @@ use crate::sasl::{SaslCondition, SaslInitialResponse};
 
 /// Software and device names are truncated to this many characters.
 const MAX_NAME_CHARS: usize = 64;
-/// Maximum number of upgrade tasks read from one request. No more than this exist.
+/// Maximum number of SASL upgrade tasks (XEP-0480) that are read from one request. No more than this many exist.
 const MAX_UPGRADE_TASKS: usize = 4;
 
 /// A SASL2 element from the client. It may contain a password and must not be logged.

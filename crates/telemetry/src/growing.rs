@@ -66,9 +66,9 @@ impl<M: MetricHandle, L: MetricLabelSet> DynamicLabelMetric<M, L> {
 }
 
 impl DynamicLabelMetric<Gauge, ()> {
-    /// Replaces all series with these pairs of label value and reading.
+    /// Replaces all series of this gauge with the given pairs of label value and gauge value.
     ///
-    /// Pairs after the 32nd are merged into the series `other`, which reports their lowest reading.
+    /// Pairs after the 32nd are merged into the series `other`, which reports the lowest of their gauge values.
     pub fn set_all(&self, values: &[(&str, i64)]) {
         let mut least = BTreeMap::new();
         for &(value, measured) in values {

@@ -35,7 +35,8 @@ struct LogStatementUsage {
 pub(crate) struct RateLimitedLogWriter<M> {
     pub(crate) destination: M,
     pub(crate) limit: LogRateLimit,
-    /// Whether this writer colours warnings and errors. It would escape colour codes that the formatter added.
+    /// Whether this writer colours warnings and errors. The formatter cannot do that, because this writer would escape
+    /// the formatter's colour codes.
     pub(crate) colour: bool,
 }
 
@@ -69,7 +70,7 @@ impl LogRateLimit {
         for (statement, usage) in statements {
             if usage.suppressed > 0 {
                 let statement = statement.trim_start_matches("event ");
-                tracing::warn!(statement, lines = usage.suppressed, "log lines suppressed");
+                tracing::warn!(statement, lines = usage.suppressed, "log lines suppressed: one log statement exceeded its rate limit in the last minute");
                 total += usage.suppressed;
             }
         }

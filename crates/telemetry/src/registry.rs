@@ -211,7 +211,7 @@ impl MetricRegistry {
     pub fn render(&self) -> String {
         let mut text = Vec::new();
         if let Err(error) = TextEncoder::new().encode(&self.inner.prometheus.gather(), &mut text) {
-            tracing::error!(%error, "cannot encode the metrics");
+            tracing::error!(%error, "cannot encode the metrics; this response of /metrics may be incomplete");
         }
         String::from_utf8(text).unwrap_or_default()
     }

@@ -37,7 +37,8 @@ struct TraceparentExtractor<'a>(&'a str);
 // === impl Tracer ===
 
 impl Tracer {
-    /// Traces one in `one_in` logins and stanza reads, and sends the spans to `provider`.
+    /// Creates a tracer that samples one in `one_in` operations and sends the spans to `provider`. An operation is a
+    /// login, or the batch of stanzas from one socket read.
     pub fn new(provider: &SdkTracerProvider, one_in: u64) -> Self {
         Self(Some(Arc::new(TracerState {
             tracer: provider.tracer("rookery"),
@@ -64,7 +65,7 @@ impl Tracer {
         }
     }
 
-    /// Starts a trace for an external event, if it is sampled.
+    /// Starts a trace for a login or a batch of received stanzas. `None` if sampling skips it.
     pub fn begin(&self, name: &'static str) -> Option<TraceSpan> {
         let active = self.0.as_ref()?;
         let number = active.operations.fetch_add(1, Ordering::Relaxed);

@@ -25,8 +25,10 @@ pub(crate) struct FileContents(Vec<Zeroizing<Vec<u8>>>);
 #[derive(Debug)]
 pub(crate) struct ReloadableFileValue<T> {
     paths: Vec<PathBuf>,
-    /// The files' metadata at the last read; while it is unchanged, they are not read again. `None` if it might miss a
-    /// change, such as when the files were modified just before.
+    /// The files' metadata at the last read. The files are not read again while it is unchanged.
+    ///
+    /// `None` forces a read, when the metadata might hide a change. That is so if the files were modified just before
+    /// the last read, because a second write could get the same timestamp.
     stamp: Option<FileMetadataStamp>,
     /// Digest of the contents last read, or `None` if that read failed.
     last_digest: Option<[u8; 32]>,

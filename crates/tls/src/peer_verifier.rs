@@ -1,4 +1,5 @@
-//! Verifier for handshakes with other servers. It accepts any certificate, which is judged after the handshake.
+//! Certificate verifier for TLS handshakes with other servers. It accepts any certificate; whether that is valid for
+//! the peer's domain is checked after the handshake.
 //!
 //! rustls cannot check the handshake signature of some certificates that servers still use: X.509 version 1, an
 //! unknown critical extension, an RSA key below 2048 bits. Such a peer is treated like one without a certificate, so

@@ -224,7 +224,7 @@ fn trusted_roots(authorities: Option<&Path>) -> Result<RootCertStore, Certificat
 fn system_roots() -> RootCertStore {
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
-        tracing::warn!(%error, "cannot read a CA certificate from the system trust store");
+        tracing::warn!(%error, "cannot read a CA certificate from the system trust store; federation does not trust that CA");
     }
     let mut trusted = RootCertStore::empty();
     trusted.add_parsable_certificates(found.certs);

@@ -80,7 +80,7 @@ impl AdminApi {
     /// Starts serving operations.
     pub fn open(&self, operations: AdminOperations) {
         if self.operations.set(operations).is_err() {
-            tracing::error!("the administration API was opened twice; this is a bug");
+            tracing::error!("bug: the administration API was started twice; the second start is ignored");
         }
     }
 
@@ -90,7 +90,7 @@ impl AdminApi {
             if user.id.is_some_and(|id| id == user.owner || id == 0) {
                 return Ok(AdminCaller::local());
             }
-            tracing::warn!(user = ?user.id, "administration socket: access denied to a user other than the server's");
+            tracing::warn!(user = ?user.id, "administration socket: access denied to a user other than the server's; run the command as the server's user or as root");
             return Err(self.deny(
                 AdminDenialReason::OtherUser,
                 "only the user that runs the server may use the administration socket",

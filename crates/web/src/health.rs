@@ -38,7 +38,7 @@ label! {
         Store = "store",
         /// All listeners are bound.
         Listeners = "listeners",
-        /// The node is standalone, or its cluster has a leader and has granted it a lease.
+        /// The node is standalone, or its cluster has a leader and has granted it a lease (permission to serve).
         Cluster = "cluster",
         /// There is a certificate that is valid now.
         Certificate = "certificate",
@@ -56,7 +56,7 @@ label! {
         Store = "store",
         /// Finding the other nodes.
         Cluster = "cluster",
-        /// Starting threads and homes.
+        /// Starting the worker threads and the actors that handle accounts.
         Runtime = "runtime",
         /// Binding the listeners.
         Listeners = "listeners",

@@ -119,7 +119,7 @@ pub fn listen(
     scope
         .spawn("ops", async move {
             if let Err(error) = server.await {
-                tracing::error!(%error, "the ops listener failed");
+                tracing::error!(%error, "the ops listener failed; metrics, probes and administration are unavailable until a restart");
             }
         })
         .map_err(ListenError::from)?;

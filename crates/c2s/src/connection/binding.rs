@@ -95,7 +95,7 @@ impl AttachedSession {
         };
         if self.session.clone().try_send(closed).is_err() {
             tracing::error!(
-                "unsent stanzas of a closed connection dropped: its session stopped unexpectedly"
+                "a client's session stopped unexpectedly; the stanzas that its closed connection had not yet sent are dropped"
             );
         }
     }
@@ -104,7 +104,7 @@ impl AttachedSession {
 // === impl C2sConnection ===
 
 impl C2sConnection {
-    /// Starts a session, which asks the account's home to bind it. Reading pauses until the home replies.
+    /// Starts a session, which asks the account's actor to bind its resource. Reading pauses until that actor replies.
     pub(super) fn bind(&mut self, wish: BindOptions, ctx: &mut ConnectionActorContext) {
         let Some(account) = self.negotiation.account().cloned() else {
             return;
@@ -143,7 +143,7 @@ impl C2sConnection {
         self.attached = Some(AttachedSession::new(session, link, budget, &self.context));
     }
 
-    /// Handles the home's reply to the bind request.
+    /// Handles the reply of the account's actor to the request to bind a resource.
     pub(super) fn on_bind_result(
         &mut self,
         answer: Result<Box<SessionBindSuccess>, BindRefused>,
@@ -159,7 +159,8 @@ impl C2sConnection {
                 self.handle_input(StreamInput::Bound { jid, outcomes }, ctx);
                 self.mark_session_bound();
                 if self.context.drain.is_draining() {
-                    // The node is draining. Its shutdown notice to sessions may predate this one, so close it here.
+                    // The node is draining, and may have told its sessions to close before this session existed. So
+                    // close this session here.
                     self.shut_down(SessionCloseReason::SystemShutdown, ctx);
                 }
             }

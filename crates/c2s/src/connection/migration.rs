@@ -1,6 +1,6 @@
-//! Migrates a client connection, once it has authenticated, to the worker thread of its account's home.
+//! Moves a client connection, once it has authenticated, to the worker thread that runs its account's actor.
 //!
-//! From then on the connection, its session and the home share a thread, so their messages never cross threads.
+//! From then on the connection, its session and that actor share a thread, so their messages never cross threads.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ struct MigratingConnection {
 // === impl C2sConnection ===
 
 impl C2sConnection {
-    /// Starts the migration after authentication, unless the account's home is on this worker thread.
+    /// Starts to move an authenticated connection to the worker thread of its account's actor, unless it is there.
     pub(super) fn authenticated(&mut self, account: &BareJid, ctx: &mut ConnectionActorContext) {
         self.pending_login = None;
         self.login = None;
@@ -48,7 +48,7 @@ impl C2sConnection {
         }
     }
 
-    /// Sends the connection to the worker thread of the account's home.
+    /// Sends the connection to the worker thread that runs its account's actor.
     pub(super) fn migrate(self) {
         let account = self.negotiation.account();
         let target = account.map_or(self.arbiter, |account| self.context.homes.arbiter(account));
@@ -66,7 +66,7 @@ impl C2sConnection {
         let transport = match transport.detach() {
             Ok(transport) => transport,
             Err(error) => {
-                return tracing::warn!(%peer, %error, "client disconnected: cannot move its socket off a worker thread");
+                return tracing::warn!(%peer, %error, "client disconnected after authenticating: cannot release its socket for the move to another worker thread");
             }
         };
         let moving = MigratingConnection {
@@ -82,7 +82,7 @@ impl C2sConnection {
             .get(target)
             .is_some_and(|arbiter| arbiter.spawn_fn(move || moving.start_on_thread(target)));
         if !sent {
-            tracing::warn!(%peer, target, "client disconnected: the worker thread of its account has stopped");
+            tracing::warn!(%peer, target, "client disconnected after authenticating: the worker thread that serves its account has stopped");
         }
     }
 }
@@ -103,7 +103,7 @@ impl MigratingConnection {
             Ok(transport) => transport,
             Err(error) => {
                 let peer = info.peer;
-                return tracing::warn!(%peer, %error, "client disconnected: cannot move its socket to a worker thread");
+                return tracing::warn!(%peer, %error, "client disconnected after authenticating: cannot register its socket with the worker thread that serves its account");
             }
         };
         let read = context.clock.now();

@@ -1,7 +1,7 @@
 //! One client's connection: an actor that owns the socket and drives the stream on it.
 //!
 //! The actor runs on the worker thread (actix arbiter) that accepted it until the client has authenticated. Then it
-//! migrates, once, to the thread of the account's home, where its session also runs. [`StreamNegotiation`] makes all
+//! migrates, once, to the thread of the account's actor, where its session also runs. [`StreamNegotiation`] makes all
 //! decisions about the stream; this module moves bytes and executes the actions that it requests:
 //!
 //! - `actor`: the actix actor
@@ -77,7 +77,7 @@ struct C2sConnection {
     attached: Option<AttachedSession>,
     outgoing: ClientOutputQueue,
     phase: ConnectionPhase,
-    /// Whether the connection is about to migrate to the worker thread of the account's home.
+    /// Whether the connection is about to move to the worker thread that runs its account's actor.
     is_migrating: bool,
     throttle: ReadThrottle,
     /// Time of the last read.

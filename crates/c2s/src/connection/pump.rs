@@ -35,10 +35,10 @@ const BACKPRESSURE_BYTES: usize = 256 * 1024;
 pub(super) struct ConnectionIoLoop {
     timer: Option<Pin<Box<Sleep>>>,
     graceful_close: GracefulClose,
-    /// Completes when the node starts draining, so that a connection without a session can close. Dropped once a
-    /// session is bound, because the account's home closes sessions on shutdown.
+    /// Completes when the node starts draining, so that a connection without a session can close. Once a session is
+    /// bound, this is `None`, because the account's actor closes the session at shutdown.
     drain_started: Option<BoxFuture<'static, ()>>,
-    /// Wakes an idle connection when the node loses its cluster lease, without which it must not serve clients.
+    /// Wakes an idle connection when the node loses its lease (its permission from the cluster quorum to serve).
     lease_lost: Option<BoxFuture<'static, ()>>,
 }
 
@@ -159,7 +159,8 @@ impl ConnectionIoLoop {
                 return;
             };
             let timer = match &mut self.timer {
-                // Let the timer fire early and set it again then. That is cheaper than resetting it for each stanza.
+                // Keep a timer that is set earlier than the deadline, and set it again when it fires. That is cheaper
+                // than resetting it for each stanza.
                 Some(timer) if timer.deadline() <= deadline => timer,
                 timer => timer.insert(Box::pin(tokio::time::sleep_until(deadline))),
             };
@@ -381,8 +382,8 @@ impl C2sConnection {
         true
     }
 
-    /// Called once the socket has accepted all pending output. Subtracts it from the session's queued bytes, and tells
-    /// the session which stored messages were sent, so that they count as delivered.
+    /// Called once the socket has accepted all pending output. Subtracts that output from the session's queued bytes.
+    /// Also tells the session which stored messages were sent, so that they count as delivered.
     fn confirm(&mut self) {
         let flushed = self.outgoing.flushed();
         let Some(attached) = &self.attached else {

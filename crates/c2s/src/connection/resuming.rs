@@ -90,7 +90,8 @@ impl C2sConnection {
         match answer {
             Ok(resumed) => {
                 if self.phase != ConnectionPhase::Open || self.negotiation.is_ending() {
-                    // This connection is already closing. Dropping `resumed` tells the session, which stays resumable.
+                    // This connection is already closing, so it cannot take the session. Dropping `resumed` notifies
+                    // the session, and the client can still resume it on another connection.
                     return;
                 }
                 let ResumedSession {

@@ -38,7 +38,8 @@ impl ActorFuture<ComponentConnection> for ComponentConnectionDriver {
         }
         let ended = connection.poll_read(cx).is_ready();
         if !connection.listener.lease.holds() {
-            // This node has lost its cluster lease. Disconnect, so that the component reconnects to a healthy node.
+            // This node has lost its lease (its permission from the cluster quorum to serve). Disconnect, so that the
+            // component reconnects to a healthy node.
             ctx.stop();
             return Poll::Ready(());
         }
@@ -84,7 +85,8 @@ impl ComponentConnectionDriver {
                 return Poll::Pending;
             };
             let timer = match &mut self.timer {
-                // A timer that fires early is set again for the later deadline.
+                // Keep a timer that is set earlier than the deadline. When it fires, it is set again for the later
+                // time.
                 Some(timer) if timer.deadline() <= deadline => timer,
                 timer => timer.insert(Box::pin(tokio::time::sleep_until(deadline))),
             };

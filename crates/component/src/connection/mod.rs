@@ -85,7 +85,7 @@ struct ComponentConnectionDriver {
     timer: Option<Pin<Box<Sleep>>>,
     /// Completes when the node stops or drains.
     shutdown: Option<BoxFuture<'static, ()>>,
-    /// Completes when the node loses its lease.
+    /// Completes when the node loses its lease, which is its permission from the cluster quorum to serve.
     lease_lost: Option<BoxFuture<'static, ()>>,
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn accept(
 ) {
     let mut random = [0; STREAM_ID_BYTES];
     if let Err(error) = getrandom::fill(&mut random) {
-        // With a guessable stream id, a handshake could be replayed.
+        // Refuse the connection without a random stream id: a guessable id would let an attacker replay a handshake.
         return tracing::error!(%error, "component connection refused: no random bytes available");
     }
     let socket = match TcpStream::from_std(socket) {
@@ -194,7 +194,7 @@ impl ComponentConnection {
         let attempts = &components.metrics().attempts;
         attempts.of(ComponentConnectOutcome::Accepted).increment();
         if components.take_over(&component, self.id) {
-            tracing::warn!(peer = %self.peer, component, "a component connected again; the older connection ends");
+            tracing::warn!(peer = %self.peer, component, "a component connected again while still connected; its older connection is closed");
         } else {
             tracing::info!(peer = %self.peer, component, "a component connected");
         }
@@ -292,7 +292,7 @@ impl ComponentConnection {
         tracing::info!(
             component,
             stanzas = left.len(),
-            "bouncing stanzas that a component did not read"
+            "a component disconnected before it had read all its stanzas; they are bounced to their senders"
         );
         let returning = self
             .listener

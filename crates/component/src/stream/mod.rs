@@ -351,7 +351,8 @@ impl ComponentStream {
         }
     }
 
-    /// The slow path, for a stanza that redeclares the content namespace or has a malformed sender: reserialises it.
+    /// Parses a stanza by the slow path, which serialises it again. This is needed if the stanza redeclares the
+    /// content namespace or has a malformed sender.
     fn parse_as_declared(&self, bytes: &[u8]) -> Result<Stanza, StanzaParseError> {
         let Some(AcceptedComponentHeader {
             header: greeting, ..

@@ -1,4 +1,5 @@
-//! The I/O-free part of a room's home: timestamps stanzas, and records how far their delivery has progressed.
+//! The I/O-free part of the actor that owns a room (the room's *home*). It timestamps the room's stanzas, and records
+//! how far their delivery has progressed.
 //!
 //! Each input yields a step: store writes, and the stanzas to send once those writes are durable.
 //!
@@ -29,8 +30,8 @@ pub(crate) struct RoomHome {
     pub(crate) room: Room,
     /// The room is not in the store yet.
     is_new: bool,
-    /// Timestamp of the last stanza that the room handled. It is unique, so comparing a message's timestamp with the
-    /// join times shows who was in the room for it.
+    /// Timestamp of the last stanza that the room handled. No two stanzas get the same timestamp, so a client was in
+    /// the room for a message exactly if its join has the earlier timestamp.
     room_time: u64,
     /// Archive id of the newest message that, like all earlier ones, has been sent to all occupants.
     newest_sent: Option<StoredMessageId>,
@@ -47,9 +48,10 @@ pub(crate) struct RoomHome {
 #[derive(Debug, Default)]
 pub(crate) struct RoomWritesAndActions {
     write: RoomStoreWrite,
-    /// Timestamp of the input that caused this step. Once the step is performed, all output up to then has been sent.
+    /// Timestamp of the stanza that caused these actions. Once they are performed, the room has sent all its output up
+    /// to that time.
     time: Option<u64>,
-    /// Whether the store has yet to assign an archive id to the groupchat message that this step writes.
+    /// Whether these writes include a groupchat message to which the store has yet to assign an archive id.
     awaits_row: bool,
     row: Option<StoredMessageId>,
     /// Whether the room handles no further input until these writes are stored.
@@ -106,7 +108,7 @@ pub(crate) enum ReadyRoomAction {
 // === impl RoomWritesAndActions ===
 
 impl RoomWritesAndActions {
-    /// A step that sends this stanza, if there is one, and writes nothing.
+    /// Creates a result that sends this stanza, if there is one, and writes nothing to the store.
     pub(crate) fn reply(stanza: Option<Stanza>) -> Self {
         Self {
             effects: stanza.map(RoomEffect::Send).into_iter().collect(),
@@ -114,7 +116,7 @@ impl RoomWritesAndActions {
         }
     }
 
-    /// Extracts the stanzas of a step built by [`Self::reply`].
+    /// Extracts the stanzas to send from a value that [`Self::reply`] created.
     pub(crate) fn into_replies(self) -> impl Iterator<Item = Stanza> {
         self.effects.into_iter().filter_map(|effect| match effect {
             RoomEffect::Send(stanza) => Some(stanza),
@@ -144,7 +146,8 @@ impl rookery_homes::ScheduledStep for RoomWritesAndActions {
 // === impl RoomHome ===
 
 impl RoomHome {
-    /// Wraps a room. `holder` is the non-zero id of this node process, which is recorded in checkpoints.
+    /// Wraps a room. `holder` is the non-zero id of this node process, which is stored with the room to show which
+    /// node hosts it.
     pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {
         Self {
             progress: RoomDeliveryProgress::new(room.checkpoint.settled_until),
@@ -158,7 +161,8 @@ impl RoomHome {
         }
     }
 
-    /// Reopens a room: removes the `gone` clients, and resends what its former home may not have delivered.
+    /// Restores a room that was loaded from the store. Removes the clients in `gone`, whose sessions have ended, and
+    /// resends the stanzas that the room's previous node may not have delivered.
     pub(crate) fn reopened(
         stored: LoadedRoom,
         gone: &[Jid],
@@ -203,7 +207,7 @@ impl RoomHome {
         self.holds_checkpoint() && self.room.checkpoint.settled_until != self.progress.sent_until()
     }
 
-    /// Whether the room has occupants, and its checkpoint record names this node process as the room's host.
+    /// Whether the room has occupants, and its delivery progress record names this node process as hosting the room.
     pub(crate) fn holds_checkpoint(&self) -> bool {
         self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
     }
@@ -244,7 +248,7 @@ impl RoomHome {
         into.write.records.append(&mut step.records);
     }
 
-    /// Removes clients whose sessions have ended from the room.
+    /// Removes these clients from the room, because their sessions have ended.
     pub(crate) fn remove_lost_clients(&mut self, clients: &[Jid]) -> Vec<RoomWritesAndActions> {
         let lose = |client| {
             let mut step = RoomStateTransition::default();
@@ -336,7 +340,7 @@ impl RoomHome {
         all
     }
 
-    /// Records that the write of these steps is durable. `rows` are the archive ids assigned to the written messages.
+    /// Records that the store has completed the writes in `steps`. `rows` are the archive ids of the written messages.
     pub(crate) fn written(
         &mut self,
         steps: Vec<&mut RoomWritesAndActions>,
@@ -350,8 +354,10 @@ impl RoomHome {
         }
     }
 
-    /// Returns the output of a step whose writes are durable, and a delivery tracker. The caller must attach the
-    /// tracker to every stanza that it sends, so that checkpoints wait for their delivery.
+    /// Returns the actions to perform now that the writes of `step` are durable, and a delivery tracker.
+    ///
+    /// The caller must attach the tracker to every stanza that it sends. Otherwise the room could record a stanza as
+    /// delivered too early.
     pub(crate) fn perform(
         &mut self,
         step: RoomWritesAndActions,
@@ -364,7 +370,7 @@ impl RoomHome {
         (out, self.progress.track_send(step.time))
     }
 
-    /// Writes and performs steps at once, as if the store had assigned these ids to their messages.
+    /// For tests: performs the actions in `steps` at once, as if the store had given their messages the ids in `rows`.
     #[cfg(test)]
     pub(crate) fn run(
         &mut self,

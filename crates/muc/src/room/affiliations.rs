@@ -49,7 +49,7 @@ impl RoomAffiliations {
         })
     }
 
-    /// The entry for exactly this JID, ignoring domain bans.
+    /// The affiliation entry for exactly this JID. A ban of the JID's whole domain is not considered.
     pub(crate) fn get(&self, account: &BareJid) -> AffiliationEntry {
         self.list.get(account).cloned().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Access rules for a room's data. `docs/operations/rooms.md` has the table, and `disclosure_tests.rs` checks it.
+//! Rules for who may read a room's data. `docs/operations/rooms.md` lists them, and `disclosure_tests.rs` checks them.
 
 use rookery_stanza::Jid;
 

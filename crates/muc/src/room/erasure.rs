@@ -53,7 +53,8 @@ impl Room {
             .and_then(|jid| self.account_of(jid));
         let account = match account {
             Some(account) => account,
-            // The user is unknown. Outsiders get `forbidden`, as for a known one, so they cannot probe for nicknames.
+            // The room does not know the author whose messages are to be erased. A requester outside the room gets
+            // `forbidden`, the same as for a known author, so that the error does not reveal who is in the room.
             None if !self.has_occupant_access(from) => return refuse(Condition::Forbidden),
             None => return bad_payload(),
         };

@@ -121,7 +121,8 @@ impl RoomHats {
 // === impl Room ===
 
 impl Room {
-    /// Executes a hat command. Notifications to the occupants are deferred.
+    /// Executes an ad-hoc command that manages hats (XEP-0317). The presence updates that it causes are sent after the
+    /// command's response.
     pub(super) fn manage_hats(
         &mut self,
         command: RoomCommand,
@@ -246,7 +247,8 @@ impl Room {
     }
 }
 
-/// Validates a submitted form and builds the hat that it describes. The wearers are taken from `known`.
+/// Validates a submitted form and builds the hat that it describes. The hat stays assigned to the same accounts as
+/// `known`, its previous version.
 fn new_hat(uri: &str, form: &DataForm, known: Hat) -> Result<Hat, Box<StanzaError>> {
     let title = form.value(TITLE).map(str::trim).unwrap_or_default();
     let hue = form.value(HUE).map(str::trim).filter(|hue| !hue.is_empty());

@@ -84,14 +84,14 @@ impl DiscussionHistory {
 // === impl Room ===
 
 impl Room {
-    /// The latest join time of the present clients, in unix milliseconds.
+    /// When the most recently joined of the room's current clients joined, in unix milliseconds.
     pub(crate) fn latest_join_time(&self) -> u64 {
         let entered = self.occupants.clients().map(|(_, client)| client.joined_at);
         entered.max().unwrap_or_default()
     }
 
-    /// Resends messages that a crashed home may not have delivered, to the clients that were present at the time.
-    /// Sessions drop the duplicates.
+    /// Resends messages whose delivery a node crash may have interrupted. Each goes to the clients that were in the
+    /// room when it was first sent. A session that already has the message drops the duplicate.
     pub(crate) fn resend_messages(&self, last: Vec<HistoryMessage>) -> RoomStateTransition {
         let mut step = RoomStateTransition::default();
         for HistoryMessage { stanza, received } in last {
@@ -107,7 +107,7 @@ impl Room {
 
     /// The clients of a message's sender that joined after the room received the message.
     ///
-    /// After a crash, messages are resent only to clients that were present at the time, so these have not seen it.
+    /// The resending after a crash skips these clients, so they have not seen their own message yet.
     pub(crate) fn rejoined_senders(&self, message: &Stanza, received: u64) -> Vec<Jid> {
         let nick = message.from.as_ref().and_then(Jid::resource);
         let clients = self.occupants.clients();

@@ -120,7 +120,7 @@ impl Room {
         let message = Stanza::message(MessageType::Normal).with_from(self.jid.to_jid());
         let mut message = message.with_payload(user(decline));
         message.id.clone_from(&stanza.id);
-        // Only an occupant can have sent an invitation.
+        // Look for the inviter among the occupants, because only an occupant can have sent an invitation.
         let account = inviter.bare();
         let inviter = if account == self.jid {
             self.occupants.named(inviter.resource().unwrap_or_default())

@@ -13,7 +13,8 @@ use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
-/// Maximum number of recent joins that a reloaded room announces again, in case a crash lost their presence.
+/// Maximum number of recent joins that a room announces again when it is reloaded. A crash may have kept the occupants
+/// from receiving the presence of those joins.
 const MAX_REPEATED_JOINS: usize = 100;
 
 /// How many admins may join beyond the occupant limit (§7.2.9).
@@ -46,7 +47,7 @@ impl Room {
             } else {
                 self.change_nick(incoming, x.is_some(), step)?;
             }
-            // §7.2.2: the client has lost its state and needs the full join sequence.
+            // §7.2.2: an occupant that joins again has forgotten the room's state, so send it the full join sequence.
             if let Some(x) = x {
                 self.send_join_sequence(from, &x, &[], now, step);
             }
@@ -111,7 +112,8 @@ impl Room {
         };
         write_occupant(&occupant, &client, step);
         if self.occupants.is_empty() {
-            // The room was empty, so nothing earlier is undelivered: reset the progress. The room's home stores it.
+            // The room was empty, so no earlier stanza is waiting for delivery. Reset the delivery progress to now;
+            // the room's actor writes it to the store.
             self.checkpoint = RoomCheckpointRecord {
                 settled_until: now.saturating_sub(1),
                 ..RoomCheckpointRecord::default()
@@ -186,8 +188,8 @@ impl Room {
         step.send(self.subject_message().with_to(to.clone()));
     }
 
-    /// Announces again the joins after this timestamp, because the room's previous home may have crashed before
-    /// announcing them.
+    /// Broadcasts again the presence of clients that joined after this timestamp. The node that hosted the room before
+    /// may have crashed before it announced these joins.
     pub(crate) fn replay_joins(&self, after: u64) -> RoomStateTransition {
         let mut step = RoomStateTransition::default();
         let mut recent: Vec<_> = self.occupants.clients().collect();

@@ -117,8 +117,8 @@ impl Room {
 
 /// Whether an error means that a client is unreachable (§18.1.2), or that its server could not accept a stanza.
 ///
-/// A client that has missed a stanza is removed so that it notices and rejoins. A groupchat message to an offline
-/// client bounces with `service-unavailable` (RFC 6121 §8.5.3.2.1).
+/// A client that has missed a stanza is removed from the room, so that it notices the gap and rejoins. A groupchat
+/// message to an offline client bounces with `service-unavailable` (RFC 6121 §8.5.3.2.1).
 pub(super) fn is_unreachable(condition: Condition) -> bool {
     matches!(
         condition,

@@ -1,4 +1,5 @@
-//! XEP-0452: notifies absent members of mentions, or on request of all messages. This lets a room trigger mobile push.
+//! XEP-0452: notifies members who are not in the room of messages that mention them, or of all messages if they asked
+//! for that. Such a notification can trigger a push to the member's phone.
 
 use std::collections::BTreeSet;
 

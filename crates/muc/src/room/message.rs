@@ -112,8 +112,8 @@ impl Room {
         }
     }
 
-    /// The broadcast form of a message: from the occupant JID, with the same `id`, without elements reserved to the
-    /// room.
+    /// The form of a message that is broadcast to the occupants. It is from the sender's occupant JID, keeps its `id`,
+    /// and lacks any elements that only the room may add.
     pub(super) fn reflected(&self, stanza: &Stanza, sender: &Occupant) -> Stanza {
         let mut message = stanza.clone().with_from(sender.address.clone());
         message.to = None;

@@ -1,4 +1,6 @@
-//! A room as a pure state machine: each stanza yields a [`RoomStateTransition`] with writes and effects. One file for each concern.
+//! A room as a pure state machine: each stanza yields a [`RoomStateTransition`] with writes and effects.
+//!
+//! Each concern has its own file:
 //!
 //! * `join`, `nickname`, `leaving`: occupancy; `presence`: its broadcasts;
 //! * `message`, `subject`, `private_message`, `history`: messages;
@@ -103,7 +105,8 @@ pub struct Room {
     /// Deleted accounts whose affiliations and hats are still to be removed.
     deleted_accounts: Vec<BareJid>,
     rate_limiter: message::MessageRateLimiter,
-    /// How far delivery of the room's stanzas has progressed, and which node sends them; as stored or about to be.
+    /// How far delivery of the room's stanzas has progressed, and which node sends them. This is the stored record, or
+    /// the one that is about to be stored.
     pub(crate) checkpoint: record::RoomCheckpointRecord,
 }
 
@@ -327,7 +330,7 @@ impl Room {
         step.send(reply);
     }
 
-    /// The affiliation of a JID. The service's own JID, which nobody else can use, owns every room.
+    /// The affiliation of a JID. The MUC domain's own JID, from which only the server can send, owns every room.
     fn affiliation(&self, jid: &Jid) -> Affiliation {
         if jid.as_str() == self.jid.domain() {
             return Affiliation::Owner;

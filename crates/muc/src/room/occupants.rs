@@ -38,8 +38,8 @@ pub(crate) struct OccupantClient {
     pub(crate) joined_at: u64,
     /// The id of the client's session; 0 if unknown.
     pub(crate) session: u64,
-    /// Whether the client was sent a private message. If so, an error from it may only mean that it blocks private
-    /// messages, not that it is offline. This flag is not stored.
+    /// Whether the client was sent a private message through the room. If so, an error from the client does not prove
+    /// that it is offline: it may only block private messages. This flag is not stored.
     pub(crate) has_private_messages: bool,
 }
 

@@ -63,7 +63,7 @@ pub(crate) enum PresenceRecipient {
 // === impl PresenceSource ===
 
 impl<'a> PresenceSource<'a> {
-    /// Shows the occupant's current role.
+    /// Describes a client that is in the room, so that its presence shows the occupant's current role.
     pub(crate) fn present(occupant: &'a Occupant, client: &'a OccupantClient) -> Self {
         Self {
             occupant,
@@ -72,7 +72,7 @@ impl<'a> PresenceSource<'a> {
         }
     }
 
-    /// Shows the role `none`, for a client that leaves the room.
+    /// Describes a client that leaves the room, so that its presence shows the role `none`.
     pub(crate) fn leaving(occupant: &'a Occupant, client: &'a OccupantClient) -> Self {
         Self {
             occupant,
@@ -215,8 +215,8 @@ impl Room {
         }
     }
 
-    /// Announces that an occupant has been removed. The occupant's own presence is sent before the actor's IQ result,
-    /// and the others' is deferred (§8.2).
+    /// Announces that an occupant has been kicked or otherwise removed. XEP-0045 §8.2 sets the order: the occupant is
+    /// told first, then the moderator gets the IQ result, and then the other occupants are told.
     pub(crate) fn announce_leaving(
         &self,
         occupant: &Occupant,
@@ -251,7 +251,7 @@ pub(crate) fn unavailable() -> Stanza {
     Stanza::presence(PresenceType::Unavailable)
 }
 
-/// Strips the addresses and the elements reserved to the room from a presence (§17.3, rule 6).
+/// Strips from a presence its addresses, and any elements that only the room may add (§17.3, rule 6).
 pub(crate) fn sanitized(mut presence: Stanza, room: &BareJid) -> Stanza {
     StanzaId::remove_forged(&mut presence, room);
     presence.retain(|child| !is_reserved_namespace(child.namespace()));

@@ -91,7 +91,7 @@ pub(crate) struct RoomCheckpointRecord {
     /// Timestamp up to which all of the room's stanzas were delivered. 0 if written by a version without this field.
     #[prost(uint64, tag = "2")]
     pub(crate) settled_until: u64,
-    /// Id of the node process that may still be sending for the room; 0 if the room's last home closed cleanly.
+    /// Id of the node process that may still be sending the room's stanzas; 0 if the room was last unloaded cleanly.
     #[prost(uint64, tag = "3")]
     pub(crate) holder: u64,
 }

@@ -118,7 +118,7 @@ impl Room {
         }
     }
 
-    /// Grants at least membership, and reserves the nickname.
+    /// Makes the user a member, unless they already have a higher affiliation, and reserves their nickname.
     fn enroll(
         &mut self,
         account: &BareJid,

@@ -1,4 +1,4 @@
-//! Removes deleted accounts from a room, so that the next owner of the name inherits no privileges.
+//! Removes deleted accounts from a room, so that a new account with the same JID inherits no privileges.
 
 use rookery_stanza::{BareJid, Jid, Stanza, ns as names};
 use rookery_storage::removal;
@@ -8,7 +8,7 @@ use super::affiliations::AffiliationEntry;
 use super::step::RoomStateTransition;
 
 impl Room {
-    /// Handles a host's notice that one of its accounts was deleted.
+    /// Handles the internal stanza by which a local XMPP domain reports that one of its accounts was deleted.
     pub(super) fn account_removed(
         &mut self,
         from: &Jid,

@@ -98,7 +98,7 @@ impl Room {
         }
     }
 
-    /// Removes an occupant from the room. The presence for the others is deferred.
+    /// Removes an occupant from the room. The other occupants are told only after the requester has its IQ result.
     pub(super) fn expel(
         &mut self,
         nick: &str,

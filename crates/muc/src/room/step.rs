@@ -30,7 +30,7 @@ pub struct RoomArchiveEntry {
     pub with: Jid,
 }
 
-/// An action that a room asks its home to perform, such as sending a stanza.
+/// An action that a room's state machine asks the room's actor to perform, such as sending a stanza.
 #[derive(Debug)]
 pub enum RoomEffect {
     /// Sends a stanza.
@@ -102,8 +102,8 @@ pub struct MessageErasureRequest {
     pub response_payload: rookery_xml::Element,
 }
 
-/// A [`RoomStateTransition`] whose effects are collected in two parts, so that the caller can order them, for example around
-/// an IQ result (§8.2).
+/// A [`RoomStateTransition`] whose effects are collected in two lists, so that the caller can send an IQ result
+/// between them (XEP-0045 §8.2).
 #[derive(Debug)]
 pub(crate) struct SplitRoomTransition<'a> {
     /// Receives all writes, and the effects that are performed first.

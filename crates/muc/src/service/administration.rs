@@ -1,5 +1,6 @@
-//! Room administration for operators. Changes go to the room's home, on any node, as requests from the service's JID,
-//! which owns every room. Reads go directly to the store.
+//! Room administration for operators. A change is sent as an IQ to the room, on whichever node hosts it.
+//!
+//! The IQ is from the MUC domain's own JID, which counts as an owner of every room. Reads go directly to the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::affiliation::Affiliation;
 use crate::ns;
 use crate::room::{Room, RoomStateTransition, erasure, record};
 
-/// How often to check the store for the result of a request.
+/// How often to read the store to see whether a room has carried out an operator's request.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a room may take to carry out a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -33,7 +34,7 @@ pub enum RoomAdminError {
     #[error("there is a room {0} already")]
     Exists(BareJid),
     /// The domain does not serve rooms.
-    #[error("{0} has no rooms; see muc.domains for the domains that serve rooms")]
+    #[error("{0} is not a domain for rooms; see muc.domains for the domains that serve rooms")]
     NoDomain(String),
     /// The node is starting or stopping.
     #[error("the node does not serve rooms at the moment: it is starting or stopping")]
@@ -43,7 +44,7 @@ pub enum RoomAdminError {
     Store(#[from] StoreError),
     /// The room did not carry out the request in time.
     #[error(
-        "timed out waiting for the room; the change may still happen, so check again or see the nodes' logs"
+        "timed out waiting for the room to apply the change; it may still do so, so check again or see the nodes' logs"
     )]
     TimedOut,
 }

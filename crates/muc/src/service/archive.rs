@@ -136,7 +136,7 @@ fn anonymous(mut row: MessageRow) -> MessageRow {
         message.write(&mut payload);
         row.payload = payload.into();
     } else {
-        // Clear a message that cannot be parsed, because it might reveal the real JID.
+        // This archived message cannot be parsed, so its sender's real JID cannot be removed. Drop the whole payload.
         row.payload.clear();
     }
     row

@@ -39,8 +39,8 @@ const FEATURES: [&str; 8] = [
 ];
 
 impl RunningMucService {
-    /// Loads the occupied rooms that this node is now responsible for, so that they remove and announce the occupants
-    /// whose sessions have ended.
+    /// Loads the occupied rooms that this node is now responsible for. Each room then removes the occupants whose
+    /// sessions have ended, and tells the remaining occupants.
     pub(super) fn wake_rooms(&self) {
         let (context, homes) = (Arc::clone(&self.context), Arc::clone(&self.homes));
         let wake = async move {
@@ -51,7 +51,7 @@ impl RunningMucService {
                 let found = match found.await {
                     Ok(found) => found,
                     Err(error) => {
-                        tracing::warn!(%domain, %error, "cannot list the occupied rooms to reopen; each is loaded on its next stanza");
+                        tracing::warn!(%domain, %error, "cannot list the rooms that have occupants; disconnected users stay listed in a room until its next stanza");
                         continue;
                     }
                 };

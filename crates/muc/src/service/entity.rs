@@ -1,5 +1,5 @@
-//! Implements [`Entity`] for a room, so that the generic home actor can queue the room's inputs, store its writes and
-//! send its stanzas.
+//! Implements [`RoomOrPubsubMachine`] for a room. The actor type that rooms and pubsub domains share then queues the
+//! room's inputs, stores its writes and sends its stanzas.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::metrics::RoomGaugeContribution;
 use crate::ns;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
 
-/// Delay after a broadcast until the room stores its delivery progress. After a crash, the room resends the messages
-/// of about this much time.
+/// How long after a broadcast the room stores its delivery progress. So after a crash, the room resends roughly the
+/// messages of this last interval.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a room that is being unloaded waits for its stanzas to be delivered. It must be shorter than
@@ -81,7 +81,7 @@ impl RoomActorState {
         Ok(Box::new(RoomHome::new(room, true, self.context.holder())))
     }
 
-    /// Returns the stanzas of a room output, or spawns a task for an output that needs the store.
+    /// Starts an action of the room. Returns the stanzas to send, or spawns a task if the action needs the archive.
     fn start(
         &self,
         out: ReadyRoomAction,
@@ -306,8 +306,8 @@ impl RoomOrPubsubMachine for RoomActorState {
         }
     }
 
-    /// Waits until the room's stanzas are delivered and stores a final checkpoint, so that the next home resends
-    /// nothing.
+    /// Waits until the room's stanzas are delivered, and records that in the store. The node that loads the room next
+    /// then has nothing to resend.
     fn close(&mut self) -> HomeCloseProgress<RoomWritesAndActions> {
         let Some(home) = self.home.as_mut().filter(|home| home.holds_checkpoint()) else {
             return HomeCloseProgress::Done;

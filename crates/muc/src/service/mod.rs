@@ -57,14 +57,15 @@ pub struct MucService {
     running: Arc<OnceLock<RunningMucService>>,
 }
 
-/// The state that all rooms share, available before the service is opened.
+/// The state that all rooms share. It exists before the MUC service starts to accept stanzas.
 struct MucSharedState {
     config: ReloadableSettings<MucConfig>,
     domains: Vec<String>,
     hosts: BTreeSet<String>,
     clock: Clock,
     metrics: MucMetrics,
-    /// Backpressure counter for stanzas that rooms send by themselves, which count against no client's limit.
+    /// Counts the undelivered stanzas that rooms send on their own initiative, for backpressure. No client caused
+    /// these stanzas, so they cannot count against a client's limit.
     credit: Arc<SenderCredit>,
 }
 
@@ -135,8 +136,8 @@ impl MucService {
             .running
             .get_or_init(|| RunningMucService { context, homes });
         if running.context.nodes.is_none() {
-            // Load the occupied rooms to remove occupants left over from a crash. In a cluster, a membership change
-            // triggers this instead.
+            // A standalone server loads the occupied rooms now, to remove occupants left over from a crash. A cluster
+            // node loads them when the cluster membership changes.
             running.wake_rooms();
         }
     }
@@ -153,7 +154,7 @@ impl MucSharedState {
         }
     }
 
-    /// Creates the backpressure token for a stanza that a room sends by itself, rather than for a client.
+    /// Creates the backpressure token for a stanza that a room sends on its own initiative, not in reply to a client.
     fn permit(&self) -> FlowControlPermit {
         self.credit.take(NO_LOAD, self.clock.now().into_std())
     }

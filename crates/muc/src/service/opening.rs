@@ -1,4 +1,5 @@
-//! Opens a room: waits for its former home, reads its last messages, and finds the occupants whose sessions are gone.
+//! Loads a room on this node: waits until the room's previous node has unloaded it, reads its last messages, and finds
+//! the occupants whose sessions have ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +14,12 @@ use super::RoomContext;
 use crate::home::{RoomHome, RoomWritesAndActions};
 use crate::room::Room;
 
-/// When a room moves here from a live node, how long to wait for that node to unload it. After that, the store rejects
-/// the old node's writes, and this node resends the room's last messages.
+/// How long to wait for another running node to unload a room that has moved to this node.
+///
+/// After the timeout, the store rejects the other node's writes, and this node resends the room's last messages.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How often to check the store while waiting for a room's previous home to close.
+/// How often to check the store while waiting for another node to unload a room that has moved to this node.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Waits until another node has finished closing a room that has moved to this node.

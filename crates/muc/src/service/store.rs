@@ -19,11 +19,12 @@ use crate::room::{HistoryMessage, Room};
 /// Maximum total size of a room's records.
 const MAX_RECORD_BYTES: u64 = 64 << 20;
 
-/// Maximum number of messages that are resent to the occupants when a room is reopened.
+/// Maximum number of possibly undelivered messages that a room resends to its occupants when it is reloaded.
 const MAX_REPLAY: usize = 1000;
 
-/// Maximum number of messages resent when a room is loaded and the store names no node that was hosting it. That node
-/// may have run an older version, which did not record its delivery progress.
+/// Maximum number of messages that a reloaded room resends if the store does not say which node last hosted it.
+///
+/// That node may have run an older release, which did not record how far delivery had progressed.
 const MAX_REPLAY_WITHOUT_CHECKPOINT: usize = 50;
 /// Maximum age of the messages that are resent when a room is loaded without a record of its delivery progress.
 const REPLAY_WINDOW_WITHOUT_CHECKPOINT_MS: u64 = 60_000;
@@ -165,8 +166,8 @@ async fn append(
     let messages: Vec<MessageToStore> = messages
         .map(|(said, own)| new_message(said.ingress.unwrap_or(own), said))
         .collect();
-    // Messages from other servers are deduplicated by content, but a user may really send the same content twice. If a
-    // reported duplicate is not a retransmission, append it again under a new id.
+    // The store detects duplicates of federated messages by their content, but a user may really send the same text
+    // twice. If a message is reported as a duplicate but is no retransmission, append it again under a new id.
     let by_content = messages.iter();
     let by_content = by_content.map(|it| it.ingress.is_of_content().then(|| it.clone()));
     let by_content: Vec<_> = by_content.zip(own_ids).collect();

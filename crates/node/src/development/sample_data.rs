@@ -37,10 +37,10 @@ pub(super) async fn create(node: &ServerNode, accounts: &str) {
             Ok(errors) => tracing::warn!(
                 jid,
                 ?errors,
-                "the server refused some of the sample contacts and rooms"
+                "development server: some requests to create the sample contacts and rooms were refused"
             ),
             Err(error) => {
-                tracing::warn!(jid, %error, "cannot log in to create the sample contacts and rooms");
+                tracing::warn!(jid, %error, "development server: cannot log in to create the sample contacts and rooms");
             }
         }
     }

@@ -72,8 +72,8 @@ struct SessionAdmin(AccountRouter);
 // === impl ServerNode ===
 
 impl ServerNode {
-    /// Starts a node: configuration, certificates, store, homes, then listeners, so that no client is accepted
-    /// early. Must be called within an actix system.
+    /// Starts a node in this order: configuration, certificates, store, account actors, listeners. So no client is
+    /// accepted before it can be served. Must be called within an actix system.
     pub(crate) async fn start(
         loaded: LoadedConfig,
         control: Handle,
@@ -115,7 +115,8 @@ impl ServerNode {
         }
     }
 
-    /// Starts the homes, the services and the listeners of a node that has joined its cluster or is standalone.
+    /// Starts the account actors, the services such as rooms, and the listeners. The node must have joined its
+    /// cluster, unless it is standalone.
     async fn open(
         mut base: PreJoinSubsystems,
         cluster: Option<ClusterMembership>,
@@ -257,7 +258,7 @@ impl ServerNode {
                 "certificates reloaded"
             ),
             Err(error) => {
-                tracing::error!(%error, "reload failed: the configuration reload task did not finish");
+                tracing::error!(%error, "reload failed before it finished; settings and certificates may be only partly reloaded");
             }
         }
     }
@@ -267,7 +268,7 @@ fn peers(others: ClusterSessionTransfer) -> Arc<dyn SessionRestorePeers> {
     Arc::new(others)
 }
 
-/// Returns the interface through which sessions reach account homes: on any node, or only locally if standalone.
+/// Returns the interface through which sessions reach their account's actor. In a cluster, that may be on any node.
 fn homes(
     router: &AccountRouter,
     joined: Option<(&ClusterMembership, AppliedEntryReceiver)>,

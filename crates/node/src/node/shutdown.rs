@@ -23,8 +23,8 @@ const TASK_GRACE: Duration = Duration::from_secs(1);
 // === impl ServerNode ===
 
 impl ServerNode {
-    /// Marks the node as not ready. Returns the grace period during which it still accepts clients from load
-    /// balancers that have not noticed yet.
+    /// Marks the node as not ready. Returns how long it should still accept clients, because load balancers take a
+    /// while to notice.
     pub(crate) fn mark_not_ready(&self) -> Duration {
         let NodeContext { health, clock, .. } = &self.context;
         health.enter(NodeLifecycleState::Draining);
@@ -50,7 +50,7 @@ impl ServerNode {
             ..
         } = &self.context;
         let wait = health.wait_status();
-        // In case `mark_not_ready` was not called.
+        // Mark the node as draining here too, in case the caller has not called `mark_not_ready`.
         health.enter(NodeLifecycleState::Draining);
         self.drain.start();
         let are_elsewhere = match &self.handover {
@@ -65,7 +65,7 @@ impl ServerNode {
             cluster.leave().await;
         }
         wait.begin("the worker threads to stop");
-        // Joining the threads must not block the shutdown timeout or signal handling.
+        // Wait for the worker threads on a blocking thread, so that the shutdown timeout and signals still work.
         if let Err(error) = control.spawn_blocking(move || arbiters.stop()).await {
             tracing::error!(%error, "cannot wait for the worker threads to stop; shutdown continues");
         }
@@ -98,7 +98,7 @@ impl ServerNode {
             .begin("the component and s2s streams to close");
         // Close components after the clients, so that components receive the clients' unavailable presence.
         self.component.stop(self.close_timeout()).await;
-        // Close federation while the homes still run, so that they can handle stanzas that cannot be delivered.
+        // Close federation while the account actors still run, so that they can handle the stanzas that bounce.
         self.context.federation.stop(self.close_timeout()).await;
         let scopes = &self.context.scopes;
         scopes.listeners.close(TASK_GRACE).await;
@@ -115,7 +115,7 @@ impl ServerNode {
             .await
             .is_err()
         {
-            tracing::info!("some rooms did not close in time, and will resend their last messages");
+            tracing::info!("some rooms did not close in time at shutdown; they resend their last messages when next in use");
         }
         if let Some(handover) = &self.handover {
             self.wait_status()
@@ -132,7 +132,7 @@ impl ServerNode {
             Duration::MAX
         };
         if timeout(limit, self.wait_for_idle_homes()).await.is_err() {
-            tracing::info!("timed out waiting for stanzas in flight to be stored");
+            tracing::info!("timed out waiting for stanzas in flight to be stored; shutdown continues and saves the sessions");
         }
         if let Some(handover) = &self.handover {
             handover.stop_accepting_stanzas();
@@ -163,7 +163,7 @@ impl ServerNode {
         if timeout(close_timeout, closed).await.is_err() {
             tracing::info!(
                 connections = self.listening.connections(),
-                "timed out waiting for client connections to close"
+                "timed out waiting for client connections to close; shutdown continues without them"
             );
         }
         if let Some(web) = &self.web {
@@ -201,10 +201,10 @@ impl ServerNode {
         Duration::from_secs(self.config().stream.close_timeout_seconds)
     }
 
-    /// Waits until the homes have stored the undelivered stanzas of closed sessions.
+    /// Waits until the account actors have stored the undelivered stanzas of closed sessions.
     ///
-    /// Counting the sessions sends a request through every home's queue. If no account task runs after the replies,
-    /// all earlier work is done.
+    /// Counting the sessions sends a request through every account actor's queue, so the replies show that those
+    /// queues were processed. If no account task is running after that, all earlier work is done.
     async fn wait_for_idle_homes(&self) {
         until_idle(async || {
             self.router.sessions().await;

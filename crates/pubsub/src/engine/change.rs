@@ -1,4 +1,4 @@
-//! A change to a node: its writes, and the notifications to send once they are stored.
+//! A change to a pubsub node: its store writes, and the notifications to send once they are stored.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub struct PubsubNodeChange {
     pub(crate) audience: NotificationRecipients,
     /// Notifications to send in addition to those for published and retracted items.
     pub(crate) notices: Vec<PubsubNotification>,
-    /// A unique prefix for message ids.
+    /// A prefix for the message ids of the notifications. It is unique to this request.
     pub(crate) id_prefix: Box<str>,
     /// The time of the request, in unix milliseconds.
     pub(crate) now: u64,

@@ -1,4 +1,4 @@
-//! §8.1: creating nodes.
+//! Creates pubsub nodes (XEP-0060 §8.1).
 
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Condition, StanzaError};

@@ -1,4 +1,4 @@
-//! §5.2 to §5.4: discovery of nodes and their metadata.
+//! Service discovery of pubsub nodes and their metadata (XEP-0060 §5.2 to §5.4).
 
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{StanzaError, date, ns};

@@ -1,4 +1,4 @@
-//! §7.1.2, §7.2.2: adds and removes a node's items according to its configuration.
+//! Adds and removes a pubsub node's items according to its configuration (XEP-0060 §7.1.2, §7.2.2).
 
 use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_storage::RecordWrite;

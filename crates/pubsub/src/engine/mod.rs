@@ -1,4 +1,4 @@
-//! The pubsub engine: evaluates requests against the in-memory state of the nodes.
+//! The pubsub engine: evaluates requests against the in-memory state of the pubsub nodes.
 
 pub(crate) mod change;
 mod create;
@@ -157,8 +157,8 @@ impl PubsubEngine<'_> {
         let may_read = |jid: &Jid| is_own(jid) || node.may_notify(jid, self.contacts);
         let subscribers = node.subscriptions.iter().filter(|it| !it.pending);
         let subscribers: BTreeSet<&Jid> = subscribers.map(|it| &it.jid).collect();
-        // Treat a contact with an explicit subscription only as a subscriber, so that all their clients are notified,
-        // not just those with `+notify`.
+        // A contact who has also subscribed explicitly is notified as a subscriber. That reaches all their clients,
+        // whereas a notification to a contact reaches only the clients that announce `+notify`.
         contacts.retain(|jid| may_read(jid) && !subscribers.contains(jid));
         NotificationRecipients {
             subscribers: subscribers

@@ -1,4 +1,4 @@
-//! §8: owner use cases.
+//! Requests of a pubsub node's owner: configure, delete, purge, manage affiliations and subscriptions (XEP-0060 §8).
 
 use rookery_stanza::payload::data_form::{DataForm, FormType};
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
@@ -90,7 +90,7 @@ impl PubsubEngine<'_> {
         Ok(node)
     }
 
-    /// A change that rewrites the node's record.
+    /// Creates a change that stores the pubsub node's new configuration, affiliations and subscriptions.
     fn reconfigure(&self, name: &str, node: PubsubNode) -> PubsubNodeChange {
         let mut change = self.change(name, node);
         change.is_reconfigured = true;

@@ -1,4 +1,4 @@
-//! §7: publishing and retracting items.
+//! Publishes and retracts pubsub items (XEP-0060 §7).
 
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Condition, StanzaError};
@@ -178,8 +178,8 @@ impl PubsubEngine<'_> {
         Ok(change)
     }
 
-    /// Starts a change to a PEP node on behalf of its account. This copies data into PEP that a client
-    /// set through a legacy protocol.
+    /// Starts a change to a PEP node on behalf of its account. The server uses this to mirror into PEP the data that a
+    /// client has set through a legacy protocol.
     ///
     /// A missing node is created with `settings`. Set the items with [`PubsubNodeChange::replacing`].
     ///

@@ -1,4 +1,4 @@
-//! §6.5: retrieving items.
+//! Retrieves the items of a pubsub node (XEP-0060 §6.5).
 
 use rookery_stanza::payload::result_set::{
     PageBounds, PagePosition, ResultSetReply, ResultSetRequest,

@@ -1,4 +1,4 @@
-//! §5.1, §5.2: discovery of the service's features and nodes.
+//! Service discovery of a pubsub service's features and nodes (XEP-0060 §5.1, §5.2).
 
 use rookery_stanza::payload::result_set::{PageBounds, ResultSetReply, ResultSetRequest};
 use rookery_stanza::{Condition, StanzaError, ns};

@@ -1,4 +1,4 @@
-//! §5.6, §5.7, §6.1, §6.2: subscribing, and retrieving one's own subscriptions and affiliations.
+//! Handles pubsub subscriptions, and lists a user's subscriptions and affiliations (XEP-0060 §5.6, §5.7, §6.1, §6.2).
 
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError, StanzaErrorType};

@@ -167,7 +167,8 @@ impl S2sConnection {
     /// Cleans up after the stream has closed or its connection has broken.
     pub(super) async fn end(mut self) -> S2sAttemptOutcome {
         self.withdraw_offer();
-        // Close the request channel, so that a route task that has just picked this stream looks for another at once.
+        // Close the channel of send requests. If an outbound queue has just picked this stream, its task then looks
+        // for another stream at once.
         self.send_requests = None;
         let is_over = self.final_bytes.is_some();
         if let Some(mut outbound) = self.outbound.take() {

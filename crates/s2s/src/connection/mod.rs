@@ -25,7 +25,7 @@ use crate::outbound::{FlushOutboundQueueRequest, StreamSendHalf};
 use crate::socket::{BufferedTlsSocket, S2sSocketEvent};
 use crate::stream::{DialbackClaim, S2sStream, S2sStreamEffect, StreamManagementElement};
 
-/// A channel to the connection, created on demand because it is large and most connections need none.
+/// A channel to an s2s connection's task. It is created on demand, because it is large and most connections need none.
 type LazyChannel<T> = Option<(mpsc::Sender<T>, mpsc::Receiver<T>)>;
 
 /// An established s2s connection, inbound or outbound.
@@ -50,11 +50,11 @@ pub(crate) struct S2sConnection {
     /// A pending `<resume/>`: the stream id, and how many of our stanzas the peer has handled on it.
     pending_resume: Option<(String, u32)>,
     verdicts: LazyChannel<(DialbackClaim, DialbackVerdict)>,
-    /// The time by which the peer must have authenticated, or have closed its side of a closing stream.
+    /// The deadline for the peer to authenticate or, while the stream is closing, to close its side.
     deadline: Option<Instant>,
     /// When a write last made progress, or the write buffer was last empty.
     last_write_progress: Instant,
-    /// Set if the stream is to close gracefully: the latest time to do so.
+    /// The deadline for closing the stream gracefully; `None` unless such a close is scheduled.
     close_by: Option<Instant>,
     is_closing: bool,
     /// Whether the stream has ended, so that nothing more is read.
@@ -82,7 +82,7 @@ impl S2sConnection {
         connection
     }
 
-    /// Creates an outbound connection that sends the queued stanzas of the route named in `order`.
+    /// Creates an outbound connection that sends the stanzas of the outbound queue that the request `order` names.
     pub(crate) fn opened(
         context: &Arc<S2sContext>,
         socket: BufferedTlsSocket,
@@ -214,7 +214,7 @@ impl S2sConnection {
                 S2sStreamEffect::Failed(cause) => self.log_failure(&cause),
                 S2sStreamEffect::Rejected(cause) => {
                     self.context.metrics.rejected.increment();
-                    tracing::info!(domain = self.stream.peer(), cause, "s2s stanza rejected");
+                    tracing::info!(domain = self.stream.peer(), cause, "s2s stanza rejected: a remote server sent a stanza that cannot be accepted");
                 }
                 S2sStreamEffect::Authenticated(pair) => {
                     (self.deadline, self.identity) = (None, None);
@@ -300,7 +300,8 @@ impl S2sConnection {
                 inbound.reset_after_failed_resume();
                 outbound.handle_failed(count, socket);
             }
-            // The peer's response is unsolicited, because this server sends no stanzas on this stream.
+            // Ignore this stream management response: this server sends no stanzas on this stream, so it asked for
+            // none.
             (_, None) => {}
         }
         Ok(())

@@ -18,7 +18,7 @@ use crate::received::ReceivedStanzaCounts;
 /// Approximate size of one write.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// A stanza bounces once it is suspected of making the remote server close the stream this many times.
+/// A stanza is bounced after the remote server has closed the stream this many times, apparently because of it.
 const MAX_STREAM_ERRORS_PER_STANZA: u32 = 2;
 
 /// Maximum number of written stanzas kept for resending, in case the peer closes the stream because one is too large.
@@ -84,11 +84,13 @@ pub(crate) struct RemoteServerQueue {
     pub(crate) close_when_empty: bool,
     /// Number of stream errors from the peer that the first unacknowledged stanza may have caused.
     stream_error_count: u32,
-    /// How many of the next stanzas get an ack request each, to find the one that caused a stream error.
+    /// How many of the next stanzas get an ack request of their own. After a stream error, these acks show which of
+    /// the resent stanzas causes it.
     suspect_count: usize,
     /// Whether the current stream has stream management.
     pub(crate) has_stream_management: bool,
-    /// Number of stanzas in `sent` that have left the socket, but are kept in case the peer rejects one as too large.
+    /// Number of stanzas in `sent` that are fully written to the socket. Their copies are kept in case the peer
+    /// rejects one as too large.
     flushed: usize,
     large: LargeStanzaTracker,
     /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
@@ -282,7 +284,7 @@ impl RemoteServerQueue {
         Some(through)
     }
 
-    /// Counts all written stanzas as delivered, on a stream without acks.
+    /// Counts all written stanzas as delivered. For streams without stream management, where the peer sends no acks.
     pub(crate) fn mark_all_delivered(&mut self) -> Vec<ServiceStanza> {
         self.flushed = self.sent.len();
         self.release_flushed()
@@ -342,7 +344,8 @@ impl RemoteServerQueue {
     ) -> Option<(ServiceStanza, Vec<ServiceStanza>)> {
         let sizes = self.sent.iter().map(|outward| outward.stanza.size());
         let (at, size) = sizes.enumerate().rev().max_by_key(|(_, size)| *size)?;
-        // With stream management, an ack request precedes each large stanza, so the refused one must be the first.
+        // With stream management, an ack request precedes each large stanza, so the peer has acknowledged everything
+        // before the one that it refused. The refused stanza must therefore be the first unacknowledged one.
         if size <= ALWAYS_ACCEPTED_BYTES || self.has_stream_management && at > 0 {
             return None;
         }
@@ -381,10 +384,11 @@ impl RemoteServerQueue {
         std::mem::take(&mut self.waiting).into()
     }
 
-    /// Removes all stanzas for rerouting to the remote domain's new node, unless sending has already begun here.
+    /// Removes all stanzas, so that they can be rerouted to the cluster node that now sends to this remote domain.
+    /// Removes none if this node has already begun to send them.
     pub(crate) fn take_unstarted(&mut self) -> Vec<ServiceStanza> {
-        // Reroute only if all stanzas still count against their senders' in-flight limits. Any other stanza was
-        // written before, so its sender has no copy left to resend.
+        // Reroute only if every stanza still counts against its sender's in-flight limit. A stanza that no longer
+        // counts was already written to a stream once, and its sender has no copy left to resend.
         let is_unstarted = self.peer.is_none()
             && self.resumable.is_none()
             && self.sent.is_empty()
@@ -396,8 +400,8 @@ impl RemoteServerQueue {
         std::mem::take(&mut self.waiting).into()
     }
 
-    /// Removes the unwritten stanzas that entered the server before this time. Overdue written ones stay, but stop
-    /// counting against their senders' in-flight limits.
+    /// Removes and returns the unwritten stanzas that entered the server before this time. Equally old stanzas that
+    /// were already written stay in the queue, but stop counting against their senders' in-flight limits.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
         let overdue = ServiceStanza::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
         self.subtract_bytes(&overdue);

@@ -91,11 +91,13 @@ pub(crate) struct S2sStream {
     /// The pairs that the peer has authenticated.
     pairs: DomainPairSet,
     verifying: usize,
-    /// The pairs that the peer has accepted from us, and those that await its dialback result.
+    /// The domain pairs for which the peer has authenticated us, so that we may send their stanzas.
     accepted_pairs: DomainPairSet,
+    /// The domain pairs for which we have sent a dialback key and await the peer's result.
     pending_dialback: BTreeSet<DomainPair>,
-    /// Whether the peer supports dialback on an established stream, and whether it supports stream management.
+    /// Whether the peer accepts dialback for further domains on an established stream (XEP-0220 §2.6).
     supports_piggybacking: bool,
+    /// Whether the peer supports stream management (XEP-0198).
     supports_stream_management: bool,
     /// The peer's stanza size limit (XEP-0478).
     max_stanza_size: Option<usize>,
@@ -106,7 +108,8 @@ pub(crate) struct S2sStream {
     peer_error: Option<StreamError>,
     /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
     ascii_peer: Option<String>,
-    /// Whether a disconnect needs no log line: a failure was reported, or the peer came only to verify a dialback key.
+    /// Whether the end of the connection needs no log line. That is so if a failure was already logged, or if the peer
+    /// connected only to verify a dialback key.
     is_end_explained: bool,
 }
 
@@ -372,8 +375,8 @@ impl S2sStream {
             }
             // XEP-0288 §2.1: a request for a bidirectional stream counts only after TLS.
             ("bidi", bidi::NAMESPACE) if !self.is_open() => {
-                // A peer that has authenticated our domain in punycode would refuse our stanzas, whose `from` is in
-                // Unicode.
+                // Stay one-directional if the peer wrote our domain in punycode. Our stanzas have their `from` in
+                // Unicode, so the peer would refuse them as coming from an unauthenticated domain.
                 self.is_bidirectional =
                     self.certificate_check.is_some() && greeting.wire_to == greeting.to;
                 self.max_stanza_size = header::max_stanza_size(&element);
@@ -400,7 +403,8 @@ impl S2sStream {
                 let management = management.ok_or(StreamCondition::UnsupportedStanzaType)?;
                 effects.push(S2sStreamEffect::StreamManagement(management));
             }
-            // Some servers send elements that were not negotiated.
+            // Ignore an unknown element on a stream that we opened: some servers send elements that were not
+            // negotiated.
             (name, _) if self.is_outbound => {
                 tracing::debug!(name, "unexpected element on an outbound s2s stream ignored");
             }

@@ -19,8 +19,8 @@ impl S2sStream {
 
     /// Piggybacks another local domain by sending a dialback key. False if the domain needs a stream of its own.
     ///
-    /// Only bidirectional streams are shared. Otherwise Prosody sends all replies to the domain that opened the
-    /// stream, and they are lost if that one has no DNS records.
+    /// Only bidirectional streams are shared. On a shared one-way stream, Prosody sends all replies to the domain that
+    /// opened the stream, and they are lost if that domain has no DNS records.
     pub(crate) fn request_piggyback(
         &mut self,
         pair: &DomainPair,

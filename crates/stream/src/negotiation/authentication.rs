@@ -64,7 +64,8 @@ impl StreamNegotiation {
             );
         }
         if !self.is_offered(&mechanism) {
-            // TLS may make the mechanism available (RFC 6120 §6.5.4). If TLS is on, the mechanism is invalid (§6.5.7).
+            // The mechanism was not offered. Without TLS, report that it may need encryption (RFC 6120 §6.5.4). With
+            // TLS, report it as invalid (§6.5.7).
             let condition = match self.tls {
                 None if !mechanism.is_empty() => SaslCondition::EncryptionRequired,
                 _ => SaslCondition::InvalidMechanism,
@@ -157,7 +158,8 @@ impl StreamNegotiation {
         now: Instant,
         effects: &mut Vec<StreamEffect>,
     ) {
-        // The stream header's `from` must match the account. Check only under TLS: plain text may have been altered.
+        // The stream header's `from` must match the account. Check that only under TLS, because an attacker may have
+        // altered an unencrypted header.
         let claimed = self.stream.as_ref().and_then(|stream| stream.from.as_ref());
         if self.tls.is_some() && claimed.is_some_and(|from| *from != account) {
             return self.fail(StreamCondition::InvalidFrom.into(), now, effects);

@@ -66,15 +66,17 @@ pub struct StreamNegotiation {
     sasl2_state: Option<Box<Sasl2State>>,
     /// Number of pre-authentication requests since the last successful registration.
     pre_auth_requests: u8,
-    /// Number of authentication attempts. `bind_attempts` counts bind attempts.
+    /// Number of authentication attempts that the client has made on this connection.
     auth_attempts: u8,
     bind_attempts: u8,
     /// Host to redirect the client to, as soon as a redirect may be sent.
     redirect: Option<Box<str>>,
     /// Whether frames may remain in the buffer because the last call stopped at `MAX_EFFECTS_PER_CALL`.
     has_more: bool,
-    /// The time from which the next timeout or keepalive is measured. Once a resource is bound, it is the last input
-    /// or keepalive. Before that, it is the start of the negotiation timeout.
+    /// The time from which the next timeout or keepalive is measured.
+    ///
+    /// Before a resource is bound, this is when the negotiation timeout started. Afterwards, it is when input last
+    /// arrived or a keepalive was last sent.
     since: Instant,
 }
 
@@ -212,8 +214,8 @@ impl StreamNegotiation {
 
     /// Whether [`receive`](Self::receive) should be called with no bytes to process buffered frames.
     ///
-    /// Each call handles a limited number of stanzas, because a small one, such as a presence broadcast, can cause
-    /// much work.
+    /// Each call of `receive` handles a limited number of stanzas, because even a small stanza, such as a presence
+    /// broadcast, can cause much work.
     pub fn has_more(&self) -> bool {
         self.has_more && self.processes_frames()
     }

@@ -136,7 +136,7 @@ impl StreamNegotiation {
     /// Records a successful SASL2 authentication without sending `<success/>` yet.
     ///
     /// `<success/>` carries the results of inline binding or resumption. Those run only after the connection has moved
-    /// to the worker thread of the account's home.
+    /// to the worker thread of the account's actor.
     pub(super) fn record_sasl2_success(
         &mut self,
         data: Option<Vec<u8>>,

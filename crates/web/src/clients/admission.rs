@@ -14,7 +14,8 @@ use super::metrics::{HttpRejectionReason, WebMetrics};
 /// One IP address may hold at most `1 / ADDRESS_SHARE` of the listener's connections, whatever the configured limit.
 const ADDRESS_SHARE: usize = 4;
 
-/// Connection limit per address while the node is short of memory: enough for logged-in BOSH clients to continue.
+/// Maximum number of connections per address while the node is short of memory. It is enough for BOSH clients that are
+/// already logged in to continue.
 const LOW_MEMORY_CONNECTIONS: usize = 16;
 
 /// How many BOSH requests larger than `stream.max_bytes_before_auth` may be in progress at one time.

@@ -83,7 +83,7 @@ impl UploadTasks {
         self.tasks.close();
         if timeout(within, self.tasks.wait()).await.is_err() {
             let uploads = self.tasks.len();
-            tracing::warn!(uploads, "aborted uploads may have left parts in the bucket");
+            tracing::warn!(uploads, "uploads interrupted by the shutdown were not cleaned up in time; incomplete files may remain in the upload storage");
         }
     }
 }
@@ -216,7 +216,7 @@ pub(super) async fn get(
         }
         Err(FileTransferError::OutOfRange { size }) => return out_of_range(size),
         Err(error) => {
-            tracing::error!(%error, "cannot read an uploaded file");
+            tracing::error!(%error, "cannot read an uploaded file; the download fails with HTTP status 503");
             return with_cors(plain(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "file storage unavailable",

@@ -1,6 +1,6 @@
 //! Forwarded HTTP Extension (RFC 7239): finds the client address and scheme of a proxied request.
 //!
-//! Each proxy appends one entry. Entries before the last untrusted hop may be forged.
+//! Each proxy appends one entry to the header. A client can forge every entry that no trusted proxy has appended.
 
 use std::net::{IpAddr, SocketAddr};
 

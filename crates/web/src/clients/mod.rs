@@ -203,7 +203,7 @@ pub fn serve(
     let handle = server.handle();
     scope.spawn("http", async move {
         if let Err(error) = server.await {
-            tracing::error!(%error, "the HTTP listener failed");
+            tracing::error!(%error, "the HTTP listener failed; WebSocket, BOSH and uploads are unavailable until a restart");
         }
     })?;
     Ok(WebListener {
@@ -295,7 +295,7 @@ impl HttpHandlerContext {
             routes.service(bind);
         }
         if self.config.get().page == Some(true) {
-            // Uptime monitors use HEAD.
+            // Answer HEAD as well as GET, because uptime monitors use it.
             let index = web::resource("/")
                 .route(web::get().to(page::index_html))
                 .route(web::head().to(page::index_html));

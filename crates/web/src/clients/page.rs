@@ -30,7 +30,7 @@ pub(super) struct WebClientPage {
 /// The contents of each file in the converse.js archive, by path.
 static FILES: LazyLock<HashMap<String, &'static [u8]>> = LazyLock::new(|| {
     index(CONVERSE).unwrap_or_else(|error| {
-        tracing::error!(%error, "cannot read the bundled converse.js archive");
+        tracing::error!(%error, "cannot read the bundled converse.js archive; the built-in chat page will not load");
         HashMap::new()
     })
 });

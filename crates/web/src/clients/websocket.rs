@@ -112,7 +112,7 @@ impl WebSocketFraming {
         }
         self.has_closed = matches!(message, Out::Close(_));
         if let Err(error) = self.codec.encode(message, out) {
-            tracing::warn!(%error, "cannot encode a WebSocket frame");
+            tracing::warn!(%error, "cannot encode a WebSocket frame for a client; the frame is not sent");
         }
     }
 
@@ -160,7 +160,7 @@ impl TransportFraming for WebSocketFraming {
                 }
                 Ok(None) => {
                     if self.received.is_empty() {
-                        // An idle connection keeps no buffer.
+                        // Free the receive buffer, so that an idle connection holds no memory for it.
                         self.received = BytesMut::new();
                     }
                     return true;

@@ -35,7 +35,7 @@ const SUBJECT: &str = "muc#roomconfig_changesubject";
 const PRIVATE: &str = "muc#roomconfig_allowpm";
 const MENTIONS: &str = "muc#roomconfig_forwardmentions";
 const HISTORY: &str = "muc#maxhistoryfetch";
-/// Upper bound of the history setting.
+/// The largest number of history messages that a room can be configured to send to a joining user.
 const MAX_HISTORY: usize = 100;
 
 // === impl PrivateMessagePolicy ===

@@ -74,8 +74,8 @@ async fn collect(
             return Err(too_large());
         }
         if bytes.len() > max_before_auth && permits.is_none() {
-            // Large bodies need a logged-in session, but only the session's own node knows if it is. So accept
-            // them for sessions on other nodes, subject only to the limits on concurrent large bodies.
+            // Only a logged-in BOSH session may send a large body. If the session is on another cluster node, this
+            // node cannot tell whether it is logged in. So it accepts the body, within the limits on large bodies.
             let is_allowed = session_id(&bytes).is_some_and(|sid| {
                 other_node(clients, &sid).is_some() || clients.bosh.is_authenticated(&sid)
             });

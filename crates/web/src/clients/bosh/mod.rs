@@ -41,11 +41,12 @@ const STANZAS_PER_REQUEST: usize = 4;
 /// times its size in memory.
 const MAX_EARLY_BYTES_BEFORE_AUTH: usize = 4096;
 
-/// The minimum time that a BOSH request gets to be forwarded to its session's node, even if its client disconnects.
-/// The request must arrive: it may carry stanzas, and the session waits for its `rid`.
+/// How long a BOSH request is still forwarded to the node of its session, at least, if its client disconnects.
+///
+/// The request must arrive, because it may carry stanzas and the session waits for its `rid`.
 const FORWARD_GRACE: Duration = Duration::from_millis(500);
 
-/// A response stops collecting further output at this many bytes.
+/// A BOSH response is sent once it holds this many bytes, even if the server has more output for the client.
 const MAX_RESPONSE_BYTES: usize = 256 * 1024;
 
 /// Timeout for the server to read a client's final data and close the stream.
@@ -111,7 +112,8 @@ pub(super) async fn handle_request(
     let is_unknown = answered == BoshTerminalCondition::ItemNotFound.body();
     let mut response = answer(answered);
     if is_unknown {
-        // The `sid` made this connection count as authenticated, but no such session exists. Close the connection.
+        // Sending a `sid` has freed this connection from the limits on unauthenticated connections. The session does
+        // not exist, so close the connection.
         let head = response.head_mut();
         head.set_connection_type(ConnectionType::Close);
     }

@@ -23,7 +23,8 @@ const MAX_WAIT: Duration = Duration::from_secs(60);
 const MAX_HOLD: usize = 1;
 /// Maximum bytes buffered for the next request of a polling client (§12).
 const MAX_POLL_BUFFER_BYTES: usize = 64 * 1024;
-/// How long a session survives without a request, unless it is paused. Output is lost if the client never returns.
+/// How long a BOSH session survives without a request, unless the client has paused it. Output that is buffered for
+/// the client is lost when the session expires.
 const INACTIVITY: Duration = Duration::from_secs(30);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 
