@@ -133,6 +133,12 @@ impl Room {
         changes.retain(|(account, affiliation)| {
             *affiliation == Affiliation::Owner || !owners.contains(account)
         });
+        let is_new = |account| self.affiliations.of(account) == Affiliation::None;
+        let added = changes.iter().filter(|(it, _)| is_new(it)).count();
+        let limit = self.shared_config.config.get().most_affiliations;
+        if added > 0 && self.affiliations.len() + added > limit {
+            return refuse(Condition::ResourceConstraint);
+        }
         Ok(changes)
     }
 
