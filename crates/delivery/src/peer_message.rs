@@ -223,6 +223,9 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// Whether any node is serving. If none is, all are stopping or starting, and sessions may be saved.
     fn is_any_serving(&self) -> bool;
 
+    /// Whether this node is serving, and so neither starting nor draining.
+    fn is_serving(&self) -> bool;
+
     /// Whether the node process with this id has neither exited nor been declared dead.
     fn is_alive(&self, node: NodeId) -> bool;
 

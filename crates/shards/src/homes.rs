@@ -23,7 +23,7 @@ use rookery_stanza::{BareJid, Condition, Jid, Stanza, StoredMessageId};
 use rookery_storage::message_log::MessageLog;
 use rookery_storage::{AccountDataStore, EntityStorage};
 use rookery_telemetry::{Gauge, MetricRegistry};
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock, SetOnce, oneshot};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot};
 
 use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics};
 use crate::removal::RemovalNotifier;
@@ -90,8 +90,6 @@ pub(crate) struct ShardDirectory {
     /// Write-locked during startup, while sessions that were saved at shutdown may still be restored. Lookups of
     /// whether a JID has a session check this lock.
     pub(crate) restoring: Arc<RwLock<()>>,
-    /// Set when the node begins to shut down. Lookups then stop waiting for `restoring`.
-    pub(crate) stopping: SetOnce<()>,
     /// Counts the sessions that have moved to this node and whose homes on other nodes have not yet been told so.
     pub(crate) registering: InFlightCounter,
     /// Restores the sessions that move to this node.
@@ -121,7 +119,6 @@ impl AccountRouter {
             nodes: parts.nodes.clone(),
             service_router,
             restoring: Arc::default(),
-            stopping: SetOnce::new(),
             registering: InFlightCounter::default(),
             local_sessions: OnceLock::new(),
         });
@@ -191,7 +188,6 @@ impl AccountRouter {
 
     /// Asks every session to close, because the node is shutting down.
     pub async fn close_all(&self, reason: SessionCloseReason) {
-        let _already_set = self.shards.stopping.set(());
         let shards = self.shards.all();
         join_all(
             shards

@@ -1,6 +1,9 @@
 //! Routes stanzas from services (rooms, pubsub, components, federation) to accounts, and bounces the stanzas that a
 //! service did not get.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::messages;
@@ -10,11 +13,15 @@ use rookery_delivery::{
 };
 use rookery_homes::RoutedStanzaReporter;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaType};
+use tokio::time::timeout;
 
 use crate::homes::{AccountRouter, ShardDirectory};
 use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics, RoutingOutcome};
 use crate::shard::{FindSessionByJid, ShardStanzaBatch};
 use rookery_accounts::{StanzaDestination, destination_of};
+
+/// How often a lookup that waits for saved sessions checks whether this node has begun to drain.
+const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One batch of stanzas for each shard (the actor that runs one thread's accounts), by shard index.
 type StanzaBatchesByShard = Vec<Vec<RoutedStanzas>>;
@@ -78,12 +85,16 @@ impl AccountRouter {
         }
     }
 
-    /// Like `session_at`, once no node may still restore saved sessions. `Unknown` if this node shuts down first.
+    /// Like `session_at`, once no node may still restore saved sessions.
+    ///
+    /// Returns `Unknown` if this node stops serving first, so that the room that asks can move or close.
     async fn session_after_restore(&self, client: Jid) -> BindStatus {
-        tokio::select! {
-            biased;
-            _ = self.shards.restoring.read() => {}
-            _ = self.shards.stopping.wait() => return BindStatus::Unknown,
+        let mut restored = pin!(self.shards.restoring.read());
+        while timeout(RESTORE_POLL_INTERVAL, &mut restored).await.is_err() {
+            let nodes = self.shards.nodes.as_ref();
+            if nodes.is_some_and(|nodes| !nodes.is_serving()) {
+                return BindStatus::Unknown;
+            }
         }
         self.session_at(client).await
     }

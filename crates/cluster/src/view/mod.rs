@@ -193,6 +193,10 @@ impl ClusterNodes for ClusterView {
         moved.map(|route| route.session_ref.session).collect()
     }
 
+    fn is_serving(&self) -> bool {
+        self.table.members().serving().any(|it| it == self.own)
+    }
+
     fn is_any_serving(&self) -> bool {
         self.table.members().serving().next().is_some()
     }

@@ -107,6 +107,10 @@ impl ClusterNodes for InstrumentedNodes {
         self.nodes.moved_sessions(account)
     }
 
+    fn is_serving(&self) -> bool {
+        self.nodes.is_serving()
+    }
+
     fn is_any_serving(&self) -> bool {
         self.nodes.is_any_serving()
     }

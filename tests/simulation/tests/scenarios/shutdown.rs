@@ -116,7 +116,8 @@ fn a_resource_is_claimed_while_its_session_moves() {
     });
 }
 
-/// Seed 53000000033959: a room waited for the saved sessions of another node, and blocked its own node's shutdown.
+/// Seeds 53000000033959 and 54000000076902: a room waited for the saved sessions of another node, and blocked the
+/// shutdown of its own node or of one that had sent it stanzas.
 #[test]
 fn all_nodes_stop_again_just_after_a_restart() {
     run_scenario(ALL, async |sim| {
