@@ -234,7 +234,9 @@ impl ClusterMembership {
         let down = RoutingCommand::Down(self.node.run_id());
         let told = tokio::time::timeout(LEAVE_TIMEOUT, self.node.propose(&down)).await;
         if !matches!(told, Ok(Ok(_))) {
-            tracing::info!("could not announce this node's shutdown to the cluster; the other nodes will detect it themselves");
+            tracing::info!(
+                "could not announce this node's shutdown to the cluster; the other nodes will detect it themselves"
+            );
         }
         self.node.stop().await;
         self.scope.close(Duration::ZERO).await;

@@ -46,7 +46,9 @@ pub enum NodeError {
     #[error("cluster: {0}")]
     Cluster(#[from] ClusterError),
     /// Messages stored by an earlier version cannot be migrated into the message log.
-    #[error("cannot convert the messages that an earlier Rookery version stored to the current format: {0}")]
+    #[error(
+        "cannot convert the messages that an earlier Rookery version stored to the current format: {0}"
+    )]
     MessageMigration(#[from] StoreError),
     /// A federation block list cannot be loaded, or the DNS resolver cannot be set up.
     #[error(transparent)]

@@ -111,7 +111,9 @@ impl NodeHandover {
         let noted = timeout(ANNOUNCE_TIMEOUT, self.node.propose(&drain)).await;
         let is_noted = matches!(noted, Ok(Ok(_)));
         if !is_noted {
-            tracing::info!("could not announce this node's drain to the cluster; shutdown continues without that");
+            tracing::info!(
+                "could not announce this node's drain to the cluster; shutdown continues without that"
+            );
         }
         let can_give = is_noted || self.node.has_leader();
         if can_give && !self.peer_sessions.is_only_serving_node() {
@@ -171,7 +173,9 @@ impl NodeHandover {
             until_idle(waits).await;
         };
         if timeout(FLUSH_TIMEOUT, finished).await.is_err() {
-            tracing::warn!("timed out waiting for other nodes to acknowledge forwarded stanzas; shutdown continues without their confirmation");
+            tracing::warn!(
+                "timed out waiting for other nodes to acknowledge forwarded stanzas; shutdown continues without their confirmation"
+            );
         }
     }
 

@@ -101,7 +101,11 @@ fn log_change(short: bool, resident: u64, limit: u64) {
             "too much memory is in use: connections and logins are refused until usage falls"
         );
     } else {
-        tracing::info!(resident, limit, "memory use has fallen: connections and logins are accepted again");
+        tracing::info!(
+            resident,
+            limit,
+            "memory use has fallen: connections and logins are accepted again"
+        );
     }
 }
 

@@ -52,7 +52,9 @@ pub(crate) fn reloading() {
     match NotifyState::monotonic_usec_now() {
         // `Type=notify-reload` needs the timestamp to tell reloads apart.
         Ok(now) => send(&[NotifyState::Reloading, now]),
-        Err(error) => tracing::warn!(%error, "cannot notify systemd of the reload; `systemctl reload` may time out"),
+        Err(error) => {
+            tracing::warn!(%error, "cannot notify systemd of the reload; `systemctl reload` may time out")
+        }
     }
 }
 

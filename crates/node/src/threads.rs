@@ -58,7 +58,9 @@ pub fn control_runtime(config: &RookeryConfig) -> Result<Runtime, NodeError> {
 pub(crate) fn raise_open_file_limit() {
     match rlimit::increase_nofile_limit(u64::MAX) {
         Ok(limit) => tracing::debug!(limit, "raised the limit of open files"),
-        Err(error) => tracing::warn!(%error, "the limit of open files cannot be raised; the current limit caps the number of connections"),
+        Err(error) => {
+            tracing::warn!(%error, "the limit of open files cannot be raised; the current limit caps the number of connections")
+        }
     }
 }
 

@@ -60,7 +60,9 @@ impl RelayService {
     /// Starts to accept stanzas.
     pub fn open(&self, inlet: Arc<dyn ServiceStanzaSink>, scope: TaskScope) {
         if self.shared.running.set((inlet, scope)).is_err() {
-            tracing::error!("bug: the file transfer proxy was started twice; the second start is ignored");
+            tracing::error!(
+                "bug: the file transfer proxy was started twice; the second start is ignored"
+            );
         }
     }
 }

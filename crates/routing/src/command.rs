@@ -155,7 +155,9 @@ pub enum RoutingCommandRefusal {
     #[error("the cluster has declared this node process dead")]
     NoRun,
     /// The node does not support the cluster's version.
-    #[error("the cluster uses protocol version {active}, but the node supports only {min} to {max}")]
+    #[error(
+        "the cluster uses protocol version {active}, but the node supports only {min} to {max}"
+    )]
     Version {
         /// The cluster's active version.
         active: u32,

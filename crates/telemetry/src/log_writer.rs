@@ -70,7 +70,11 @@ impl LogRateLimit {
         for (statement, usage) in statements {
             if usage.suppressed > 0 {
                 let statement = statement.trim_start_matches("event ");
-                tracing::warn!(statement, lines = usage.suppressed, "log lines suppressed: one log statement exceeded its rate limit in the last minute");
+                tracing::warn!(
+                    statement,
+                    lines = usage.suppressed,
+                    "log lines suppressed: one log statement exceeded its rate limit in the last minute"
+                );
                 total += usage.suppressed;
             }
         }

@@ -80,7 +80,9 @@ impl AdminApi {
     /// Starts serving operations.
     pub fn open(&self, operations: AdminOperations) {
         if self.operations.set(operations).is_err() {
-            tracing::error!("bug: the administration API was started twice; the second start is ignored");
+            tracing::error!(
+                "bug: the administration API was started twice; the second start is ignored"
+            );
         }
     }
 

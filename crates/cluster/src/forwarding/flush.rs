@@ -42,7 +42,9 @@ impl PeerForwarder {
             .await
             .is_err()
         {
-            tracing::warn!("exiting although another node has not confirmed that nothing is in flight; that node may send some stanzas twice");
+            tracing::warn!(
+                "exiting although another node has not confirmed that nothing is in flight; that node may send some stanzas twice"
+            );
         }
     }
 

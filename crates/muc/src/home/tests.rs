@@ -160,6 +160,28 @@ fn the_next_home_completes_a_join_from_just_before_a_crash() {
 }
 
 #[test]
+fn a_join_that_is_resent_after_a_crash_repeats_no_later_message() {
+    let mut home = new_home();
+    join_room(&mut home, "romeo", 1_000);
+    send_message(&mut home, "romeo", 1_500);
+    flush(&mut home, &[row_at(1_500)]);
+    let mut next = reopened(home, Vec::new(), 1_500, 0);
+    flush(&mut next, &[]);
+    let mut messages_after_join = |now| {
+        join_room(&mut next, "romeo", now);
+        let sent = flush(&mut next, &[]).into_iter();
+        sent.filter(|(kind, _)| matches!(kind, StanzaType::Message(_)))
+            .count()
+    };
+    assert_eq!(messages_after_join(3_000), 1, "only the subject");
+    assert_eq!(
+        messages_after_join(4_000),
+        2,
+        "the client's own second join gets history"
+    );
+}
+
+#[test]
 fn a_checkpoint_passes_a_message_only_when_its_fan_out_is_settled() {
     let mut home = new_home();
     join_room(&mut home, "romeo", 1_000);

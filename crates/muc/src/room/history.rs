@@ -32,6 +32,8 @@ pub struct HistoryLimits {
     pub stanzas: Option<usize>,
     /// Only messages received at this time or later, in unix milliseconds.
     pub since: Option<u64>,
+    /// Only messages received at this time or earlier, in unix milliseconds.
+    pub until: Option<u64>,
 }
 
 // === impl DiscussionHistory ===
@@ -55,7 +57,14 @@ impl DiscussionHistory {
         let stanzas = wanted.stanzas.unwrap_or(most).min(most);
         let mut left = wanted.characters.unwrap_or(usize::MAX);
         let (mut chosen, mut bytes) = (Vec::new(), 0);
-        for past in self.messages.iter().rev().take(stanzas) {
+        let is_later = |past: &&HistoryMessage| wanted.until.is_some_and(|it| past.received > it);
+        for past in self
+            .messages
+            .iter()
+            .rev()
+            .skip_while(is_later)
+            .take(stanzas)
+        {
             if wanted.since.is_some_and(|since| past.received < since) {
                 break;
             }
@@ -134,6 +143,7 @@ impl HistoryLimits {
             characters: number("maxchars"),
             stanzas: number("maxstanzas"),
             since: seconds.into_iter().chain(since).max(),
+            until: None,
         }
     }
 }

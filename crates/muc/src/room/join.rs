@@ -17,6 +17,9 @@ use crate::ns;
 /// from receiving the presence of those joins.
 const MAX_REPEATED_JOINS: usize = 100;
 
+/// How long after a join its sender's node may still resend it, in milliseconds.
+const RESENT_JOIN_WINDOW_MS: u64 = 60_000;
+
 /// How many admins may join beyond the occupant limit (§7.2.9).
 const EXTRA_ADMIN_SLOTS: usize = 100;
 
@@ -49,7 +52,12 @@ impl Room {
             }
             // §7.2.2: an occupant that joins again has forgotten the room's state, so send it the full join sequence.
             if let Some(x) = x {
-                self.send_join_sequence(from, &x, &[], now, step);
+                // The sender of a resent join has got the messages since then live, so they are not its history.
+                let history = HistoryLimits {
+                    until: self.take_replayed_join(incoming),
+                    ..HistoryLimits::of(&x, now)
+                };
+                self.send_join_sequence(from, history, &[], step);
             }
             return Ok(());
         }
@@ -62,7 +70,7 @@ impl Room {
         self.check_may_join(from, nick, &x)?;
         let is_created = self.add_client(incoming, step);
         let codes = is_created.then_some(status::CREATED);
-        self.send_join_sequence(from, &x, codes.as_slice(), now, step);
+        self.send_join_sequence(from, HistoryLimits::of(&x, now), codes.as_slice(), step);
         Ok(())
     }
 
@@ -177,26 +185,26 @@ impl Room {
     fn send_join_sequence(
         &self,
         to: &Jid,
-        x: &Element,
+        history: HistoryLimits,
         codes: &[u16],
-        now: u64,
         step: &mut RoomStateTransition,
     ) {
         self.send_occupant_list(to, codes, step);
-        step.effects
-            .push(RoomEffect::History(to.clone(), HistoryLimits::of(x, now)));
+        step.effects.push(RoomEffect::History(to.clone(), history));
         step.send(self.subject_message().with_to(to.clone()));
     }
 
     /// Broadcasts again the presence of clients that joined after this timestamp. The node that hosted the room before
     /// may have crashed before it announced these joins.
-    pub(crate) fn replay_joins(&self, after: u64) -> RoomStateTransition {
+    pub(crate) fn replay_joins(&mut self, after: u64) -> RoomStateTransition {
         let mut step = RoomStateTransition::default();
         let mut recent: Vec<_> = self.occupants.clients().collect();
         recent.retain(|(_, client)| client.joined_at > after);
         recent.sort_by_key(|(_, client)| client.joined_at);
         let first = recent.len().saturating_sub(MAX_REPEATED_JOINS);
+        let mut replayed = Vec::new();
         for (occupant, client) in recent.into_iter().skip(first) {
+            replayed.push(client.clone());
             self.announce_to_others(
                 occupant,
                 client,
@@ -206,7 +214,17 @@ impl Room {
             self.send_occupant_list(&client.jid, &[], &mut step);
             step.send(self.subject_message().with_to(client.jid.clone()));
         }
+        self.replayed_joins = replayed;
         step
+    }
+
+    /// The time of a client's original join, if `join` is that join, resent by the client's node after a crash.
+    fn take_replayed_join(&mut self, join: IncomingRoomStanza<'_>) -> Option<u64> {
+        let replayed = &mut self.replayed_joins;
+        replayed.retain(|it| join.now < it.joined_at + RESENT_JOIN_WINDOW_MS);
+        let is_sender = |it: &OccupantClient| it.jid == *join.from && it.session == join.session;
+        let index = replayed.iter().position(is_sender)?;
+        Some(replayed.swap_remove(index).joined_at)
     }
 
     fn send_occupant_list(&self, to: &Jid, codes: &[u16], step: &mut RoomStateTransition) {

@@ -92,6 +92,8 @@ pub struct Room {
     subject: Option<RoomSubject>,
     occupants: Occupants,
     history: DiscussionHistory,
+    /// The clients whose joins were in flight when the room's previous node crashed, and may therefore arrive again.
+    replayed_joins: Vec<occupants::OccupantClient>,
     /// Only the owner may join until the room is configured (§10.1).
     is_locked: bool,
     /// The vCard and the hash of its avatar (XEP-0486).
@@ -135,6 +137,7 @@ impl Room {
             subject: None,
             occupants: Occupants::default(),
             history: DiscussionHistory::default(),
+            replayed_joins: Vec::new(),
             is_locked: true,
             vcard: None,
             hats: hats::RoomHats::default(),

@@ -115,7 +115,9 @@ impl ServerNode {
             .await
             .is_err()
         {
-            tracing::info!("some rooms did not close in time at shutdown; they resend their last messages when next in use");
+            tracing::info!(
+                "some rooms did not close in time at shutdown; they resend their last messages when next in use"
+            );
         }
         if let Some(handover) = &self.handover {
             self.wait_status()
@@ -132,7 +134,9 @@ impl ServerNode {
             Duration::MAX
         };
         if timeout(limit, self.wait_for_idle_homes()).await.is_err() {
-            tracing::info!("timed out waiting for stanzas in flight to be stored; shutdown continues and saves the sessions");
+            tracing::info!(
+                "timed out waiting for stanzas in flight to be stored; shutdown continues and saves the sessions"
+            );
         }
         if let Some(handover) = &self.handover {
             handover.stop_accepting_stanzas();

@@ -214,7 +214,11 @@ impl S2sConnection {
                 S2sStreamEffect::Failed(cause) => self.log_failure(&cause),
                 S2sStreamEffect::Rejected(cause) => {
                     self.context.metrics.rejected.increment();
-                    tracing::info!(domain = self.stream.peer(), cause, "s2s stanza rejected: a remote server sent a stanza that cannot be accepted");
+                    tracing::info!(
+                        domain = self.stream.peer(),
+                        cause,
+                        "s2s stanza rejected: a remote server sent a stanza that cannot be accepted"
+                    );
                 }
                 S2sStreamEffect::Authenticated(pair) => {
                     (self.deadline, self.identity) = (None, None);

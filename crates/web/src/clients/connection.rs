@@ -101,7 +101,9 @@ async fn serve(
 ) -> Result<(), DispatchError> {
     let peer = socket.peer_addr()?;
     let Some(_permit) = clients.admission.connection() else {
-        tracing::warn!("HTTP connection refused: the listener is at its connection limit; raise the open file limit to allow more connections");
+        tracing::warn!(
+            "HTTP connection refused: the listener is at its connection limit; raise the open file limit to allow more connections"
+        );
         return Ok(());
     };
     let is_proxy = clients.is_proxy(peer.ip());

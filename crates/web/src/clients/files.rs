@@ -83,7 +83,10 @@ impl UploadTasks {
         self.tasks.close();
         if timeout(within, self.tasks.wait()).await.is_err() {
             let uploads = self.tasks.len();
-            tracing::warn!(uploads, "uploads interrupted by the shutdown were not cleaned up in time; incomplete files may remain in the upload storage");
+            tracing::warn!(
+                uploads,
+                "uploads interrupted by the shutdown were not cleaned up in time; incomplete files may remain in the upload storage"
+            );
         }
     }
 }
