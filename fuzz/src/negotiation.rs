@@ -10,8 +10,8 @@ use bytes::Bytes;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Condition, Jid, StreamCondition};
 use rookery_stream::{
-    ClientStreamConfig, LoginGrants, OfferedSaslMechanisms, Sasl2InlineFeatures, SaslCondition,
-    SaslReply, SaslRequest, SerializedSaslOffer, StartTlsPolicy, StreamEffect,
+    ClientStreamConfig, OfferedSaslMechanisms, Sasl2InlineFeatures, Sasl2SuccessDetails,
+    SaslCondition, SaslReply, SaslRequest, SerializedSaslOffer, StartTlsPolicy, StreamEffect,
     StreamFeatureProvider, StreamInput, StreamNegotiation, StreamNegotiationStage,
     StreamTlsDetails, StreamTlsMode, write_features,
 };
@@ -287,7 +287,7 @@ impl NegotiationHarness {
             Some(jid) => SaslReply::Success {
                 data: None,
                 jid,
-                grants: LoginGrants::default(),
+                grants: Sasl2SuccessDetails::default(),
             },
             None => SaslReply::Failure {
                 condition: SaslCondition::NotAuthorized,

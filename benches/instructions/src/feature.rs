@@ -11,7 +11,7 @@ use rookery_extension::{
 use rookery_features::{FeatureDependencies, FeaturesConfig, catalog};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::WriteFence;
+use rookery_storage::WriteFencingToken;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
@@ -60,7 +60,7 @@ fn accounts(store: Arc<MemoryStore>, runtime: &Runtime) -> AccountManager {
 fn view(jid: &BareJid) -> AccountView<'_> {
     AccountView {
         jid,
-        fence: WriteFence::NONE,
+        fence: WriteFencingToken::NONE,
         feature_state: FeatureStateMap::EMPTY,
         roster: &EmptyRoster,
         sessions: &EmptySessionsView,

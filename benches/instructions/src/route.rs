@@ -18,7 +18,7 @@ use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MemoryMessageLog, MessageLog};
 use rookery_storage::{
     AccountStore, RosterItem, RosterStore, RosterUpdate, RosterWrite, ScramCredentials, ScramKeys,
-    Subscription, WriteFence,
+    Subscription, WriteFencingToken,
 };
 use rookery_telemetry::MetricRegistry;
 use tokio::sync::Notify;
@@ -198,7 +198,12 @@ async fn update(store: &MemoryStore, account: BareJid, writes: Vec<RosterWrite>)
         floor: 0,
         writes,
     };
-    assert!(store.update_roster(update, WriteFence::NONE).await.unwrap());
+    assert!(
+        store
+            .update_roster(update, WriteFencingToken::NONE)
+            .await
+            .unwrap()
+    );
 }
 
 fn contact(jid: BareJid) -> RosterWrite {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid};
 use rookery_stream::{
-    ClientStreamConfig, LoginGrants, OfferedSaslMechanisms, Sasl2InlineFeatures, SaslReply,
+    ClientStreamConfig, OfferedSaslMechanisms, Sasl2InlineFeatures, Sasl2SuccessDetails, SaslReply,
     SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamFeatureProvider, StreamInput,
     StreamNegotiation, StreamNegotiationStage, StreamTlsDetails, StreamTlsMode,
 };
@@ -69,7 +69,7 @@ fn bound(clock: &Clock) -> StreamNegotiation {
     let success = StreamInput::Sasl(SaslReply::Success {
         data: None,
         jid,
-        grants: LoginGrants::default(),
+        grants: Sasl2SuccessDetails::default(),
     });
     stream.handle(success, now, &mut effects);
     let bind = "<iq id='b' type='set'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'/></iq>";

@@ -81,7 +81,7 @@ pub enum StrangerIqPolicy {
 
 /// The limits on one account's offline messages.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OfflineLimit {
+pub(crate) struct OfflineStorageLimits {
     pub(crate) messages: usize,
     pub(crate) bytes: u64,
 }
@@ -90,8 +90,8 @@ pub(crate) struct OfflineLimit {
 
 impl RouterConfig {
     /// The limits on one account's offline messages.
-    pub(crate) fn offline_limit(&self) -> OfflineLimit {
-        OfflineLimit {
+    pub(crate) fn offline_limit(&self) -> OfflineStorageLimits {
+        OfflineStorageLimits {
             messages: self.offline_messages,
             bytes: self.offline_bytes,
         }

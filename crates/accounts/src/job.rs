@@ -9,7 +9,8 @@ use rookery_storage::message_log::{
     MessageIdAssigner, MessageLog, MessageLogPaging as _, MessageRowHeader, NewMessageRow,
 };
 use rookery_storage::{
-    EntityOpenOutcome, EntityStorage, RecordUpdate, RosterUpdate, StoreError, WriteFence, removal,
+    AccountRecordUpdate, EntityOpenOutcome, EntityStorage, RosterUpdate, StoreError,
+    WriteFencingToken, removal,
 };
 use tokio::sync::RwLock;
 
@@ -33,7 +34,7 @@ pub struct AccountStoreJob {
     read: Option<MessageLogPageRead>,
     summarizes_log: bool,
     awaits_confirmations: bool,
-    data: Vec<RecordUpdate>,
+    data: Vec<AccountRecordUpdate>,
     feature_request: Option<BoxFuture<'static, IqAnswerWithActions>>,
 }
 
@@ -127,7 +128,11 @@ impl AccountStoreJob {
         entities: &EntityStorage,
         confirming: Option<&RwLock<()>>,
     ) -> StoreJobResults {
-        let (store, log, fence) = (&*entities.store, &*entities.log, WriteFence::at(self.epoch));
+        let (store, log, fence) = (
+            &*entities.store,
+            &*entities.log,
+            WriteFencingToken::at(self.epoch),
+        );
         let roster = match self.roster {
             Some(update) => Some(store.update_roster(update, fence).await),
             None => None,
@@ -189,7 +194,7 @@ impl MessageLogSummary {
 pub async fn open_account(
     entities: &EntityStorage,
     account: &BareJid,
-    fence: WriteFence,
+    fence: WriteFencingToken,
     kinds: &[&'static str],
 ) -> Result<(EntityOpenOutcome, UnconfirmedMessageSummary), StoreError> {
     let kinds = [kinds, &[removal::REMOVED_CONTACT_KIND, DIRECTED]].concat();

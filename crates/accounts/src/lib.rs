@@ -3,7 +3,7 @@
 //! Every stanza from or to an account passes through its *home*, strictly in order. The home is the account's state
 //! machine with its input queue, on the one node that owns the account.
 //!
-//! * [`Account`] turns an [`AccountInput`] into an [`AccountStep`]: writes, and [`AccountEffect`]s that wait for them;
+//! * [`Account`] turns an [`AccountInput`] into an [`AccountActionsAndWrites`]: writes, and [`AccountEffect`]s that wait for them;
 //! * [`AccountHome`] queues the inputs, and runs the account on the scheduler of `rookery_homes`;
 //! * [`AccountStoreJob`] performs the store writes of a batch of steps.
 //!
@@ -17,12 +17,12 @@ mod labels;
 mod tombstones;
 
 pub use account::{
-    Account, AccountContext, AccountEffect, AccountEffects, AccountEnv, AccountHome, AccountInput,
-    AccountInputBatch, AccountNextAction, AccountPanic, AccountStep, AccountWrite,
-    CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob, InputOrigin, InputQueue,
-    IqResult, QueuedInput, ResourceBind, StepsAwaitingStore, StoreJobContinuation, StoreJobResults,
-    UnconfirmedMessageIds, UnconfirmedMessageSummary, decode_legacy_sessions, messages,
-    removal_notice,
+    Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEffects, AccountEnv,
+    AccountHome, AccountInput, AccountInputBatch, AccountNextAction, AccountPanic,
+    AccountWorkAfterStoreJob, AccountWrite, CrashedSessionPresence, DeduplicationIdGenerator,
+    FinishedAccountJob, InputOrigin, InputQueue, IqResult, QueuedInput, ResourceBind,
+    StepsAwaitingStore, StoreJobResults, UnconfirmedMessageIds, UnconfirmedMessageSummary,
+    decode_legacy_sessions, messages, removal_notice,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
 pub use decide::{StanzaDestination, destination_of};

@@ -8,7 +8,7 @@ use rookery_storage::message_log::{
     MessageLogPaging as _, MessageRow, StoredMessageId,
 };
 
-use crate::account::LogAppend;
+use crate::account::PendingMessageAppend;
 
 /// How many archived messages that have the retracted id are examined, newest first. More than one exists only if a
 /// sender reuses ids.
@@ -30,7 +30,7 @@ pub(super) struct PendingRetraction {
 
 impl PendingRetraction {
     /// Returns the retraction if the appended message is one.
-    pub(super) fn in_append(append: &LogAppend) -> Option<Self> {
+    pub(super) fn in_append(append: &PendingMessageAppend) -> Option<Self> {
         let (message, with, received) = append.parts();
         let of = MessageIdDigest::of(&retracts(message)?.id);
         Some(Self {

@@ -9,8 +9,8 @@ use rookery_stanza::jid::{JidError, enforce_localpart};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{MessageLog, MessageLogEndSummary};
 use rookery_storage::{
-    AccountDataStore, EntityCreateOutcome, ExternalAccountData, RecordUpdate, RecordWrite,
-    ScramCredentials, StoreError, WriteFence, removal,
+    AccountDataStore, AccountRecordUpdate, AccountRecordWrite, EntityCreateOutcome,
+    ExternalAccountData, ScramCredentials, StoreError, WriteFencingToken, removal,
 };
 use zeroize::Zeroizing;
 
@@ -41,12 +41,12 @@ pub struct AccountManager {
     iterations: u32,
     parallel_hash_jobs: usize,
     clients: Option<ClientRegistry>,
-    lists: AccountRemovalSearchScope,
+    lists: AccountReferenceLocations,
 }
 
 /// Where to look for references to a removed account, such as the affiliation lists of rooms.
 #[derive(Clone, Debug, Default)]
-pub struct AccountRemovalSearchScope {
+pub struct AccountReferenceLocations {
     /// The normalised domains whose records may refer to a removed account, such as the domain of the rooms.
     pub domains: Vec<String>,
     /// The record kinds that may refer to a removed account. Such records are found by
@@ -107,8 +107,8 @@ impl AccountManager {
 
     /// Builds the store write that makes an account's subscription pre-approval of `contact` searchable. If the account
     /// of `contact` is deleted later, a search finds the pre-approvals to cancel.
-    pub fn pre_approval_record(contact: &BareJid) -> RecordWrite {
-        RecordWrite::Put {
+    pub fn pre_approval_record(contact: &BareJid) -> AccountRecordWrite {
+        AccountRecordWrite::Put {
             kind: Self::PRE_APPROVAL_KIND,
             name: contact.to_string(),
             value: Vec::new(),
@@ -135,13 +135,13 @@ impl AccountManager {
             iterations: config.iterations,
             parallel_hash_jobs: config.hashers(),
             clients: None,
-            lists: AccountRemovalSearchScope::default(),
+            lists: AccountReferenceLocations::default(),
         }
     }
 
     /// Sets where to look for references to a removed account, such as the affiliation lists of rooms.
     #[must_use]
-    pub fn with_lists(self, lists: AccountRemovalSearchScope) -> Self {
+    pub fn with_lists(self, lists: AccountReferenceLocations) -> Self {
         Self { lists, ..self }
     }
 
@@ -253,9 +253,9 @@ impl AccountManager {
                 contacts.extend(found.await?.into_iter().map(|(naming, _)| naming));
             }
         }
-        let notes = contacts.into_iter().map(|contact| RecordUpdate {
+        let notes = contacts.into_iter().map(|contact| AccountRecordUpdate {
             account: contact,
-            writes: vec![RecordWrite::Put {
+            writes: vec![AccountRecordWrite::Put {
                 kind: removal::REMOVED_CONTACT_KIND,
                 name: account.to_string(),
                 value: Vec::new(),
@@ -264,7 +264,7 @@ impl AccountManager {
             limit: u64::MAX,
         });
         let written =
-            stream::iter(notes.map(|note| self.store.update_data(note, WriteFence::NONE)));
+            stream::iter(notes.map(|note| self.store.update_data(note, WriteFencingToken::NONE)));
         let written = written.buffer_unordered(CONCURRENT_CONTACT_WRITES);
         written.try_for_each(async |_| Ok(())).await
     }

@@ -10,13 +10,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rookery_stanza::BareJid;
 use rookery_storage::{ScramHash, ScramKeys};
-use rookery_stream::{LoginGrants, SaslCondition};
+use rookery_stream::{Sasl2SuccessDetails, SaslCondition};
 use rookery_xml::Element;
 use zeroize::Zeroizing;
 
 use crate::anonymous;
-use crate::clients::TokenCandidate;
-use crate::clients::tokens::TokenSlot;
+use crate::clients::FastTokenCandidate;
+use crate::clients::tokens::FastTokenSlot;
 use crate::external;
 use crate::hashed_token;
 use crate::identity::ClaimedIdentity;
@@ -145,7 +145,7 @@ pub struct SaslSuccess {
     /// The channel binding type that the client used, if any.
     pub channel_binding: Option<ChannelBinding>,
     /// Client id, resource and token for a SASL2 client (XEP-0388).
-    pub grants: LoginGrants,
+    pub grants: Sasl2SuccessDetails,
 }
 
 /// Why an exchange has failed.
@@ -239,8 +239,8 @@ impl SaslExchange {
     /// Always checks every token, so that timing does not reveal which one matched.
     pub(crate) fn on_tokens_found(
         &mut self,
-        tokens: &[TokenCandidate],
-    ) -> (SaslOutcome, Option<TokenSlot>) {
+        tokens: &[FastTokenCandidate],
+    ) -> (SaslOutcome, Option<FastTokenSlot>) {
         let SaslExchangeState::AwaitingTokens(claim, proof) =
             std::mem::replace(&mut self.state, SaslExchangeState::Finished)
         else {
@@ -415,7 +415,7 @@ impl SaslExchange {
             data,
             mechanism,
             channel_binding,
-            grants: LoginGrants::default(),
+            grants: Sasl2SuccessDetails::default(),
         }))
     }
 }

@@ -33,14 +33,14 @@ struct SaslLoginState {
     /// The client's SASL2 options (XEP-0388).
     sasl2_options: Option<Box<Sasl2Options>>,
     /// The salt of the account's SCRAM keys, and which keys are outdated. Filled in once the keys have been read.
-    stored_key_info: StoredKeyInfo,
+    stored_key_info: StoredScramKeyInfo,
     /// The SCRAM key upgrades (XEP-0480) that the client must complete after the SASL exchange.
-    tasks: Option<UpgradeTasks>,
+    tasks: Option<PendingScramUpgrades>,
 }
 
 /// Details of an account's stored keys at the time of the login.
 #[derive(Debug, Default)]
-pub(crate) struct StoredKeyInfo {
+pub(crate) struct StoredScramKeyInfo {
     /// The salt of the account's password when the login read its keys. A different salt later reveals a new password.
     pub(crate) salt: Option<Vec<u8>>,
     /// The hashes whose keys are missing or have too few iterations.
@@ -49,7 +49,7 @@ pub(crate) struct StoredKeyInfo {
 
 /// Upgrade tasks that a client must complete after its exchange (XEP-0480).
 #[derive(Debug)]
-pub(crate) struct UpgradeTasks {
+pub(crate) struct PendingScramUpgrades {
     /// The SASL success to send to the client once all upgrade tasks are done.
     pub(crate) success: SaslSuccess,
     /// The upgrade task in progress.
@@ -117,7 +117,7 @@ impl SaslLogin {
             context,
             exchange: None,
             sasl2_options: None,
-            stored_key_info: StoredKeyInfo::default(),
+            stored_key_info: StoredScramKeyInfo::default(),
             tasks: None,
         }))
     }
@@ -152,7 +152,7 @@ impl SaslLogin {
     }
 
     /// Details of the account's stored keys.
-    pub(crate) fn stored_key_info(&self) -> &StoredKeyInfo {
+    pub(crate) fn stored_key_info(&self) -> &StoredScramKeyInfo {
         &self.0.stored_key_info
     }
 
@@ -162,16 +162,16 @@ impl SaslLogin {
         self.0.stored_key_info.salt = Some(salt.to_vec());
     }
 
-    pub(crate) fn set_stored_key_info(&mut self, known: StoredKeyInfo) {
+    pub(crate) fn set_stored_key_info(&mut self, known: StoredScramKeyInfo) {
         self.0.stored_key_info = known;
     }
 
     /// Takes the pending SCRAM upgrade tasks out of the login. The caller puts them back if they are not finished.
-    pub(crate) fn take_tasks(&mut self) -> Option<UpgradeTasks> {
+    pub(crate) fn take_tasks(&mut self) -> Option<PendingScramUpgrades> {
         self.0.tasks.take()
     }
 
-    pub(crate) fn set_tasks(&mut self, tasks: UpgradeTasks) {
+    pub(crate) fn set_tasks(&mut self, tasks: PendingScramUpgrades) {
         self.0.tasks = Some(tasks);
     }
 

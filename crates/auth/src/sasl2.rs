@@ -7,10 +7,10 @@ use rookery_xml::Element;
 
 use crate::authenticator::{Authenticator, LoginFailure};
 use crate::clients::tokens::FastTokenRejection;
-use crate::clients::{ClientLogin, FastLoginError};
+use crate::clients::{FastLoginError, NonTokenLogin};
 use crate::exchange::{SaslOutcome, SaslSuccess};
 use crate::identity::ClaimedIdentity;
-use crate::login::{SaslLogin, UpgradeTasks};
+use crate::login::{PendingScramUpgrades, SaslLogin};
 use crate::mechanism::SaslMechanism;
 use crate::metrics::LoginResult;
 use crate::password::ScramSalts;
@@ -98,7 +98,7 @@ impl Authenticator {
         };
         let salts = ScramSalts::random().map_err(|_| LoginFailure::internal())?;
         let data = success.data.take();
-        login.set_tasks(UpgradeTasks {
+        login.set_tasks(PendingScramUpgrades {
             success,
             current: ScramUpgradeTask::new(hash, salts.sha256, self.inner.iterations),
             remaining: later,
@@ -113,7 +113,7 @@ impl Authenticator {
     pub(crate) async fn store_upgraded_keys(
         &self,
         login: &mut SaslLogin,
-        tasks: UpgradeTasks,
+        tasks: PendingScramUpgrades,
         keys: ScramKeys,
     ) -> Result<SaslOutcome, LoginFailure> {
         let (store, account) = (&self.inner.store, &tasks.success.account);
@@ -146,7 +146,7 @@ impl Authenticator {
             return Ok(SaslOutcome::Success(success));
         };
         let token = requested_token_mechanism(login);
-        let arrival = ClientLogin {
+        let arrival = NonTokenLogin {
             account: &success.account,
             salt: login.stored_key_info().salt.as_deref(),
             knows_password: success.mechanism.proves_password(),
@@ -195,8 +195,9 @@ fn requested_upgrades(login: &SaslLogin, mechanism: SaslMechanism) -> Vec<ScramH
 /// Handles `<next/>`, with which the client starts the requested task.
 pub(crate) fn begin_task(login: &mut SaslLogin, task: &str) -> Result<SaslOutcome, LoginFailure> {
     let tasks = login.take_tasks();
-    let is_it =
-        |tasks: &UpgradeTasks| upgrade::name(tasks.current.hash()) == task && !tasks.is_started;
+    let is_it = |tasks: &PendingScramUpgrades| {
+        upgrade::name(tasks.current.hash()) == task && !tasks.is_started
+    };
     let Some(mut tasks) = tasks.filter(is_it) else {
         return Err(SaslCondition::MalformedRequest.into());
     };
@@ -210,7 +211,7 @@ pub(crate) fn begin_task(login: &mut SaslLogin, task: &str) -> Result<SaslOutcom
 pub(crate) fn finish_task(
     login: &mut SaslLogin,
     payload: Option<&Element>,
-) -> Result<(UpgradeTasks, ScramKeys), LoginFailure> {
+) -> Result<(PendingScramUpgrades, ScramKeys), LoginFailure> {
     let Some(tasks) = login.take_tasks().filter(|tasks| tasks.is_started) else {
         return Err(SaslCondition::MalformedRequest.into());
     };

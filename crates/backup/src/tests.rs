@@ -4,10 +4,12 @@ use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid, StoredMessageId};
 use rookery_storage::backup::{ExportAccounts, ExportMessageLogs, MessageLogExportPage};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{MemoryMessageLog, MessageLog, RetentionReason, StanzaDedupId};
+use rookery_storage::message_log::{
+    MemoryMessageLog, MessageLog, MessageStoragePurpose, StanzaDedupId,
+};
 use rookery_storage::{
-    AccountStore, RecordStore, RecordUpdate, RecordWrite, ScramCredentials, ScramKeys, StoreError,
-    WriteFence,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, ScramCredentials,
+    ScramKeys, StoreError, WriteFencingToken,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 
@@ -60,7 +62,7 @@ impl MemoryBackend {
         created.await.unwrap();
     }
 
-    async fn message(&self, name: &str, count: u64, purpose: RetentionReason) {
+    async fn message(&self, name: &str, count: u64, purpose: MessageStoragePurpose) {
         let message = Draft {
             ingress: StanzaDedupId { session: 1, count },
             received: 1_700_000_000_000 + count,
@@ -102,27 +104,27 @@ async fn server() -> MemoryBackend {
         server.add(name, mark).await;
         for count in 0..MESSAGES {
             let purpose = match count % 3 {
-                0 => RetentionReason::Archive,
-                1 => RetentionReason::Delivery(vec!["home".to_owned()]),
-                _ => RetentionReason::Both(Vec::new()),
+                0 => MessageStoragePurpose::Archive,
+                1 => MessageStoragePurpose::Delivery(vec!["home".to_owned()]),
+                _ => MessageStoragePurpose::Both(Vec::new()),
             };
             server.message(name, count, purpose).await;
         }
     }
-    let write = RecordWrite::Put {
+    let write = AccountRecordWrite::Put {
         kind: "private",
         name: "notes".to_owned(),
         value: vec![7; 300],
         terms: Vec::new(),
     };
-    let update = RecordUpdate {
+    let update = AccountRecordUpdate {
         account: jid(NAMES[0]),
         writes: vec![write],
         limit: u64::MAX,
     };
     server
         .store
-        .update_data(update, WriteFence::NONE)
+        .update_data(update, WriteFencingToken::NONE)
         .await
         .unwrap();
     server
@@ -172,7 +174,9 @@ async fn a_partial_restore_leaves_existing_accounts_unchanged() {
     let (bytes, _) = written(server.source()).await.unwrap();
     other.add(NAMES[0], 9).await;
     // A leftover message of an earlier account with this name.
-    other.message(NAMES[1], 900, RetentionReason::Archive).await;
+    other
+        .message(NAMES[1], 900, MessageStoragePurpose::Archive)
+        .await;
     let before = other.all(NAMES[0]).await;
     for (only, accounts, existing) in [
         (RestoreScope::Account(jid(NAMES[2])), 1, 0),
@@ -227,7 +231,7 @@ impl ExportMessageLogs for DisturbedExport<'_> {
             ExportEvent::Messages => {
                 let count = after.map_or(0, |after| after.time() - 1_700_000_000_000);
                 for more in 1000..1020 {
-                    let purpose = RetentionReason::Archive;
+                    let purpose = MessageStoragePurpose::Archive;
                     self.server.message(NAMES[1], count + more, purpose).await;
                 }
             }
@@ -238,7 +242,7 @@ impl ExportMessageLogs for DisturbedExport<'_> {
                     log.erase(&romeo).await?;
                     self.server.add(NAMES[1], 77).await;
                     self.server
-                        .message(NAMES[1], 5000, RetentionReason::Archive)
+                        .message(NAMES[1], 5000, MessageStoragePurpose::Archive)
                         .await;
                 }
             }

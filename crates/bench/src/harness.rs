@@ -141,8 +141,8 @@ impl BenchHarness {
     }
 
     /// Records the current wall-clock and CPU times as the start of a measurement.
-    pub(crate) fn mark(&self) -> Result<MeasurementStart, BenchError> {
-        Ok(MeasurementStart {
+    pub(crate) fn mark(&self) -> Result<MeasurementStartTimes, BenchError> {
+        Ok(MeasurementStartTimes {
             at: Instant::now(),
             server: self.server.map(ProcessTree::cpu).transpose()?,
             generator: ProcessTree::new(std::process::id()).cpu()?,
@@ -177,15 +177,15 @@ impl BenchHarness {
 
 /// The wall-clock and CPU times at the start of a measurement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MeasurementStart {
+pub(crate) struct MeasurementStartTimes {
     at: Instant,
     server: Option<Duration>,
     generator: Duration,
 }
 
-// === impl MeasurementStart ===
+// === impl MeasurementStartTimes ===
 
-impl MeasurementStart {
+impl MeasurementStartTimes {
     /// The wall-clock and CPU time used since the measurement started.
     pub(crate) fn used(self, harness: &BenchHarness) -> Result<WallAndCpuTime, BenchError> {
         let now = harness.mark()?;

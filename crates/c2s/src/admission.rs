@@ -12,7 +12,7 @@ use rookery_lifecycle::{ClientNetwork, IpRateLimiter, ReloadableSettings};
 use tokio::time::Instant;
 
 use crate::config::ClientConnectionLimits;
-use crate::login_limit::LoginPermit;
+use crate::login_limit::ConcurrentLoginSlot;
 use crate::metrics::ConnectionRejectReason;
 
 /// Maximum number of networks that the connection rate limiter tracks.
@@ -45,12 +45,12 @@ struct ClientNetworkConnectionCounts {
 
 /// Counts one connection against the limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct ConnectionPermit {
+pub(crate) struct ClientConnectionSlot {
     shared: Arc<ConnectionAdmissionState>,
     // The network whose count includes this connection, if any.
     network: Option<ClientNetwork>,
     // The connection's slot in the limit on concurrent logins, held until the client has authenticated.
-    login_permit: Option<LoginPermit>,
+    login_permit: Option<ConcurrentLoginSlot>,
 }
 
 // === impl ConnectionAdmission ===
@@ -93,9 +93,9 @@ impl ConnectionAdmission {
     pub(crate) fn admit(
         &self,
         address: IpAddr,
-        turn: LoginPermit,
+        turn: ConcurrentLoginSlot,
         now: Instant,
-    ) -> Result<ConnectionPermit, ConnectionRejectReason> {
+    ) -> Result<ClientConnectionSlot, ConnectionRejectReason> {
         let shared = &self.shared;
         if self.is_short_of_memory() {
             return Err(ConnectionRejectReason::Memory);
@@ -109,7 +109,7 @@ impl ConnectionAdmission {
             return Err(ConnectionRejectReason::MaxConnections);
         }
         // From here on, dropping the permit decrements the connection count.
-        let mut permit = ConnectionPermit {
+        let mut permit = ClientConnectionSlot {
             shared: Arc::clone(shared),
             network: None,
             login_permit: Some(turn),
@@ -161,9 +161,9 @@ impl ConnectionAdmissionState {
     }
 }
 
-// === impl ConnectionPermit ===
+// === impl ClientConnectionSlot ===
 
-impl ConnectionPermit {
+impl ClientConnectionSlot {
     /// Marks the connection as authenticated. It then no longer counts against the limits on concurrent logins and on
     /// unauthenticated connections per IP network.
     pub(crate) fn authenticated(&mut self) {
@@ -183,7 +183,7 @@ impl ConnectionPermit {
     }
 }
 
-impl Drop for ConnectionPermit {
+impl Drop for ClientConnectionSlot {
     fn drop(&mut self) {
         self.authenticated();
         self.change(|count| count.all = count.all.saturating_sub(1));
@@ -205,7 +205,7 @@ mod tests {
         ConnectionAdmission::new(ReloadableSettings::new(limits))
     }
 
-    fn login_permit() -> LoginPermit {
+    fn login_permit() -> ConcurrentLoginSlot {
         let login_limit = ConcurrentLoginLimit::new(1, &MetricRegistry::new());
         login_limit.enter().now_or_never().unwrap()
     }
@@ -213,7 +213,7 @@ mod tests {
     fn admit(
         admission: &ConnectionAdmission,
         address: &str,
-    ) -> Result<ConnectionPermit, ConnectionRejectReason> {
+    ) -> Result<ClientConnectionSlot, ConnectionRejectReason> {
         admission.admit(address.parse().unwrap(), login_permit(), Instant::now())
     }
 
@@ -235,7 +235,9 @@ mod tests {
     fn connections_are_limited_per_network_by_rfc6120_s13_12() {
         let admission = admission(|limits| limits.connections_per_address = 2);
         let mut permits = [(); 2].map(|()| admit(&admission, "192.0.2.1").unwrap());
-        permits.iter_mut().for_each(ConnectionPermit::authenticated);
+        permits
+            .iter_mut()
+            .for_each(ClientConnectionSlot::authenticated);
         let third = admit(&admission, "192.0.2.1");
         assert_eq!(
             third.unwrap_err(),

@@ -45,7 +45,7 @@ pub use config::{ClientConnectionLimits, DirectTlsListenerConfig, StartTlsListen
 pub use metrics::{C2sMetrics, ClientListenerKind, ConnectionCloseReason, ConnectionRejectReason};
 pub use rookery_lifecycle::ListenError;
 pub use rookery_lifecycle::proxy::{ProxyHeaderPolicy, ProxyProtocolConfig};
-pub use web_clients::{WebClientAcceptor, WebClientPermit};
+pub use web_clients::{AdmittedWebClient, WebClientAcceptor};
 
 /// The ALPN protocol name of client streams over direct TLS (XEP-0368 §3).
 const ALPN: &str = "xmpp-client";

@@ -20,10 +20,10 @@ use rookery_stream::{StartTlsPolicy, StreamEffect, StreamInput, StreamNegotiatio
 use rookery_telemetry::MetricLabel as _;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::admission::ConnectionPermit;
+use crate::admission::ClientConnectionSlot;
 use crate::connection::{self, AcceptedConnection};
 use crate::context::ClientConnectionContext;
-use crate::login_limit::LoginPermit;
+use crate::login_limit::ConcurrentLoginSlot;
 use crate::metrics::{ClientListenerKind, ConnectionRejectReason};
 use crate::{socket, transport};
 
@@ -123,7 +123,7 @@ impl ClientAcceptLoop {
     fn admit_proxied(
         &self,
         ProxiedConnection { proxy, outcome }: ProxiedConnection,
-        turn: LoginPermit,
+        turn: ConcurrentLoginSlot,
     ) {
         match outcome {
             Ok((socket, client)) => self.admit(socket, client, turn),
@@ -134,7 +134,7 @@ impl ClientAcceptLoop {
         }
     }
 
-    fn admit(&self, socket: TcpStream, peer: SocketAddr, turn: LoginPermit) {
+    fn admit(&self, socket: TcpStream, peer: SocketAddr, turn: ConcurrentLoginSlot) {
         let now = self.context.clock.now();
         let admitted = self.context.admission.admit(peer.ip(), turn, now);
         let handed_over = match admitted {
@@ -192,7 +192,7 @@ impl ClientAcceptLoop {
         &self,
         socket: TcpStream,
         peer: SocketAddr,
-        permit: ConnectionPermit,
+        permit: ClientConnectionSlot,
     ) -> io::Result<()> {
         let socket = socket.into_std()?;
         let arbiters = &self.context.arbiters;

@@ -16,7 +16,7 @@ pub(crate) struct ConcurrentLoginLimit {
 
 /// One slot in the limit on concurrent logins. A connection holds it from accept until it authenticates or closes.
 #[derive(Debug)]
-pub(crate) struct LoginPermit {
+pub(crate) struct ConcurrentLoginSlot {
     in_progress: Gauge,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -39,14 +39,14 @@ impl ConcurrentLoginLimit {
     }
 
     /// Waits for a free slot in the limit on concurrent logins.
-    pub(crate) async fn enter(&self) -> LoginPermit {
+    pub(crate) async fn enter(&self) -> ConcurrentLoginSlot {
         let turns = Arc::clone(&self.permits);
         if turns.available_permits() == 0 {
             self.waits.increment();
         }
         let permit = turns.acquire_owned().await;
         self.in_progress.add(1);
-        LoginPermit {
+        ConcurrentLoginSlot {
             in_progress: self.in_progress.clone(),
             // The semaphore is never closed, so this is always `Some`.
             _permit: permit.ok(),
@@ -54,7 +54,7 @@ impl ConcurrentLoginLimit {
     }
 }
 
-impl Drop for LoginPermit {
+impl Drop for ConcurrentLoginSlot {
     fn drop(&mut self) {
         self.in_progress.add(-1);
     }

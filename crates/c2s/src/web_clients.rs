@@ -8,7 +8,7 @@ use rookery_stream::TransportFraming;
 use rookery_tls::TlsSession;
 use tokio::io::DuplexStream;
 
-use crate::admission::ConnectionPermit;
+use crate::admission::ClientConnectionSlot;
 use crate::connection::{self, AcceptedConnection};
 use crate::context::ClientConnectionContext;
 use crate::metrics::{ClientListenerKind, ConnectionRejectReason};
@@ -27,12 +27,12 @@ pub struct WebClientAcceptor {
 
 /// Proof that a WebSocket or BOSH client is within the connection limits. It is consumed to open the connection.
 #[derive(Debug)]
-pub struct WebClientPermit {
+pub struct AdmittedWebClient {
     clients: WebClientAcceptor,
     listener: ClientListenerKind,
     peer: SocketAddr,
     is_https: bool,
-    permit: ConnectionPermit,
+    permit: ClientConnectionSlot,
 }
 
 // === impl WebClientAcceptor ===
@@ -65,7 +65,7 @@ impl WebClientAcceptor {
         listener: ClientListenerKind,
         peer: SocketAddr,
         is_https: bool,
-    ) -> Result<WebClientPermit, ConnectionRejectReason> {
+    ) -> Result<AdmittedWebClient, ConnectionRejectReason> {
         let context = &self.context;
         let turn = context.login_limit.enter().await;
         let admitted = context
@@ -75,7 +75,7 @@ impl WebClientAcceptor {
             context.metrics.rejected.of(listener, *reason).increment();
         })?;
         context.metrics.accepted.of(listener).increment();
-        Ok(WebClientPermit {
+        Ok(AdmittedWebClient {
             clients: self.clone(),
             listener,
             peer,
@@ -85,9 +85,9 @@ impl WebClientAcceptor {
     }
 }
 
-// === impl WebClientPermit ===
+// === impl AdmittedWebClient ===
 
-impl WebClientPermit {
+impl AdmittedWebClient {
     /// Opens a connection over an in-memory pipe. Returns `None` if the node has just stopped.
     pub fn pipe(self) -> Option<DuplexStream> {
         let (outside, inside) = tokio::io::duplex(PIPE_BYTES);

@@ -50,7 +50,7 @@ pub(crate) struct ComponentConnectionLimiter {
 
 /// A connection's slot within the limit; released on drop.
 #[derive(Debug)]
-pub(crate) struct ComponentConnectionPermit(Arc<ComponentListenerContext>);
+pub(crate) struct ComponentConnectionSlot(Arc<ComponentListenerContext>);
 
 // === impl ComponentListenerContext ===
 
@@ -68,7 +68,7 @@ impl ComponentListenerContext {
     pub(crate) fn admit(
         self: &Arc<Self>,
         address: std::net::IpAddr,
-    ) -> Result<ComponentConnectionPermit, ComponentConnectOutcome> {
+    ) -> Result<ComponentConnectionSlot, ComponentConnectOutcome> {
         let places = &self.limiter;
         if let Some(opened) = &places.rate_limiter
             && !opened.lock().admit(address, self.clock.now())
@@ -80,7 +80,7 @@ impl ComponentListenerContext {
             return Err(ComponentConnectOutcome::MaxConnections);
         }
         self.components.metrics().connections.add(1);
-        Ok(ComponentConnectionPermit(Arc::clone(self)))
+        Ok(ComponentConnectionSlot(Arc::clone(self)))
     }
 }
 
@@ -103,7 +103,7 @@ impl ComponentConnectionLimiter {
     }
 }
 
-impl Drop for ComponentConnectionPermit {
+impl Drop for ComponentConnectionSlot {
     fn drop(&mut self) {
         self.0.limiter.taken.fetch_sub(1, Ordering::Relaxed);
         self.0.components.metrics().connections.add(-1);

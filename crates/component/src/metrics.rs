@@ -2,7 +2,9 @@
 
 use rookery_delivery::StanzaKind;
 use rookery_stanza::StanzaType;
-use rookery_telemetry::{Counter, CounterFamily, Gauge, MetricRegistry, MetricsByName, label};
+use rookery_telemetry::{
+    Counter, CounterFamily, Gauge, MetricRegistry, MetricWithConfiguredLabel, label,
+};
 
 label! {
     /// Direction of a stanza.
@@ -53,12 +55,12 @@ label! {
 pub(crate) struct ComponentMetrics {
     pub(crate) connections: Gauge,
     pub(crate) attempts: CounterFamily<ComponentConnectOutcome>,
-    pub(crate) replaced: MetricsByName<Counter, ()>,
-    pub(crate) connected: MetricsByName<Gauge, ()>,
-    pub(crate) stanzas: MetricsByName<Counter, (ComponentStanzaDirection, StanzaKind)>,
-    pub(crate) refused: MetricsByName<Counter, ()>,
-    pub(crate) returned: MetricsByName<Counter, (ComponentBounceReason,)>,
-    pub(crate) queued: MetricsByName<Gauge, ()>,
+    pub(crate) replaced: MetricWithConfiguredLabel<Counter, ()>,
+    pub(crate) connected: MetricWithConfiguredLabel<Gauge, ()>,
+    pub(crate) stanzas: MetricWithConfiguredLabel<Counter, (ComponentStanzaDirection, StanzaKind)>,
+    pub(crate) refused: MetricWithConfiguredLabel<Counter, ()>,
+    pub(crate) returned: MetricWithConfiguredLabel<Counter, (ComponentBounceReason,)>,
+    pub(crate) queued: MetricWithConfiguredLabel<Gauge, ()>,
     pub(crate) shared: rookery_delivery::DeliveryMetrics,
 }
 

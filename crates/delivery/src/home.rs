@@ -60,7 +60,7 @@ pub struct BindRefused(pub StanzaError);
 
 /// Error: the mailbox of the account's home is full. Holds the rejected batch, so that the caller can retry.
 #[derive(Debug)]
-pub struct HomeOverloaded<T>(pub T);
+pub struct AccountMailboxFull<T>(pub T);
 
 /// The interface through which sessions bind resources and submit stanzas to the actors of their accounts.
 pub trait AccountHomes: Send + Sync + fmt::Debug {
@@ -84,7 +84,7 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
         &self,
         session: &SessionKey,
         undelivered: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>>;
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>>;
 
     /// Submits a client's stanzas, in order, with `from` stamped. Stanzas without `to` are for the account itself.
     fn submit(
@@ -92,14 +92,14 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
         session: &SessionKey,
         batch: Vec<Stanza>,
         permit: FlowControlPermit,
-    ) -> Result<(), HomeOverloaded<Vec<Stanza>>>;
+    ) -> Result<(), AccountMailboxFull<Vec<Stanza>>>;
 
     /// Reports that the client has received these stored messages. `rows` are their ids, in delivery order.
     fn confirmed(
         &self,
         session: &SessionKey,
         rows: Vec<StoredMessageId>,
-    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>>;
+    ) -> Result<(), AccountMailboxFull<Vec<StoredMessageId>>>;
 
     /// Reports that the session has lost its connection and stays bound for resumption (XEP-0198 §5).
     ///
@@ -109,16 +109,19 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
         &self,
         session: &SessionKey,
         waiting: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>>;
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>>;
 
     /// Stops deliveries to a session that is about to move to another node.
     ///
     /// The home confirms with [`SessionPort::suspended`]. If the move is cancelled, the session restarts deliveries by
     /// calling [`detached`](Self::detached) or [`connected`](Self::connected).
-    fn suspend(&self, session: &SessionKey) -> Result<(), HomeOverloaded<()>>;
+    fn suspend(&self, session: &SessionKey) -> Result<(), AccountMailboxFull<()>>;
 
     /// Reports that the client is connected, and whether it is active or inactive (XEP-0352). Called on resumption and
     /// on every state change.
-    fn connected(&self, session: &SessionKey, state: ClientState)
-    -> Result<(), HomeOverloaded<()>>;
+    fn connected(
+        &self,
+        session: &SessionKey,
+        state: ClientState,
+    ) -> Result<(), AccountMailboxFull<()>>;
 }

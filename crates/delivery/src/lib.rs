@@ -31,7 +31,9 @@ pub use budget::SessionQueueByteLimit;
 pub use credit::{
     FlowControlPermit, InFlightCounter, SenderCredit, TrafficLoad, WeakInFlightCounter,
 };
-pub use home::{AccountHomes, BindParams, BindRefused, BindRequest, BoundResource, HomeOverloaded};
+pub use home::{
+    AccountHomes, AccountMailboxFull, BindParams, BindRefused, BindRequest, BoundResource,
+};
 pub use metrics::{
     DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,
 };

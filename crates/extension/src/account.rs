@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::{AccountRecord, StoreError, Subscription, WriteFence};
+use rookery_storage::{AccountRecord, StoreError, Subscription, WriteFencingToken};
 
 use crate::session_data::{SerializedSessionData, SessionData, SessionDataSerializer};
 use crate::sessions::{AccountSessionsView, SessionView};
@@ -78,7 +78,7 @@ pub struct AccountView<'a> {
     /// The account's bare JID.
     pub jid: &'a BareJid,
     /// The fencing token of the account's home. Writes carry it, so that the store can reject those of a former home.
-    pub fence: WriteFence,
+    pub fence: WriteFencingToken,
     /// The features' state for the account.
     pub feature_state: &'a FeatureStateMap,
     /// The account's roster.
@@ -236,7 +236,7 @@ impl fmt::Debug for FeatureStateUpdate {
 
 #[cfg(test)]
 mod tests {
-    use rookery_storage::record::{RecordError, VersionedRecord};
+    use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
     use super::*;
     use crate::{Feature, FeatureRegistry, FeatureSpec};
@@ -274,10 +274,10 @@ mod tests {
             self.0.into()
         }
 
-        fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+        fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
             match body {
                 b"balcony" => Ok(Self("balcony")),
-                _ => Err(RecordError::Field("no such place")),
+                _ => Err(RecordDecodeError::Field("no such place")),
             }
         }
     }

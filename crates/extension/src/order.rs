@@ -2,7 +2,7 @@
 
 use rookery_delivery::SessionCloseReason;
 use rookery_stanza::{ClientId, Jid, Stanza, StanzaError, StoredMessageId};
-use rookery_storage::RecordUpdate;
+use rookery_storage::AccountRecordUpdate;
 use rookery_xml::Element;
 
 use crate::account::FeatureStateUpdate;
@@ -16,7 +16,7 @@ pub enum FeatureAction {
     UpdateSessionState(FeatureStateUpdate),
     /// Write records of the account in the background. A failure is only logged, and counted in the store's
     /// operation metrics.
-    Store(RecordUpdate),
+    Store(AccountRecordUpdate),
     /// Subscribe the requesting session to pushes about a topic, which is named by an XML namespace.
     SubscribeToPushes(&'static str),
     /// Unsubscribe the requesting session from pushes about this topic.

@@ -9,8 +9,8 @@ use prost::Message;
 use rookery_archive::MessageContentKind;
 use rookery_extension::{AccountData, AccountView};
 use rookery_stanza::{Jid, Stanza, ns};
-use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{AccountRecord, RecordWrite, StoreError};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 use rookery_xml::Element;
 
 use crate::bookmarks;
@@ -83,7 +83,7 @@ impl VersionedRecord for ChatPushSetting {
         ChatPushSettingProto { on_mention }.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(if ChatPushSettingProto::decode(body)?.on_mention {
             Self::OnMention
         } else {
@@ -112,7 +112,11 @@ impl AccountData for ChatPushSettings {
 
 impl ChatPushSettings {
     /// Updates a chat's setting from its changed or removed bookmark. Returns a store write if the setting changed.
-    pub(crate) fn change(&mut self, chat: &str, bookmark: Option<&Element>) -> Option<RecordWrite> {
+    pub(crate) fn change(
+        &mut self,
+        chat: &str,
+        bookmark: Option<&Element>,
+    ) -> Option<AccountRecordWrite> {
         let setting = bookmark.and_then(ChatPushSetting::of);
         let before = match setting {
             Some(setting) => self.0.insert(chat.into(), setting),
@@ -120,8 +124,8 @@ impl ChatPushSettings {
         };
         let name = chat.to_owned();
         (before != setting).then(|| match setting {
-            None => RecordWrite::Remove { kind: KIND, name },
-            Some(setting) => RecordWrite::Put {
+            None => AccountRecordWrite::Remove { kind: KIND, name },
+            Some(setting) => AccountRecordWrite::Put {
                 kind: KIND,
                 name,
                 value: setting.to_record(),
@@ -131,9 +135,9 @@ impl ChatPushSettings {
     }
 
     /// Removes all notification settings, and returns the store write that deletes their records.
-    pub(crate) fn clear(&mut self) -> RecordWrite {
+    pub(crate) fn clear(&mut self) -> AccountRecordWrite {
         self.0.clear();
-        RecordWrite::Clear { kind: KIND }
+        AccountRecordWrite::Clear { kind: KIND }
     }
 
     pub(crate) fn or_none(self) -> Option<Self> {

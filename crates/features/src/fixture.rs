@@ -17,7 +17,9 @@ use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MemoryMessageLog, MessageLogPaging as _};
 use rookery_storage::records::to_stanza_error;
-use rookery_storage::{AccountStore, RecordStore, ScramCredentials, ScramKeys, WriteFence};
+use rookery_storage::{
+    AccountRecordStore, AccountStore, ScramCredentials, ScramKeys, WriteFencingToken,
+};
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use tokio::runtime::Handle;
@@ -35,12 +37,12 @@ pub(crate) struct TestHost {
     pub(crate) store: Arc<MemoryStore>,
     pub(crate) log: Arc<MemoryMessageLog>,
     pub(crate) metrics: rookery_telemetry::MetricRegistry,
-    home: Mutex<FakeHome>,
+    home: Mutex<FakeAccountActor>,
 }
 
 /// Stands in for the home of the test account (juliet): holds its state and records the `FeatureAction`s requested.
 #[derive(Default)]
-struct FakeHome {
+struct FakeAccountActor {
     kept: FeatureStateMap,
     available: bool,
     now: u64,
@@ -222,7 +224,7 @@ impl TestHost {
         };
         look(AccountView {
             jid: &juliet(),
-            fence: WriteFence::NONE,
+            fence: WriteFencingToken::NONE,
             feature_state: &kept,
             roster: &EmptyRoster,
             sessions: &EmptySessionsView,
@@ -236,7 +238,7 @@ impl TestHost {
             match order {
                 FeatureAction::UpdateState(keep) => self.home.lock().kept.apply(keep),
                 FeatureAction::Store(update) => {
-                    resolve(self.store.update_data(update, WriteFence::NONE)).unwrap();
+                    resolve(self.store.update_data(update, WriteFencingToken::NONE)).unwrap();
                 }
                 order => self.home.lock().orders.push(order),
             }

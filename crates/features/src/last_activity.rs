@@ -12,8 +12,8 @@ use rookery_extension::{
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::{Condition, PresenceType, Stanza, StanzaError, StanzaType, ns};
-use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{AccountRecord, RecordUpdate, RecordWrite, StoreError};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::{AccountRecord, AccountRecordUpdate, AccountRecordWrite, StoreError};
 use rookery_xml::Element;
 
 /// The XEP-0012 namespace, which is also the disco feature.
@@ -167,7 +167,7 @@ impl SessionEventHandler for LogoutRecorder {
                     at: account.now,
                     status: status(event.stanza),
                 };
-                let update = RecordUpdate {
+                let update = AccountRecordUpdate {
                     account: account.jid.clone(),
                     writes: vec![departure.write()],
                     limit: u64::MAX, // No quota: the record is small, and the client did not request it.
@@ -204,8 +204,8 @@ fn status(presence: &Stanza) -> String {
 // === impl LastLogout ===
 
 impl LastLogout {
-    fn write(&self) -> RecordWrite {
-        RecordWrite::Put {
+    fn write(&self) -> AccountRecordWrite {
+        AccountRecordWrite::Put {
             kind: KIND,
             name: String::new(),
             value: self.to_record(),
@@ -226,7 +226,7 @@ impl VersionedRecord for LastLogout {
         message.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let LastLogoutProto { at, status } = LastLogoutProto::decode(body)?;
         Ok(Self { at, status })
     }

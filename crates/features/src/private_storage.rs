@@ -12,7 +12,7 @@ use rookery_extension::{
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, StanzaError};
-use rookery_storage::RecordWrite;
+use rookery_storage::AccountRecordWrite;
 use rookery_storage::record::VersionedRecord;
 use rookery_xml::Element;
 use schemars::JsonSchema;
@@ -108,13 +108,13 @@ impl PrivateStorageFeature {
             None
         };
         let mut names: Vec<String> = elements.iter().map(record_name).collect();
-        let writes: Vec<RecordWrite> = elements.into_iter().map(write).collect();
+        let writes: Vec<AccountRecordWrite> = elements.into_iter().map(write).collect();
         let PrivateStorageConfig {
             max_element_bytes,
             max_elements: most,
         } = self.settings.get().private_storage;
-        let too_large = |write: &RecordWrite| match write {
-            RecordWrite::Put { value, .. } => value.len() > max_element_bytes,
+        let too_large = |write: &AccountRecordWrite| match write {
+            AccountRecordWrite::Put { value, .. } => value.len() > max_element_bytes,
             _ => false,
         };
         if writes.iter().any(too_large) {
@@ -196,7 +196,7 @@ pub(crate) async fn bookmarks(
 }
 
 /// Builds the write that stores legacy bookmarks without their room entries, which live in the XEP-0402 PEP node.
-pub(crate) fn without_rooms(mut storage: Element) -> RecordWrite {
+pub(crate) fn without_rooms(mut storage: Element) -> AccountRecordWrite {
     bookmarks::remove_rooms(&mut storage);
     write(storage)
 }
@@ -207,15 +207,15 @@ fn record_name(element: &Element) -> String {
 }
 
 /// Builds the write for an element. An empty element is removed, because a missing one is returned as empty anyway.
-fn write(element: Element) -> RecordWrite {
+fn write(element: Element) -> AccountRecordWrite {
     let (kind, name) = (KIND, record_name(&element));
     let empty = element.attributes().next().is_none()
         && element.children().next().is_none()
         && element.text().is_empty();
     if empty {
-        return RecordWrite::Remove { kind, name };
+        return AccountRecordWrite::Remove { kind, name };
     }
-    RecordWrite::Put {
+    AccountRecordWrite::Put {
         kind,
         name,
         value: StoredElement(element).to_record(),

@@ -8,7 +8,9 @@ use rookery_extension::{
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{Condition, IqType, Jid, MessageType, Stanza, StanzaError, StanzaType, ns};
-use rookery_storage::{AccountRecord, RecordUpdate, RecordWrite, StoreError, Subscription};
+use rookery_storage::{
+    AccountRecord, AccountRecordUpdate, AccountRecordWrite, StoreError, Subscription,
+};
 use rookery_telemetry::Counter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -70,16 +72,16 @@ impl AccountData for ContactedStrangers {
 
 impl ContactedStrangers {
     /// Adds a correspondent, evicting the oldest if the list is full. Returns the store writes.
-    fn add(&mut self, name: String, now: u64) -> Vec<RecordWrite> {
+    fn add(&mut self, name: String, now: u64) -> Vec<AccountRecordWrite> {
         let (kind, mut writes) = (Self::KIND, Vec::new());
         let earliest = self.0.iter().min_by_key(|(_, time)| **time);
         if let Some((name, _)) = earliest.filter(|_| self.0.len() >= MAX_CORRESPONDENTS) {
             let name = name.clone();
             self.0.remove(&name);
-            writes.push(RecordWrite::Remove { kind, name });
+            writes.push(AccountRecordWrite::Remove { kind, name });
         }
         self.0.insert(name.clone(), now);
-        writes.push(RecordWrite::Put {
+        writes.push(AccountRecordWrite::Put {
             kind,
             name,
             value: now.to_be_bytes().to_vec(),
@@ -154,7 +156,7 @@ impl SessionEventHandler for StrangerFilter {
         };
         let mut correspondents: ContactedStrangers =
             account.feature_state.get().cloned().unwrap_or_default();
-        let update = RecordUpdate {
+        let update = AccountRecordUpdate {
             account: account.jid.clone(),
             writes: correspondents.add(to.bare_str().to_owned(), account.now),
             limit: self.settings.get().bytes_per_account,

@@ -11,7 +11,7 @@ use rookery_extension::{
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, StanzaError};
-use rookery_storage::RecordWrite;
+use rookery_storage::AccountRecordWrite;
 use rookery_storage::record::VersionedRecord;
 use rookery_xml::Element;
 use schemars::JsonSchema;
@@ -192,14 +192,14 @@ pub(crate) async fn replace_from_vcard4(
     newer: Option<&Element>,
     records: &AccountRecords,
     account: &BareJid,
-) -> Result<RecordWrite, StanzaError> {
+) -> Result<AccountRecordWrite, StanzaError> {
     let mut vcard = newer.map(vcard4::to_temp);
     let before = read(records, account).await?;
     if let Some(photo) = before.as_ref().and_then(|it| it.child("PHOTO", NAMESPACE)) {
         vcard.get_or_insert_with(empty).push(photo.clone());
     }
     let (kind, name) = (KIND, String::new());
-    Ok(vcard.map_or(RecordWrite::Remove { kind, name }, write))
+    Ok(vcard.map_or(AccountRecordWrite::Remove { kind, name }, write))
 }
 
 fn empty() -> Element {
@@ -207,8 +207,8 @@ fn empty() -> Element {
 }
 
 /// Builds the write that stores a vCard.
-fn write(vcard: Element) -> RecordWrite {
-    RecordWrite::Put {
+fn write(vcard: Element) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
         kind: KIND,
         name: String::new(),
         terms: user_search::terms(&vcard),

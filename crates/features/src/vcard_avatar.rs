@@ -12,8 +12,8 @@ use rookery_extension::{
     SupportStatus, SupportedStandard,
 };
 use rookery_stanza::{PresenceType, Stanza, StanzaType};
-use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{AccountRecord, RecordWrite, StoreError};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 use rookery_xml::Element;
 use sha1::{Digest as _, Sha1};
 
@@ -87,7 +87,7 @@ impl VersionedRecord for PhotoHash {
         PhotoHashProto { sha1 }.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self(PhotoHashProto::decode(body)?.sha1.into()))
     }
 }
@@ -102,11 +102,11 @@ impl AccountData for PhotoHash {
 }
 
 /// Builds the write that stores the photo hash, or removes it for `None`.
-pub(crate) fn write(photo: Option<&PhotoHash>) -> RecordWrite {
+pub(crate) fn write(photo: Option<&PhotoHash>) -> AccountRecordWrite {
     let (kind, name) = (KIND, String::new());
     match photo {
-        None => RecordWrite::Remove { kind, name },
-        Some(hash) => RecordWrite::Put {
+        None => AccountRecordWrite::Remove { kind, name },
+        Some(hash) => AccountRecordWrite::Put {
             kind,
             name,
             value: hash.to_record(),

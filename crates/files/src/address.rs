@@ -28,7 +28,7 @@ pub(crate) const NEVER_EXPIRES: u64 = (1 << (8 * EXPIRY_BYTES)) - 1;
 
 /// The cluster-wide key that signs upload URLs and hides which account uploaded a file.
 #[derive(Clone)]
-pub(crate) struct UploadSecret(Arc<[u8]>);
+pub(crate) struct UploadUrlSecret(Arc<[u8]>);
 
 /// Keyed hash of an account, which names the folder of its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -56,9 +56,9 @@ pub struct SignedUploadParams {
     pub signature: String,
 }
 
-// === impl UploadSecret ===
+// === impl UploadUrlSecret ===
 
-impl UploadSecret {
+impl UploadUrlSecret {
     pub(crate) fn new(secret: &[u8]) -> Self {
         Self(secret.into())
     }
@@ -85,7 +85,7 @@ impl UploadSecret {
     }
 }
 
-impl fmt::Debug for UploadSecret {
+impl fmt::Debug for UploadUrlSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret")
     }
@@ -126,7 +126,7 @@ impl FileLocation {
     }
 
     /// Encodes the location as the token in a URL.
-    pub(crate) fn token(&self, secret: &UploadSecret) -> String {
+    pub(crate) fn token(&self, secret: &UploadUrlSecret) -> String {
         let owner = self.masked(self.owner.0, secret);
         let expires = self.expires.to_be_bytes();
         let expires = expires.get(8 - EXPIRY_BYTES..).unwrap_or_default();
@@ -134,7 +134,7 @@ impl FileLocation {
     }
 
     /// Decodes a URL token; `None` if it is malformed.
-    pub(crate) fn from_token(token: &str, secret: &UploadSecret) -> Option<Self> {
+    pub(crate) fn from_token(token: &str, secret: &UploadUrlSecret) -> Option<Self> {
         let bytes = BASE64URL_NOPAD.decode(token.as_bytes()).ok()?;
         let (random, rest) = bytes.split_first_chunk::<16>()?;
         let (owner, rest) = rest.split_first_chunk::<16>()?;
@@ -151,7 +151,7 @@ impl FileLocation {
 
     /// XORs the owner id with a mask that is specific to this file, so that URLs do not reveal their owner. Applying
     /// it twice restores the id.
-    fn masked(&self, owner: [u8; 16], secret: &UploadSecret) -> [u8; 16] {
+    fn masked(&self, owner: [u8; 16], secret: &UploadUrlSecret) -> [u8; 16] {
         let mask = secret.truncated_hash(&[b"mask", &self.random, &self.expires.to_be_bytes()]);
         std::array::from_fn(|at| {
             owner.get(at).copied().unwrap_or(0) ^ mask.get(at).copied().unwrap_or(0)
@@ -188,7 +188,7 @@ pub(crate) fn is_id(name: &str) -> bool {
 
 impl SignedUploadParams {
     /// Signs the upload parameters for the file with this URL token.
-    pub(crate) fn sign(mut self, token: &str, secret: &UploadSecret) -> Self {
+    pub(crate) fn sign(mut self, token: &str, secret: &UploadUrlSecret) -> Self {
         let hash = self.hash(token, secret);
         let hash = hash
             .map(|hash| hash.finalize().into_bytes())
@@ -198,14 +198,14 @@ impl SignedUploadParams {
     }
 
     /// Verifies the signature for the file with this token.
-    pub(crate) fn verify(&self, token: &str, secret: &UploadSecret) -> bool {
+    pub(crate) fn verify(&self, token: &str, secret: &UploadUrlSecret) -> bool {
         let signature = BASE64URL_NOPAD.decode(self.signature.as_bytes());
         let hash = self.hash(token, secret);
         let verified = hash.zip(signature.ok());
         verified.is_some_and(|(hash, signature)| hash.verify_slice(&signature).is_ok())
     }
 
-    fn hash(&self, token: &str, secret: &UploadSecret) -> Option<Hmac<Sha256>> {
+    fn hash(&self, token: &str, secret: &UploadUrlSecret) -> Option<Hmac<Sha256>> {
         let (size, until) = (self.size.to_be_bytes(), self.until.to_be_bytes());
         secret.hash(&[
             b"put",
@@ -252,8 +252,8 @@ pub fn name_in_url(name: &str) -> String {
 mod tests {
     use super::*;
 
-    fn secret() -> UploadSecret {
-        UploadSecret::new(b"what only the server knows")
+    fn secret() -> UploadUrlSecret {
+        UploadUrlSecret::new(b"what only the server knows")
     }
 
     fn owner(jid: &str) -> FileOwnerId {

@@ -18,7 +18,7 @@ use rookery_telemetry::MetricRegistry;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::address::{
-    FileLocation, FileOwnerId, NEVER_EXPIRES, SignedUploadParams, UploadSecret, name_in_url,
+    FileLocation, FileOwnerId, NEVER_EXPIRES, SignedUploadParams, UploadUrlSecret, name_in_url,
 };
 use crate::config::UploadsConfig;
 use crate::deletions::{AccountFilesDeletion, FileDeletionQueue};
@@ -48,7 +48,7 @@ pub struct UploadManager {
     config: ReloadableSettings<UploadsConfig>,
     pub(crate) file_store: FileStore,
     pending: FileDeletionQueue,
-    pub(crate) secret: UploadSecret,
+    pub(crate) secret: UploadUrlSecret,
     /// Per-account locks that serialise uploads.
     upload_locks: Arc<Mutex<HashMap<FileOwnerId, Arc<tokio::sync::Mutex<()>>>>>,
     clock: Clock,
@@ -70,7 +70,7 @@ pub struct UploadDependencies<'a> {
 
 /// A client's request for an upload slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SlotRequest {
+pub struct UploadSlotRequest {
     /// The file's name.
     pub name: String,
     /// The file's size in bytes.
@@ -83,7 +83,7 @@ pub struct SlotRequest {
 
 /// The URLs of an upload slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SlotUrls {
+pub struct UploadSlotUrls {
     /// The URL to upload to.
     pub put: String,
     /// The URL to download from.
@@ -130,7 +130,7 @@ impl UploadManager {
             pending: FileDeletionQueue {
                 directory: parts.default_directory.join("pending-deletions"),
             },
-            secret: UploadSecret::new(parts.secret),
+            secret: UploadUrlSecret::new(parts.secret),
             upload_locks: Arc::default(),
             clock: parts.clock,
             metrics: UploadMetrics::register(parts.registry),
@@ -154,8 +154,8 @@ impl UploadManager {
         &self,
         account: &BareJid,
         base: &str,
-        request: SlotRequest,
-    ) -> Result<SlotUrls, UploadSlotError> {
+        request: UploadSlotRequest,
+    ) -> Result<UploadSlotUrls, UploadSlotError> {
         let (most, days) = {
             let config = self.config.get();
             (config.max_file_bytes, config.max_age_days)
@@ -184,7 +184,7 @@ impl UploadManager {
         };
         let claims = claims.sign(&token, &self.secret);
         let get = format!("{base}/upload/{token}/{}", name_in_url(&request.name));
-        Ok(SlotUrls {
+        Ok(UploadSlotUrls {
             put: format!("{get}?{}", claims.query()),
             get,
         })

@@ -23,7 +23,9 @@ mod metrics;
 pub use address::{SignedUploadParams, name_in_url};
 pub use config::{S3BucketConfig, UploadsConfig, UploadsConfigError};
 pub use file_store::{ByteRange, FileStoreOpenError, FileTransferError, OpenedFile};
-pub use files::{SlotRequest, SlotUrls, UploadDependencies, UploadManager, UploadSlotError, sweep};
+pub use files::{
+    UploadDependencies, UploadManager, UploadSlotError, UploadSlotRequest, UploadSlotUrls, sweep,
+};
 
 /// Registers the upload metrics without opening a file store.
 pub fn describe(registry: &rookery_telemetry::MetricRegistry) {

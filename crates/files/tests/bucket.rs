@@ -18,8 +18,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
 use rookery_files::{
-    ByteRange, FileTransferError, S3BucketConfig, SignedUploadParams, SlotRequest,
-    UploadDependencies, UploadManager, UploadSlotError, UploadsConfig,
+    ByteRange, FileTransferError, S3BucketConfig, SignedUploadParams, UploadDependencies,
+    UploadManager, UploadSlotError, UploadSlotRequest, UploadsConfig,
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
@@ -119,7 +119,7 @@ async fn slot(
     files: &UploadManager,
     size: usize,
 ) -> Result<(String, SignedUploadParams), UploadSlotError> {
-    let request = SlotRequest {
+    let request = UploadSlotRequest {
         name: "a.png".to_owned(),
         size: size as u64,
         content_type: None,

@@ -10,7 +10,7 @@
 //! The owner runs each home on a [`HomeScheduler`]: opening, open with pending writes, leaving.
 //!
 //! The account shards use these state machines directly. For all other keys [`ServiceRouter`] runs the sender's side,
-//! and for rooms and pubsub services [`ServiceHomes`] runs the owner's side.
+//! and for rooms and pubsub services [`RoomOrPubsubActors`] runs the owner's side.
 
 mod outbox;
 mod returns;
@@ -22,7 +22,7 @@ pub use outbox::HomeOutbox;
 pub use returns::PendingMessageReturns;
 pub use scheduler::{FinishedJob, HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction};
 pub use service_homes::{
-    HomeCloseProgress, LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput,
-    ServiceHomeUsage, ServiceHomes, ServiceHomesDeps, StoreFuture,
+    LoadedRoomOrPubsub, RoomOrPubsubActorDeps, RoomOrPubsubActors, RoomOrPubsubCloseProgress,
+    RoomOrPubsubMachine, RoomOrPubsubOutput, RoomOrPubsubUsage, StoreFuture,
 };
 pub use service_router::{RoutedStanzaReporter, ServiceRouter, ServiceRouterDeps};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_admin::{AdminOperations, SessionControl};
-use rookery_auth::{AccountRemovalSearchScope, Authenticator, AuthenticatorDependencies};
+use rookery_auth::{AccountReferenceLocations, Authenticator, AuthenticatorDependencies};
 use rookery_extension::{ContactAddressKind, HostContactAddresses, VirtualHost, VirtualHosts};
 use rookery_files::UploadManager;
 use rookery_lifecycle::{Clock, TaskScope};
@@ -80,11 +80,11 @@ impl AccountDependencies<'_> {
     }
 
     /// Tells account deletion which stored lists can mention an account: those of rooms, pubsub and PEP nodes.
-    fn account_lists(&self) -> AccountRemovalSearchScope {
+    fn account_lists(&self) -> AccountReferenceLocations {
         let hosts = self.host_names();
         let rooms = service_names::rooms(self.config, &hosts);
         let pubsub = service_names::pubsub(self.config, &hosts);
-        AccountRemovalSearchScope {
+        AccountReferenceLocations {
             domains: rooms.into_iter().chain(pubsub).chain(hosts).collect(),
             kinds: MucService::LISTS
                 .iter()

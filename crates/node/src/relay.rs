@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rookery_delivery::ServiceStanzaSink;
 use rookery_lifecycle::ListenError;
-use rookery_relay::{RelayService, Socks5Relay};
+use rookery_relay::{Socks5ProxyXmppService, Socks5Relay};
 use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
@@ -20,7 +20,7 @@ pub(crate) fn prepare(
     config: &RookeryConfig,
     control: &Handle,
     registry: &MetricRegistry,
-) -> RelayService {
+) -> Socks5ProxyXmppService {
     let relay = Socks5Relay::new(config.listener.relay.clone(), control.clone(), registry);
     let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
@@ -31,7 +31,7 @@ pub(crate) fn prepare(
         Some((domain, place))
     });
     let places: Vec<_> = places.collect();
-    RelayService::new(relay, places, hosts)
+    Socks5ProxyXmppService::new(relay, places, hosts)
 }
 
 /// The SOCKS5 proxy address that is advertised to a host's clients; `None` if they could not reach the proxy.

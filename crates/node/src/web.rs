@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use rookery_c2s::{ClientListenerKind, WebClientAcceptor, WebClientPermit};
+use rookery_c2s::{AdmittedWebClient, ClientListenerKind, WebClientAcceptor};
 use rookery_cluster::ClusterSessionTransfer;
 use rookery_delivery::NodeId;
 use rookery_files::UploadManager;
 use rookery_lifecycle::ListenError;
 use rookery_tls::CertificateStore;
 use rookery_web::{
-    BoshForwarder, ClientNotAdmitted, HttpBinding, HttpListenerConfig, HttpStreamAcceptor,
-    HttpStreamPermit, UpgradedConnection, WebLimits, WebListener, WebListenerDependencies,
+    AdmittedHttpClient, BoshForwarder, ClientNotAdmitted, HttpBinding, HttpListenerConfig,
+    HttpStreamAcceptor, UpgradedConnection, WebLimits, WebListener, WebListenerDependencies,
     WebMetrics,
 };
 use tokio::io::DuplexStream;
@@ -28,7 +28,7 @@ use rookery_config::RookeryConfig;
 struct C2sStreamAcceptor(WebClientAcceptor);
 
 /// The client connection slot that one WebSocket or BOSH stream occupies.
-struct HttpConnectionSlot(WebClientPermit);
+struct HttpConnectionSlot(AdmittedWebClient);
 
 #[async_trait]
 impl HttpStreamAcceptor for C2sStreamAcceptor {
@@ -37,7 +37,7 @@ impl HttpStreamAcceptor for C2sStreamAcceptor {
         binding: HttpBinding,
         client: SocketAddr,
         is_https: bool,
-    ) -> Result<Box<dyn HttpStreamPermit>, ClientNotAdmitted> {
+    ) -> Result<Box<dyn AdmittedHttpClient>, ClientNotAdmitted> {
         let listener = match binding {
             HttpBinding::Websocket => ClientListenerKind::Websocket,
             HttpBinding::Bosh => ClientListenerKind::Bosh,
@@ -56,7 +56,7 @@ impl HttpStreamAcceptor for C2sStreamAcceptor {
     }
 }
 
-impl HttpStreamPermit for HttpConnectionSlot {
+impl AdmittedHttpClient for HttpConnectionSlot {
     fn pipe(self: Box<Self>) -> Result<DuplexStream, ClientNotAdmitted> {
         self.0.pipe().ok_or(ClientNotAdmitted)
     }

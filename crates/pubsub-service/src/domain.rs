@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_delivery::{RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput, ServiceHomeUsage, StoreFuture,
+    LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput, RoomOrPubsubUsage, StoreFuture,
 };
 use rookery_pubsub::{
     EmptyOwnerRoster, NODES, NodeCreationPolicy, OWNER, PUBSUB, ParsedPubsubOwnerRequest,
@@ -18,7 +18,7 @@ use rookery_pubsub::{
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::records::{self, AccountRecords};
-use rookery_storage::{FencedEntityWriter, RecordWrite, StoreError, removal};
+use rookery_storage::{AccountRecordWrite, FencedEntityWriter, StoreError, removal};
 use rookery_xml::Element;
 
 use crate::{MAX_BYTES, PubsubSharedState};
@@ -27,7 +27,7 @@ use crate::{MAX_BYTES, PubsubSharedState};
 const MAX_ADDRESSES: usize = 100_000;
 
 /// The loaded state of a pubsub domain that this cluster node is responsible for.
-pub(crate) struct PubsubDomainHome {
+pub(crate) struct LoadedPubsubDomain {
     shared: Arc<PubsubSharedState>,
     handle: FencedEntityWriter,
     records: AccountRecords,
@@ -45,7 +45,7 @@ pub(crate) enum PubsubDomainAction {
     Read(Box<PubsubItemQuery>),
     Change(Box<PubsubNodeChange>),
     /// Writes that remove deleted accounts from the nodes.
-    RemoveAccounts(Vec<RecordWrite>),
+    RemoveAccounts(Vec<AccountRecordWrite>),
 }
 
 /// The result of a store operation for a pubsub request.
@@ -81,9 +81,9 @@ impl rookery_homes::ScheduledStep for PubsubDomainAction {
     }
 }
 
-// === impl PubsubDomainHome ===
+// === impl LoadedPubsubDomain ===
 
-impl PubsubDomainHome {
+impl LoadedPubsubDomain {
     fn evaluate_stanza(
         &mut self,
         stanza: &Stanza,
@@ -174,10 +174,10 @@ impl PubsubDomainHome {
     }
 
     /// Removes a deleted account from all pubsub nodes, so that a new account with the same JID inherits nothing.
-    fn remove_account(&mut self, account: &BareJid) -> Vec<RecordWrite> {
+    fn remove_account(&mut self, account: &BareJid) -> Vec<AccountRecordWrite> {
         let mut writes = self.nodes.remove_account(account);
         let (kind, name) = (removal::REMOVED_CONTACT_KIND, account.to_string());
-        writes.push(RecordWrite::Remove { kind, name });
+        writes.push(AccountRecordWrite::Remove { kind, name });
         writes
     }
 
@@ -201,7 +201,7 @@ impl PubsubDomainHome {
     }
 }
 
-impl RoomOrPubsubMachine for PubsubDomainHome {
+impl RoomOrPubsubMachine for LoadedPubsubDomain {
     type Service = PubsubSharedState;
     type Event = Infallible;
     type Step = PubsubDomainAction;
@@ -336,11 +336,11 @@ impl RoomOrPubsubMachine for PubsubDomainHome {
         None
     }
 
-    fn usage(&self) -> ServiceHomeUsage {
+    fn usage(&self) -> RoomOrPubsubUsage {
         if self.is_stored {
-            ServiceHomeUsage::InUse
+            RoomOrPubsubUsage::InUse
         } else {
-            ServiceHomeUsage::Missing
+            RoomOrPubsubUsage::Missing
         }
     }
 }
@@ -358,7 +358,7 @@ fn reply(
     shared: &PubsubSharedState,
     cause: &ServiceStanza,
     answer: Result<(Option<Element>, Vec<PubsubNotification>), StanzaError>,
-    output: &mut RoomOrPubsubOutput<PubsubDomainHome>,
+    output: &mut RoomOrPubsubOutput<LoadedPubsubDomain>,
 ) {
     let ServiceStanza { stanza, permit, .. } = cause;
     let (reply, notices) = match answer {

@@ -11,14 +11,14 @@ use futures_util::future::BoxFuture;
 use rookery_delivery::{
     DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
 };
-use rookery_homes::{ServiceHomes, ServiceHomesDeps};
+use rookery_homes::{RoomOrPubsubActorDeps, RoomOrPubsubActors};
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_pubsub::PubsubConfig;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::records::AccountRecords;
 use rookery_telemetry::{Counter, MetricRegistry};
 
-use domain::PubsubDomainHome;
+use domain::LoadedPubsubDomain;
 
 /// Maximum total size of the data that one pubsub domain may store, in bytes.
 const MAX_BYTES: u64 = 16 << 30;
@@ -56,7 +56,7 @@ struct PubsubSharedState {
 
 struct RunningPubsubService {
     records: AccountRecords,
-    homes: Arc<ServiceHomes<PubsubDomainHome>>,
+    homes: Arc<RoomOrPubsubActors<LoadedPubsubDomain>>,
 }
 
 // === impl PubsubService ===
@@ -92,10 +92,10 @@ impl PubsubService {
     }
 
     /// Starts to accept stanzas.
-    pub fn open(&self, environment: ServiceHomesDeps) {
+    pub fn open(&self, environment: RoomOrPubsubActorDeps) {
         self.shared.running.get_or_init(|| RunningPubsubService {
             records: AccountRecords::new(Arc::clone(&environment.entities.store), MAX_BYTES),
-            homes: ServiceHomes::new(environment),
+            homes: RoomOrPubsubActors::new(environment),
         });
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use prost::Message;
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use crate::affiliation::PubsubAffiliation;
 use crate::configuration::{PubsubNodeConfig, PubsubServiceKind};
@@ -34,9 +34,9 @@ struct PubsubNodeProto {
     #[prost(message, repeated, tag = "1")]
     settings: Vec<NodeSettingProto>,
     #[prost(message, repeated, tag = "2")]
-    affiliations: Vec<JidStateProto>,
+    affiliations: Vec<JidWithPubsubStateProto>,
     #[prost(message, repeated, tag = "3")]
-    subscriptions: Vec<JidStateProto>,
+    subscriptions: Vec<JidWithPubsubStateProto>,
     #[prost(message, optional, tag = "4")]
     last: Option<PubsubItemProto>,
     #[prost(string, tag = "5")]
@@ -57,7 +57,7 @@ struct NodeSettingProto {
 
 /// A JID with its affiliation or subscription state.
 #[derive(Clone, PartialEq, Message)]
-struct JidStateProto {
+struct JidWithPubsubStateProto {
     #[prost(string, tag = "1")]
     jid: String,
     #[prost(string, tag = "2")]
@@ -148,11 +148,14 @@ impl VersionedRecord for PubsubNode {
             name: name.to_owned(),
             values: values.iter().map(ToString::to_string).collect(),
         });
-        let affiliations = self.affiliations.iter().map(|(jid, it)| JidStateProto {
-            jid: jid.to_string(),
-            state: it.as_str().to_owned(),
-        });
-        let subscriptions = self.subscriptions.iter().map(|it| JidStateProto {
+        let affiliations = self
+            .affiliations
+            .iter()
+            .map(|(jid, it)| JidWithPubsubStateProto {
+                jid: jid.to_string(),
+                state: it.as_str().to_owned(),
+            });
+        let subscriptions = self.subscriptions.iter().map(|it| JidWithPubsubStateProto {
             jid: it.jid.to_string(),
             state: it.state().to_owned(),
         });
@@ -168,7 +171,7 @@ impl VersionedRecord for PubsubNode {
         message.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let message = PubsubNodeProto::decode(body)?;
         let mut configuration = PubsubNodeConfig::new(if message.shared {
             PubsubServiceKind::Shared
@@ -178,16 +181,18 @@ impl VersionedRecord for PubsubNode {
         for NodeSettingProto { name, values } in message.settings {
             configuration.set_stored(&name, values.into_iter().map(Into::into).collect());
         }
-        let bare =
-            |jid: &str| BareJid::parse(jid).map_err(|_| RecordError::Field("a JID is malformed"));
-        let affiliation = |it: JidStateProto| {
+        let bare = |jid: &str| {
+            BareJid::parse(jid).map_err(|_| RecordDecodeError::Field("a JID is malformed"))
+        };
+        let affiliation = |it: JidWithPubsubStateProto| {
             let affiliation = PubsubAffiliation::from_name(&it.state);
-            let unknown = RecordError::Field("an affiliation is unknown");
+            let unknown = RecordDecodeError::Field("an affiliation is unknown");
             Ok((bare(&it.jid)?, affiliation.ok_or(unknown)?))
         };
-        let subscription = |it: JidStateProto| {
+        let subscription = |it: JidWithPubsubStateProto| {
             Ok(PubsubSubscription {
-                jid: Jid::parse(&it.jid).map_err(|_| RecordError::Field("a JID is malformed"))?,
+                jid: Jid::parse(&it.jid)
+                    .map_err(|_| RecordDecodeError::Field("a JID is malformed"))?,
                 pending: it.state == "pending",
             })
         };
@@ -195,8 +200,8 @@ impl VersionedRecord for PubsubNode {
         let subscriptions = message.subscriptions.into_iter().map(subscription);
         Ok(Self {
             configuration,
-            affiliations: affiliations.collect::<Result<_, RecordError>>()?,
-            subscriptions: subscriptions.collect::<Result<_, RecordError>>()?,
+            affiliations: affiliations.collect::<Result<_, RecordDecodeError>>()?,
+            subscriptions: subscriptions.collect::<Result<_, RecordDecodeError>>()?,
             last: message.last.map(PubsubItemProto::read).transpose()?,
             creator: bare(&message.creator)?,
             created: message.created,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord;
-use rookery_storage::{AccountRecord, RecordWrite, StoreError};
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 
 use crate::configuration::AccessModel;
 use crate::node::PubsubNode;
@@ -60,7 +60,7 @@ impl PubsubNodeMap {
     }
 
     /// Removes an account's affiliations and subscriptions from all nodes, and returns the writes.
-    pub fn remove_account(&mut self, account: &BareJid) -> Vec<RecordWrite> {
+    pub fn remove_account(&mut self, account: &BareJid) -> Vec<AccountRecordWrite> {
         let mut writes = Vec::new();
         for (name, node) in &mut self.by_name {
             if node.references_account(account) {

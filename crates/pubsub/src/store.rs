@@ -10,9 +10,9 @@
 
 use prost::Message;
 use rookery_stanza::BareJid;
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_storage::records::{AccountRecords, StoredElement};
-use rookery_storage::{RecordWrite, StoreError, removal};
+use rookery_storage::{AccountRecordWrite, StoreError, removal};
 
 use crate::item::PubsubItem;
 use crate::node::PubsubNode;
@@ -64,8 +64,12 @@ fn item_name(node: &str, id: &str) -> String {
 }
 
 /// Builds the write that stores a record.
-pub(crate) fn put(kind: &'static str, name: &str, record: &impl VersionedRecord) -> RecordWrite {
-    RecordWrite::Put {
+pub(crate) fn put(
+    kind: &'static str,
+    name: &str,
+    record: &impl VersionedRecord,
+) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
         kind,
         name: name.to_owned(),
         value: record.to_record(),
@@ -74,8 +78,8 @@ pub(crate) fn put(kind: &'static str, name: &str, record: &impl VersionedRecord)
 }
 
 /// Stores a node, indexed by its affiliates and subscribers so that deleted accounts can be removed from it.
-pub(crate) fn put_node(name: &str, node: &PubsubNode) -> RecordWrite {
-    RecordWrite::Put {
+pub(crate) fn put_node(name: &str, node: &PubsubNode) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
         kind: NODES,
         name: name.to_owned(),
         value: node.to_record(),
@@ -88,18 +92,18 @@ pub(crate) fn put_node(name: &str, node: &PubsubNode) -> RecordWrite {
 }
 
 /// Removes a record.
-pub(crate) fn remove(kind: &'static str, name: &str) -> RecordWrite {
+pub(crate) fn remove(kind: &'static str, name: &str) -> AccountRecordWrite {
     let name = name.to_owned();
-    RecordWrite::Remove { kind, name }
+    AccountRecordWrite::Remove { kind, name }
 }
 
 /// Stores an item.
-pub(crate) fn put_item(node: &str, item: &PubsubItem) -> RecordWrite {
+pub(crate) fn put_item(node: &str, item: &PubsubItem) -> AccountRecordWrite {
     put(ITEMS, &item_name(node, &item.id), item)
 }
 
 /// Removes an item.
-pub(crate) fn remove_item(node: &str, id: &str) -> RecordWrite {
+pub(crate) fn remove_item(node: &str, id: &str) -> AccountRecordWrite {
     remove(ITEMS, &item_name(node, id))
 }
 
@@ -161,7 +165,7 @@ impl PubsubItemProto {
         }
     }
 
-    pub(crate) fn read(self) -> Result<PubsubItem, RecordError> {
+    pub(crate) fn read(self) -> Result<PubsubItem, RecordDecodeError> {
         let payload = self.payload.map(|body| StoredElement::decode_body(&body));
         Ok(PubsubItem {
             id: self.id.into(),
@@ -172,8 +176,8 @@ impl PubsubItemProto {
     }
 }
 
-fn bare(jid: &str) -> Result<BareJid, RecordError> {
-    BareJid::parse(jid).map_err(|_| RecordError::Field("the publisher is not a valid JID"))
+fn bare(jid: &str) -> Result<BareJid, RecordDecodeError> {
+    BareJid::parse(jid).map_err(|_| RecordDecodeError::Field("the publisher is not a valid JID"))
 }
 
 // === impl PubsubItem ===
@@ -186,7 +190,7 @@ impl VersionedRecord for PubsubItem {
         PubsubItemProto::of(self).encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         PubsubItemProto::decode(body)?.read()
     }
 }
@@ -208,7 +212,7 @@ impl VersionedRecord for PubsubItemIndex {
         ItemIndexProto { entries }.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let entries = ItemIndexProto::decode(body)?.entries.into_iter();
         let entries = entries.map(|entry| {
             Ok(ItemIndexEntry {
@@ -217,7 +221,7 @@ impl VersionedRecord for PubsubItemIndex {
                 published: entry.published,
             })
         });
-        let entries = entries.collect::<Result<_, RecordError>>()?;
+        let entries = entries.collect::<Result<_, RecordDecodeError>>()?;
         Ok(Self { entries })
     }
 }

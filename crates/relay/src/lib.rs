@@ -3,7 +3,7 @@
 //!
 //! * `socks5`: the SOCKS5 handshake;
 //! * [`Socks5Relay`]: pairs the connections and copies the bytes;
-//! * [`RelayService`]: discovery and activation over XMPP.
+//! * [`Socks5ProxyXmppService`]: discovery and activation over XMPP.
 
 mod config;
 mod relay;
@@ -12,4 +12,4 @@ mod socks5;
 
 pub use config::RelayConfig;
 pub use relay::{Socks5Relay, StreamActivationError};
-pub use service::RelayService;
+pub use service::Socks5ProxyXmppService;

@@ -47,11 +47,11 @@ const BUFFER_BYTES: usize = 32 * 1024;
 /// clone.
 #[derive(Clone, Debug)]
 pub struct Socks5Relay {
-    shared: Arc<RelayState>,
+    shared: Arc<Socks5RelayState>,
 }
 
 #[derive(Debug)]
-struct RelayState {
+struct Socks5RelayState {
     config: ReloadableSettings<RelayConfig>,
     /// One task for each waiting client, and one for each active stream.
     tasks: TaskScope,
@@ -74,7 +74,7 @@ impl Socks5Relay {
             .max_streams
             .saturating_mul(2)
             .saturating_add(SPARE_TASK_SLOTS);
-        let shared = RelayState {
+        let shared = Socks5RelayState {
             config: ReloadableSettings::new(config),
             tasks: TaskScope::new("relay", runtime, most),
             waiting: Mutex::default(),

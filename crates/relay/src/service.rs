@@ -20,11 +20,11 @@ const NAMESPACE: &str = "http://jabber.org/protocol/bytestreams";
 
 /// The XMPP service through which clients discover the SOCKS5 relay and activate streams. Cheap to clone.
 #[derive(Clone)]
-pub struct RelayService {
-    shared: Arc<RelayServiceState>,
+pub struct Socks5ProxyXmppService {
+    shared: Arc<Socks5ProxyServiceState>,
 }
 
-struct RelayServiceState {
+struct Socks5ProxyServiceState {
     relay: Socks5Relay,
     /// The host and port of the SOCKS5 proxy that clients are told, by the XMPP domain of the proxy.
     stream_hosts: BTreeMap<String, (String, u16)>,
@@ -33,9 +33,9 @@ struct RelayServiceState {
     running: OnceLock<(Arc<dyn ServiceStanzaSink>, TaskScope)>,
 }
 
-// === impl RelayService ===
+// === impl Socks5ProxyXmppService ===
 
-impl RelayService {
+impl Socks5ProxyXmppService {
     /// Creates the service for the users of `hosts`. `places` maps each service domain to the relay's host and port.
     pub fn new(
         relay: Socks5Relay,
@@ -43,7 +43,7 @@ impl RelayService {
         hosts: impl IntoIterator<Item = String>,
     ) -> Self {
         Self {
-            shared: Arc::new(RelayServiceState {
+            shared: Arc::new(Socks5ProxyServiceState {
                 relay,
                 stream_hosts: places.into_iter().collect(),
                 hosts: hosts.into_iter().collect(),
@@ -67,9 +67,9 @@ impl RelayService {
     }
 }
 
-// === impl RelayServiceState ===
+// === impl Socks5ProxyServiceState ===
 
-impl RelayServiceState {
+impl Socks5ProxyServiceState {
     /// Handles a request, and returns the payload of the response.
     fn answer(
         &self,
@@ -128,7 +128,7 @@ fn info() -> Element {
     })
 }
 
-impl DomainService for RelayService {
+impl DomainService for Socks5ProxyXmppService {
     fn domains(&self) -> Vec<String> {
         self.shared.stream_hosts.keys().cloned().collect()
     }
@@ -166,7 +166,7 @@ impl DomainService for RelayService {
     }
 }
 
-impl fmt::Debug for RelayService {
+impl fmt::Debug for Socks5ProxyXmppService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set()
             .entries(self.shared.stream_hosts.keys())

@@ -10,7 +10,7 @@ use rookery_lifecycle::{ClientNetwork, Clock, IpRateLimiter, ReloadableSettings}
 use tokio::sync::Notify;
 
 use crate::config::FederationConfig;
-use crate::metrics::{S2sAttemptOutcome, S2sDirection, S2sMetrics};
+use crate::metrics::{S2sConnectOutcome, S2sDirection, S2sMetrics};
 use crate::pair::DomainPair;
 
 /// Maximum number of networks that the connection rate limiter tracks.
@@ -59,7 +59,7 @@ pub(crate) struct InboundConnection {
 
 /// Counts one inbound connection against the connection limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct ConnectionSlot {
+pub(crate) struct InboundConnectionGuard {
     admission: Arc<InboundConnectionLimiter>,
     id: u64,
     peer: SocketAddr,
@@ -67,7 +67,7 @@ pub(crate) struct ConnectionSlot {
 
 /// Counts one running dialback verification against the limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct VerificationSlot(Arc<InboundConnectionLimiter>, ClientNetwork);
+pub(crate) struct DialbackVerificationGuard(Arc<InboundConnectionLimiter>, ClientNetwork);
 
 // === impl InboundConnectionLimiter ===
 
@@ -86,7 +86,7 @@ impl InboundConnectionLimiter {
         }
     }
 
-    pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
+    pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<InboundConnectionGuard> {
         let place = self.reserve_slot(peer);
         let metrics = &self.metrics;
         if place.is_some() {
@@ -94,13 +94,13 @@ impl InboundConnectionLimiter {
         } else {
             metrics
                 .attempts
-                .of(S2sDirection::In, S2sAttemptOutcome::Limit)
+                .of(S2sDirection::In, S2sConnectOutcome::Limit)
                 .increment();
         }
         place
     }
 
-    fn reserve_slot(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
+    fn reserve_slot(self: &Arc<Self>, peer: SocketAddr) -> Option<InboundConnectionGuard> {
         let (limits, now) = (self.settings.get(), self.clock.now());
         let rate = limits.connections_per_address_and_minute;
         if rate > 0
@@ -133,7 +133,7 @@ impl InboundConnectionLimiter {
         };
         inbound_connections.all.insert(id, visitor);
         inbound_connections.update_usage(network, |count| count.connections += 1);
-        Some(ConnectionSlot {
+        Some(InboundConnectionGuard {
             admission: Arc::clone(self),
             id,
             peer,
@@ -144,7 +144,7 @@ impl InboundConnectionLimiter {
     pub(crate) fn reserve_verification(
         self: &Arc<Self>,
         address: IpAddr,
-    ) -> Option<VerificationSlot> {
+    ) -> Option<DialbackVerificationGuard> {
         let network = ClientNetwork::of(address);
         let mut inbound_connections = self.inbound_connections.lock();
         let of_one = inbound_connections.networks.get(&network);
@@ -154,7 +154,7 @@ impl InboundConnectionLimiter {
         }
         inbound_connections.verification_count += 1;
         inbound_connections.update_usage(network, |count| count.verifications += 1);
-        Some(VerificationSlot(Arc::clone(self), network))
+        Some(DialbackVerificationGuard(Arc::clone(self), network))
     }
 
     /// Lists the open inbound connections.
@@ -184,9 +184,9 @@ impl InboundConnections {
     }
 }
 
-// === impl ConnectionSlot ===
+// === impl InboundConnectionGuard ===
 
-impl ConnectionSlot {
+impl InboundConnectionGuard {
     /// The peer's address; behind a proxy, the one from the PROXY header.
     pub(crate) fn peer(&self) -> SocketAddr {
         self.peer
@@ -215,7 +215,7 @@ impl ConnectionSlot {
     }
 }
 
-impl Drop for ConnectionSlot {
+impl Drop for InboundConnectionGuard {
     fn drop(&mut self) {
         let mut inbound_connections = self.admission.inbound_connections.lock();
         inbound_connections.all.remove(&self.id);
@@ -227,7 +227,7 @@ impl Drop for ConnectionSlot {
     }
 }
 
-impl Drop for VerificationSlot {
+impl Drop for DialbackVerificationGuard {
     fn drop(&mut self) {
         let mut inbound_connections = self.0.inbound_connections.lock();
         inbound_connections.verification_count -= 1;
@@ -253,7 +253,10 @@ mod tests {
         Arc::new(admission)
     }
 
-    fn admit(admission: &Arc<InboundConnectionLimiter>, address: &str) -> Option<ConnectionSlot> {
+    fn admit(
+        admission: &Arc<InboundConnectionLimiter>,
+        address: &str,
+    ) -> Option<InboundConnectionGuard> {
         admission.admit(SocketAddr::new(address.parse().unwrap(), 1))
     }
 

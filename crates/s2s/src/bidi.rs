@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
-use crate::outbound::FlushOutboundQueueRequest;
+use crate::outbound::SendQueuedStanzasRequest;
 use crate::pair::DomainPair;
 
 pub(crate) const FEATURE: &str = "urn:xmpp:features:bidi";
@@ -28,7 +28,7 @@ pub(crate) struct BidiStream {
     /// The local domains that the stream may send for.
     pub(crate) local_domains: Vec<String>,
     /// Channel that asks the connection's task to send the stanzas of an outbound queue.
-    pub(crate) send_requests: mpsc::Sender<FlushOutboundQueueRequest>,
+    pub(crate) send_requests: mpsc::Sender<SendQueuedStanzasRequest>,
 }
 
 // === impl BidiStreams ===
@@ -44,7 +44,7 @@ impl BidiStreams {
     }
 
     /// Removes a bidirectional stream from the available ones, because it now carries our stanzas or has ended.
-    pub(crate) fn remove(&self, remote: &str, orders: &mpsc::Sender<FlushOutboundQueueRequest>) {
+    pub(crate) fn remove(&self, remote: &str, orders: &mpsc::Sender<SendQueuedStanzasRequest>) {
         let mut free = self.free.lock();
         if let Some(carriers) = free.get_mut(remote) {
             let is_it = |it: &BidiStream| {
@@ -65,8 +65,8 @@ impl BidiStreams {
         &self,
         pair: &DomainPair,
         id: Option<&str>,
-        mut order: FlushOutboundQueueRequest,
-    ) -> Result<(), FlushOutboundQueueRequest> {
+        mut order: SendQueuedStanzasRequest,
+    ) -> Result<(), SendQueuedStanzasRequest> {
         let fits = |carrier: &BidiStream| {
             carrier.local_domains.contains(&pair.local) && carrier.matches_id(id)
         };

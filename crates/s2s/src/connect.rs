@@ -16,7 +16,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::context::S2sConnector;
 use crate::dialback::DialbackVerdict;
-use crate::metrics::S2sAttemptOutcome;
+use crate::metrics::S2sConnectOutcome;
 use crate::opening::{
     NegotiationEffect, OutboundNegotiation, OutboundNegotiationError, OutboundStreamPurpose,
 };
@@ -372,18 +372,18 @@ async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
 // === impl S2sConnectError ===
 
 impl S2sConnectError {
-    pub(crate) fn metric_outcome(&self) -> S2sAttemptOutcome {
+    pub(crate) fn metric_outcome(&self) -> S2sConnectOutcome {
         match self {
-            Self::NotFound(ServerLookupError::Dns(_)) => S2sAttemptOutcome::Dns,
-            Self::NotFound(_) => S2sAttemptOutcome::NotFound,
-            Self::Unreachable(_) | Self::Broken(_) => S2sAttemptOutcome::Unreachable,
+            Self::NotFound(ServerLookupError::Dns(_)) => S2sConnectOutcome::Dns,
+            Self::NotFound(_) => S2sConnectOutcome::NotFound,
+            Self::Unreachable(_) | Self::Broken(_) => S2sConnectOutcome::Unreachable,
             Self::Tls(_)
             | Self::DaneMismatch(_)
             | Self::Refused(
                 OutboundNegotiationError::NoTls | OutboundNegotiationError::Untrusted,
-            ) => S2sAttemptOutcome::Tls,
-            Self::Refused(_) => S2sAttemptOutcome::Refused,
-            Self::TimedOut => S2sAttemptOutcome::Timeout,
+            ) => S2sConnectOutcome::Tls,
+            Self::Refused(_) => S2sConnectOutcome::Refused,
+            Self::TimedOut => S2sConnectOutcome::Timeout,
         }
     }
 

@@ -15,14 +15,14 @@ const MAX_ATTRIBUTE_BYTES: usize = 20 * 1024;
 
 /// The addresses, id and type of a rejected stanza, without its payload.
 #[derive(Debug)]
-pub(crate) struct StanzaEnvelope {
+pub(crate) struct RejectedStanzaHeader {
     /// The stanza without payload. An address with an invalid localpart or resourcepart is reduced to its domain.
     pub(crate) stanza: Stanza,
     pub(crate) is_from_malformed: bool,
     pub(crate) is_to_malformed: bool,
 }
 
-impl StanzaEnvelope {
+impl RejectedStanzaHeader {
     /// Reads the start tag at the beginning of `bytes`. `None` if that is not the tag of a stanza.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let namespaces = StreamNamespaces::with_default(ns::CLIENT);

@@ -16,11 +16,11 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
-use crate::admission::ConnectionSlot;
+use crate::admission::InboundConnectionGuard;
 use crate::connection::S2sConnection;
 use crate::context::S2sContext;
 use crate::failure_log;
-use crate::metrics::{S2sAttemptOutcome, S2sDirection};
+use crate::metrics::{S2sConnectOutcome, S2sDirection};
 use crate::read_buffer::{AdaptiveReadBuffer, wait_for_end};
 use crate::socket::BufferedTlsSocket;
 use crate::stream::{S2sStream, S2sStreamEffect};
@@ -44,7 +44,7 @@ pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context:
                     Ok((socket, peer)) => admit(&context, socket, peer, is_direct),
                     Err(error) => {
                         tracing::warn!(%proxy, %error, "s2s connection from a trusted proxy refused: it sent no valid PROXY header");
-                        refuse(S2sAttemptOutcome::ProxyHeader);
+                        refuse(S2sConnectOutcome::ProxyHeader);
                     }
                 }
                 continue;
@@ -60,7 +60,7 @@ pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context:
         } else if pending.len() < proxy::MAX_PENDING {
             pending.push(proxy::accept(socket, peer, proxies.header));
         } else {
-            refuse(S2sAttemptOutcome::Limit);
+            refuse(S2sConnectOutcome::Limit);
         }
     }
 }
@@ -80,7 +80,7 @@ fn admit(context: &Arc<S2sContext>, socket: TcpStream, peer: SocketAddr, is_dire
     if let Err(TaskSpawnError::Full) = context.scope.spawn("s2s-in", serving) {
         let attempts = &context.metrics.attempts;
         attempts
-            .of(S2sDirection::In, S2sAttemptOutcome::Limit)
+            .of(S2sDirection::In, S2sConnectOutcome::Limit)
             .increment();
     }
 }
@@ -90,11 +90,11 @@ async fn serve(
     context: &Arc<S2sContext>,
     mut socket: TcpStream,
     is_direct: bool,
-    place: ConnectionSlot,
-) -> S2sAttemptOutcome {
+    place: InboundConnectionGuard,
+) -> S2sConnectOutcome {
     let mut random = [0; 16];
     if getrandom::fill(&mut random).is_err() || socket.set_nodelay(true).is_err() {
-        return S2sAttemptOutcome::Refused;
+        return S2sConnectOutcome::Refused;
     }
     let secret = URL_SAFE_NO_PAD.encode(random);
     let config = context.connector.stream.snapshot();
@@ -109,13 +109,13 @@ async fn serve(
                 if stream.is_abandoned() {
                     log(&stream, "the peer disconnected without starting TLS");
                 }
-                return S2sAttemptOutcome::Tls;
+                return S2sConnectOutcome::Tls;
             }
             Err(_) => {
                 let mut last = Vec::new();
                 stream.fail(&StreamCondition::ConnectionTimeout.into(), &mut last);
                 apply_effects(&mut socket, &stream, last, &log).await;
-                return S2sAttemptOutcome::Timeout;
+                return S2sConnectOutcome::Timeout;
             }
         }
     }
@@ -127,15 +127,15 @@ async fn serve(
         Ok(Ok(secured)) => secured,
         // Do not log a connection that closes before TLS begins: the health checks of load balancers do that.
         Ok(Err(error)) if is_direct && error.kind() == ErrorKind::UnexpectedEof => {
-            return S2sAttemptOutcome::Tls;
+            return S2sConnectOutcome::Tls;
         }
         Ok(Err(error)) => {
             log(&stream, &format!("TLS handshake failed: {error}"));
-            return S2sAttemptOutcome::Tls;
+            return S2sConnectOutcome::Tls;
         }
         Err(_) => {
             log(&stream, "TLS handshake timed out");
-            return S2sAttemptOutcome::Timeout;
+            return S2sConnectOutcome::Timeout;
         }
     };
     let proof = identity.clone();

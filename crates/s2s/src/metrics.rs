@@ -15,7 +15,7 @@ label! {
 
 label! {
     /// Outcome of an attempt to establish a stream.
-    pub(crate) enum S2sAttemptOutcome("outcome") {
+    pub(crate) enum S2sConnectOutcome("outcome") {
         /// The stream was established and may carry stanzas.
         Open = "open",
         /// The domain has no server, or one in a private network.
@@ -41,7 +41,7 @@ label! {
 #[derive(Clone, Debug)]
 pub(crate) struct S2sMetrics {
     pub(crate) connections: GaugeFamily<S2sDirection>,
-    pub(crate) attempts: CounterFamily2<S2sDirection, S2sAttemptOutcome>,
+    pub(crate) attempts: CounterFamily2<S2sDirection, S2sConnectOutcome>,
     pub(crate) stanzas: CounterFamily2<S2sDirection, StanzaKind>,
     pub(crate) bounced: Counter,
     pub(crate) queued: Gauge,

@@ -25,7 +25,7 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Asks an s2s stream to send the stanzas that are queued for a remote domain.
 #[derive(Debug)]
-pub(crate) struct FlushOutboundQueueRequest {
+pub(crate) struct SendQueuedStanzasRequest {
     pub(crate) servers: FederationService,
     pub(crate) route: OutboundQueueKey,
     /// The local domain that has stanzas queued.
@@ -48,7 +48,7 @@ pub(crate) enum OutboundStreamEnd {
 /// The sending half of an s2s stream. It sends the stanzas of one outbound queue, which is for one remote domain.
 pub(crate) struct StreamSendHalf {
     context: Arc<S2sContext>,
-    request: FlushOutboundQueueRequest,
+    request: SendQueuedStanzasRequest,
     wake: Arc<Notify>,
     /// Whether our `<resume/>` (XEP-0198) awaits a response.
     is_resuming: bool,
@@ -70,7 +70,7 @@ pub(crate) struct StreamSendHalf {
 impl StreamSendHalf {
     pub(crate) fn new(
         context: &Arc<S2sContext>,
-        order: FlushOutboundQueueRequest,
+        order: SendQueuedStanzasRequest,
         socket: &BufferedTlsSocket,
         stream: &S2sStream,
     ) -> Self {
@@ -351,7 +351,7 @@ impl StreamSendHalf {
 
     /// Gives a local domain its own stream, because the peer rejects it on this shared one.
     pub(crate) fn move_to_own_route(&self, pair: &DomainPair) {
-        let FlushOutboundQueueRequest { servers, route, .. } = &self.request;
+        let SendQueuedStanzasRequest { servers, route, .. } = &self.request;
         servers.move_to_own_route(&self.context, route, &pair.local);
     }
 

@@ -12,8 +12,8 @@ use crate::connect;
 use crate::connection::S2sConnection;
 use crate::context::S2sContext;
 use crate::link::{RemoteServerQueue, S2sResumptionState};
-use crate::metrics::{S2sAttemptOutcome, S2sDirection};
-use crate::outbound::{FlushOutboundQueueRequest, OutboundStreamEnd};
+use crate::metrics::{S2sConnectOutcome, S2sDirection};
+use crate::outbound::{OutboundStreamEnd, SendQueuedStanzasRequest};
 use crate::pair::{DomainPair, OutboundQueueKey};
 use crate::received::settled;
 use crate::servers::{FederationService, FederationState, count};
@@ -106,7 +106,7 @@ impl FederationService {
         };
         let pair = DomainPair::new(&local, &route.remote);
         let (told, ended) = oneshot::channel();
-        let order = FlushOutboundQueueRequest {
+        let order = SendQueuedStanzasRequest {
             servers: self.clone(),
             route: route.clone(),
             local,
@@ -147,7 +147,7 @@ impl FederationService {
         &self,
         context: &Arc<S2sContext>,
         pair: &DomainPair,
-        order: FlushOutboundQueueRequest,
+        order: SendQueuedStanzasRequest,
     ) -> Result<bool, UnreachableReason> {
         let attempts = &context.metrics.attempts;
         let wants_bidi = !context.drain.is_draining();
@@ -173,7 +173,7 @@ impl FederationService {
             }
         };
         attempts
-            .of(S2sDirection::Out, S2sAttemptOutcome::Open)
+            .of(S2sDirection::Out, S2sConnectOutcome::Open)
             .increment();
         let connection = S2sConnection::opened(context, socket, stream, order);
         let metrics = context.metrics.clone();

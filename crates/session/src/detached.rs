@@ -13,7 +13,7 @@ use crate::link::{
     UnattachedResumedSession,
 };
 use crate::metrics::SessionLimitLabel;
-use crate::resumable_streams::DetachedSessionPermit;
+use crate::resumable_streams::DetachedSessionReservation;
 use crate::stream_management::{
     DetachedSessionEndReason, ResumeResult, SmFailure, SmResumeError, SmServerElement,
 };
@@ -22,7 +22,7 @@ type SessionActixContext = Context<SessionActor>;
 
 /// State of a session that has lost its connection and waits for the client to resume.
 pub(crate) struct DetachedSessionState {
-    permit: DetachedSessionPermit,
+    permit: DetachedSessionReservation,
     pub(crate) expiry: SpawnHandle,
     /// Whether the account's actor has been told that the session lost its connection.
     pub(crate) is_reported_to_home: bool,
@@ -36,7 +36,11 @@ struct EvictDetachedSession;
 // === impl DetachedSessionState ===
 
 impl DetachedSessionState {
-    pub(crate) fn new(place: DetachedSessionPermit, expiry: SpawnHandle, is_told: bool) -> Self {
+    pub(crate) fn new(
+        place: DetachedSessionReservation,
+        expiry: SpawnHandle,
+        is_told: bool,
+    ) -> Self {
         Self {
             permit: place,
             expiry,
@@ -65,7 +69,7 @@ impl SessionActor {
         }
     }
 
-    fn detached_permit(&mut self) -> Option<&mut DetachedSessionPermit> {
+    fn detached_permit(&mut self) -> Option<&mut DetachedSessionReservation> {
         let detached = self.managed.as_mut()?.detached.as_mut()?;
         Some(&mut detached.permit)
     }

@@ -36,9 +36,10 @@ pub use actor::SessionActor;
 pub use config::{SessionConfig, SessionConfigError};
 pub use context::SessionContext;
 pub use link::{
-    ClientInput, ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
-    NonStanzaInputWithIndex, ResumeRefusal, ResumedSession, SessionBindRequest, SessionBindSuccess,
-    SessionTakeoverRequest, SessionToConnection, UnattachedResumedSession,
+    ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
+    NonStanzaInputWithIndex, NonzaOrRejectedStanza, ResumeRefusal, ResumedSession,
+    SessionBindRequest, SessionBindSuccess, SessionTakeoverRequest, SessionToConnection,
+    UnattachedResumedSession,
 };
 pub use local_sessions::NodeSessions;
 pub use lookup::SessionLocation;

@@ -117,12 +117,12 @@ pub struct NonStanzaInputWithIndex {
     /// Number of stanzas in the batch that precede this input.
     pub stanzas_before: usize,
     /// The nonza or rejected stanza.
-    pub input: ClientInput,
+    pub input: NonzaOrRejectedStanza,
 }
 
 /// Client input other than a valid stanza.
 #[derive(Debug)]
-pub enum ClientInput {
+pub enum NonzaOrRejectedStanza {
     /// An element that is not a stanza.
     Nonza(Element),
     /// A malformed or forbidden stanza, with its error reply if it gets one. Stream management counts it like a valid

@@ -12,7 +12,7 @@ use rookery_delivery::{
     SessionQueueByteLimit,
 };
 
-use crate::actor::{CloseSession, DeliverStanzas, HomeDroppedSessionHandle, SessionActor};
+use crate::actor::{CloseSession, DeliverStanzas, SessionActor, SessionHandleDropped};
 use crate::metrics::{SessionLimitLabel, SessionMetrics};
 use crate::transfer::DeliveriesPausedForMove;
 
@@ -127,12 +127,7 @@ impl Drop for SessionDeliveryHandle {
     fn drop(&mut self) {
         // Sending fails only if the session has ended, so no stanzas are left to reroute. Its mailbox cannot be full,
         // because actix reserves a slot for each clone of an address.
-        if self
-            .session
-            .clone()
-            .try_send(HomeDroppedSessionHandle)
-            .is_err()
-        {
+        if self.session.clone().try_send(SessionHandleDropped).is_err() {
             tracing::trace!("the session had already ended when its home released it");
         }
     }

@@ -73,7 +73,7 @@ enum RegisteredStreamState {
 
 /// Counts one session without a connection, and its queued bytes, against the node's limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct DetachedSessionPermit {
+pub(crate) struct DetachedSessionReservation {
     registry: Arc<ResumableStreams>,
     account: BareJid,
     id: ResumptionId,
@@ -210,7 +210,7 @@ impl ResumableStreams {
         account: BareJid,
         id: ResumptionId,
         bytes: usize,
-    ) -> Result<(DetachedSessionPermit, Option<Addr<SessionActor>>), DetachedSessionLimitError>
+    ) -> Result<(DetachedSessionReservation, Option<Addr<SessionActor>>), DetachedSessionLimitError>
     {
         self.take_bytes(bytes)?;
         let config = self.config.get();
@@ -231,7 +231,7 @@ impl ResumableStreams {
         });
         drop(known);
         self.metrics.detached.add(1);
-        let place = DetachedSessionPermit {
+        let place = DetachedSessionReservation {
             registry: Arc::clone(self),
             account,
             id,
@@ -325,9 +325,9 @@ impl RegisteredStream {
     }
 }
 
-// === impl DetachedSessionPermit ===
+// === impl DetachedSessionReservation ===
 
-impl DetachedSessionPermit {
+impl DetachedSessionReservation {
     /// Adds `bytes` to the node's total queued for sessions without a connection. Fails if that exceeds its limit.
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), DetachedSessionLimitError> {
         self.registry.take_bytes(bytes)?;
@@ -343,7 +343,7 @@ impl DetachedSessionPermit {
     }
 }
 
-impl Drop for DetachedSessionPermit {
+impl Drop for DetachedSessionReservation {
     fn drop(&mut self) {
         self.registry.give_back_bytes(self.bytes);
         self.registry.metrics.detached.add(-1);

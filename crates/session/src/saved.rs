@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use rookery_delivery::{SessionDelivery, SessionId, SessionKey};
 use rookery_stanza::{Jid, StoredMessageId};
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use crate::positions::LastDeliveredMessageIds;
 use crate::requests::RecentIqRequests;
@@ -40,7 +40,7 @@ pub struct SavedSession {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SavedSessionMessage {
+struct SavedSessionProto {
     #[prost(string, tag = "1")]
     jid: String,
     #[prost(fixed64, tag = "2")]
@@ -49,7 +49,7 @@ struct SavedSessionMessage {
     #[prost(bytes = "vec", tag = "3")]
     management: Vec<u8>,
     #[prost(message, optional, tag = "4")]
-    inactive: Option<HeldStanzasMessage>,
+    inactive: Option<HeldStanzasProto>,
     #[prost(bool, tag = "5")]
     is_away: bool,
     #[prost(bool, tag = "6")]
@@ -59,13 +59,13 @@ struct SavedSessionMessage {
     #[prost(fixed64, repeated, tag = "8")]
     repeats: Vec<u64>,
     #[prost(message, repeated, tag = "9")]
-    positions: Vec<LogPositionMessage>,
+    positions: Vec<DeliveredMessageIdProto>,
     #[prost(fixed32, repeated, tag = "10")]
     requests: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct LogPositionMessage {
+struct DeliveredMessageIdProto {
     /// The JID of the room, or empty for the position in the account's own message log.
     #[prost(string, tag = "1")]
     room: String,
@@ -75,10 +75,10 @@ struct LogPositionMessage {
     salt: u64,
 }
 
-fn write_positions(positions: &LastDeliveredMessageIds) -> Vec<LogPositionMessage> {
+fn write_positions(positions: &LastDeliveredMessageIds) -> Vec<DeliveredMessageIdProto> {
     let account = positions.account.map(|row| ("", row));
     let rooms = positions.rooms.iter();
-    let write = |(room, row): (&str, StoredMessageId)| LogPositionMessage {
+    let write = |(room, row): (&str, StoredMessageId)| DeliveredMessageIdProto {
         room: room.to_owned(),
         order: row.order(),
         salt: row.salt(),
@@ -86,9 +86,9 @@ fn write_positions(positions: &LastDeliveredMessageIds) -> Vec<LogPositionMessag
     account.into_iter().chain(rooms).map(write).collect()
 }
 
-fn read_positions(messages: Vec<LogPositionMessage>) -> LastDeliveredMessageIds {
+fn read_positions(messages: Vec<DeliveredMessageIdProto>) -> LastDeliveredMessageIds {
     let (mut account, mut rooms) = (None, Vec::new());
-    for LogPositionMessage { room, order, salt } in messages {
+    for DeliveredMessageIdProto { room, order, salt } in messages {
         let row = StoredMessageId::from_halves(order, salt);
         if room.is_empty() {
             account = Some(row);
@@ -101,7 +101,7 @@ fn read_positions(messages: Vec<LogPositionMessage>) -> LastDeliveredMessageIds 
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct HeldStanzasMessage {
+struct HeldStanzasProto {
     /// Stanzas held back from an inactive client. They were never sent, so their send time is 0.
     #[prost(message, repeated, tag = "1")]
     waiting: Vec<UnackedStanzaProto>,
@@ -112,13 +112,13 @@ impl VersionedRecord for SavedSession {
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let inactive = self.inactive.as_ref().map(|waiting| HeldStanzasMessage {
+        let inactive = self.inactive.as_ref().map(|waiting| HeldStanzasProto {
             waiting: waiting
                 .iter()
                 .map(|delivery| UnackedStanzaProto::of(delivery, 0))
                 .collect(),
         });
-        SavedSessionMessage {
+        SavedSessionProto {
             jid: self.key.jid.as_str().to_owned(),
             session: self.key.id.0,
             management: self.management.to_record(),
@@ -137,22 +137,22 @@ impl VersionedRecord for SavedSession {
         .encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let message = SavedSessionMessage::decode(body)?;
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
+        let message = SavedSessionProto::decode(body)?;
         let jid: Jid =
-            (message.jid.parse()).map_err(|_| RecordError::Field("invalid session JID"))?;
+            (message.jid.parse()).map_err(|_| RecordDecodeError::Field("invalid session JID"))?;
         if jid.resource().is_none() {
-            return Err(RecordError::Field("session JID has no resource"));
+            return Err(RecordDecodeError::Field("session JID has no resource"));
         }
         let management = StreamManagement::from_record(&message.management)
-            .map_err(|_| RecordError::Field("invalid stream management state"))?;
+            .map_err(|_| RecordDecodeError::Field("invalid stream management state"))?;
         if management.expires().is_none() || management.unsettled() > 0 {
-            return Err(RecordError::Field("the stream is not resumable"));
+            return Err(RecordDecodeError::Field("the stream is not resumable"));
         }
-        let read = |inactive: HeldStanzasMessage| {
+        let read = |inactive: HeldStanzasProto| {
             let waiting = inactive.waiting.into_iter();
             let read = waiting.map(|message| Ok(UnacknowledgedStanza::try_from(message)?.delivery));
-            read.collect::<Result<Vec<_>, RecordError>>()
+            read.collect::<Result<Vec<_>, RecordDecodeError>>()
         };
         Ok(Self {
             key: SessionKey {

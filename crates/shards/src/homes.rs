@@ -11,8 +11,8 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::{AccountEnv, RouterConfig};
 use rookery_delivery::{
-    AccountHomes, BindRefused, BindRequest, BoundResource, ClusterNodes, DomainServices,
-    FlowControlPermit, HomeOverloaded, InFlightCounter, LocalSessions, SessionCloseReason,
+    AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, ClusterNodes,
+    DomainServices, FlowControlPermit, InFlightCounter, LocalSessions, SessionCloseReason,
     SessionDelivery, SessionKey,
 };
 use rookery_extension::{InstalledFeatures, VirtualHosts};
@@ -28,9 +28,9 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot};
 use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics};
 use crate::removal::RemovalNotifier;
 use crate::shard::{
-    BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions, CountSessions, HomeShard,
-    MessagesConfirmed, SessionConnected, SessionDetached, ShardDeps, SubmitStanzas, SuspendSession,
-    UnbindSession,
+    AccountWorkerActor, AccountWorkerDeps, BindSession, CheckPendingPeerWork, CloseAccount,
+    CloseAllSessions, CountSessions, MessagesConfirmed, SessionConnected, SessionDetached,
+    SubmitStanzas, SuspendSession, UnbindSession,
 };
 
 /// The mailbox capacity of a shard (the actor that runs one thread's accounts), in actor messages. One actor message
@@ -65,7 +65,7 @@ pub struct AccountRouterDeps {
 /// Passes stanzas and commands to the actors that run this node's accounts. Cheap to clone.
 #[derive(Clone)]
 pub struct AccountRouter {
-    pub(crate) shards: Arc<ShardDirectory>,
+    pub(crate) shards: Arc<AccountWorkerDirectory>,
     pub(crate) metrics: RouterMetrics,
     pub(crate) hosts: VirtualHosts,
     config: ReloadableSettings<RouterConfig>,
@@ -76,8 +76,8 @@ pub struct AccountRouter {
 /// The actix addresses of the shards: the actors that run the accounts, one on each worker thread.
 ///
 /// All senders share these addresses, because each clone of an actix address would raise the bound of its mailbox.
-pub(crate) struct ShardDirectory {
-    addresses: OnceLock<Box<[Addr<HomeShard>]>>,
+pub(crate) struct AccountWorkerDirectory {
+    addresses: OnceLock<Box<[Addr<AccountWorkerActor>]>>,
     /// Gauge of the actor messages that are queued in the shards' mailboxes.
     pub(crate) waiting: Gauge,
     /// This node's handlers for rooms, pubsub, components and federation.
@@ -112,7 +112,7 @@ impl AccountRouter {
     ) -> Self {
         let metrics = RouterMetrics::new(&parts.registry, &parts.hosts);
         let service_router = service_router(&parts, &metrics);
-        let shards = Arc::new(ShardDirectory {
+        let shards = Arc::new(AccountWorkerDirectory {
             addresses: OnceLock::new(),
             waiting: metrics.waiting.of(MeasuredQueue::Shard).clone(),
             services: parts.services,
@@ -135,7 +135,7 @@ impl AccountRouter {
             log: parts.log,
         };
         let address = |(index, arbiter): (usize, &ArbiterHandle)| {
-            let parts = ShardDeps {
+            let parts = AccountWorkerDeps {
                 index,
                 env: Arc::clone(&rules),
                 entities: entities.clone(),
@@ -145,10 +145,13 @@ impl AccountRouter {
                 metrics: metrics.clone(),
                 nodes: parts.nodes.clone(),
             };
-            HomeShard::start_in_arbiter(arbiter, move |context: &mut Context<HomeShard>| {
-                context.set_mailbox_capacity(capacity);
-                HomeShard::new(parts)
-            })
+            AccountWorkerActor::start_in_arbiter(
+                arbiter,
+                move |context: &mut Context<AccountWorkerActor>| {
+                    context.set_mailbox_capacity(capacity);
+                    AccountWorkerActor::new(parts)
+                },
+            )
         };
         let addresses = arbiters.iter().enumerate().map(address).collect();
         // `set` cannot fail: this is the only place that sets the addresses, and the directory was just created.
@@ -244,8 +247,8 @@ impl AccountRouter {
     where
         M: Message + Send + 'static,
         M::Result: Send,
-        HomeShard: Handler<M>,
-        Context<HomeShard>: ToEnvelope<HomeShard, M>,
+        AccountWorkerActor: Handler<M>,
+        Context<AccountWorkerActor>: ToEnvelope<AccountWorkerActor, M>,
     {
         let Some(shard) = self.shards.of(account) else {
             return Err(message);
@@ -303,13 +306,13 @@ impl AccountHomes for AccountRouter {
         &self,
         session: &SessionKey,
         undelivered: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>> {
         let message = UnbindSession {
             session: session.clone(),
             undelivered,
         };
         self.try_send(&session.jid, message)
-            .map_err(|message| HomeOverloaded(message.undelivered))
+            .map_err(|message| AccountMailboxFull(message.undelivered))
     }
 
     fn submit(
@@ -317,54 +320,54 @@ impl AccountHomes for AccountRouter {
         session: &SessionKey,
         batch: Vec<Stanza>,
         permit: FlowControlPermit,
-    ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<Stanza>>> {
         let message = SubmitStanzas {
             session: session.clone(),
             batch,
             permit,
         };
         self.try_send(&session.jid, message)
-            .map_err(|message| HomeOverloaded(message.batch))
+            .map_err(|message| AccountMailboxFull(message.batch))
     }
 
     fn confirmed(
         &self,
         session: &SessionKey,
         rows: Vec<StoredMessageId>,
-    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<StoredMessageId>>> {
         let message = MessagesConfirmed {
             session: session.clone(),
             rows,
         };
         self.try_send(&session.jid, message)
-            .map_err(|message| HomeOverloaded(message.rows))
+            .map_err(|message| AccountMailboxFull(message.rows))
     }
 
     fn detached(
         &self,
         session: &SessionKey,
         waiting: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>> {
         let message = SessionDetached {
             session: session.clone(),
             waiting,
         };
         self.try_send(&session.jid, message)
-            .map_err(|message| HomeOverloaded(message.waiting))
+            .map_err(|message| AccountMailboxFull(message.waiting))
     }
 
-    fn suspend(&self, session: &SessionKey) -> Result<(), HomeOverloaded<()>> {
+    fn suspend(&self, session: &SessionKey) -> Result<(), AccountMailboxFull<()>> {
         self.try_send(&session.jid, SuspendSession(session.clone()))
-            .map_err(|_| HomeOverloaded(()))
+            .map_err(|_| AccountMailboxFull(()))
     }
 
     fn connected(
         &self,
         session: &SessionKey,
         state: ClientState,
-    ) -> Result<(), HomeOverloaded<()>> {
+    ) -> Result<(), AccountMailboxFull<()>> {
         self.try_send(&session.jid, SessionConnected(session.clone(), state))
-            .map_err(|_| HomeOverloaded(()))
+            .map_err(|_| AccountMailboxFull(()))
     }
 }
 
@@ -376,10 +379,10 @@ impl fmt::Debug for AccountRouter {
     }
 }
 
-// === impl ShardDirectory ===
+// === impl AccountWorkerDirectory ===
 
-impl ShardDirectory {
-    pub(crate) fn all(&self) -> &[Addr<HomeShard>] {
+impl AccountWorkerDirectory {
+    pub(crate) fn all(&self) -> &[Addr<AccountWorkerActor>] {
         self.addresses.get().map(AsRef::as_ref).unwrap_or_default()
     }
 
@@ -387,8 +390,8 @@ impl ShardDirectory {
     pub(crate) async fn send_to_shard<M>(&self, shard: usize, message: M)
     where
         M: Message<Result = ()> + Send + 'static,
-        HomeShard: Handler<M>,
-        Context<HomeShard>: ToEnvelope<HomeShard, M>,
+        AccountWorkerActor: Handler<M>,
+        Context<AccountWorkerActor>: ToEnvelope<AccountWorkerActor, M>,
     {
         let Some(address) = self.all().get(shard) else {
             return;
@@ -400,11 +403,15 @@ impl ShardDirectory {
 
     /// Sends an actor message to a shard's address, waiting for room in its mailbox, and then waits until it is
     /// handled.
-    async fn send<M>(&self, shard: &Addr<HomeShard>, message: M) -> Result<(), MailboxError>
+    async fn send<M>(
+        &self,
+        shard: &Addr<AccountWorkerActor>,
+        message: M,
+    ) -> Result<(), MailboxError>
     where
         M: Message<Result = ()> + Send + 'static,
-        HomeShard: Handler<M>,
-        Context<HomeShard>: ToEnvelope<HomeShard, M>,
+        AccountWorkerActor: Handler<M>,
+        Context<AccountWorkerActor>: ToEnvelope<AccountWorkerActor, M>,
     {
         self.waiting.add(1);
         let handled = shard.send(message).await;
@@ -415,7 +422,7 @@ impl ShardDirectory {
     }
 
     /// The shard that runs the account of this JID.
-    pub(crate) fn of(&self, jid: &Jid) -> Option<&Addr<HomeShard>> {
+    pub(crate) fn of(&self, jid: &Jid) -> Option<&Addr<AccountWorkerActor>> {
         self.all().get(self.index_of(jid))
     }
 
@@ -428,9 +435,9 @@ impl ShardDirectory {
     }
 }
 
-impl fmt::Debug for ShardDirectory {
+impl fmt::Debug for AccountWorkerDirectory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShardDirectory")
+        f.debug_struct("AccountWorkerDirectory")
             .field("count", &self.all().len())
             .finish()
     }

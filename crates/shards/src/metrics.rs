@@ -7,7 +7,7 @@ use rookery_extension::VirtualHosts;
 use rookery_stanza::StanzaType;
 use rookery_telemetry::{
     Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, MaxGauge,
-    MetricRegistry, MetricsByName, label,
+    MetricRegistry, MetricWithConfiguredLabel, label,
 };
 
 label! {
@@ -115,8 +115,8 @@ label! {
 /// second inside a shard.
 #[derive(Clone, Debug)]
 pub(crate) struct RouterMetrics {
-    pub(crate) sessions: MetricsByName<Gauge, (SessionStateLabel,)>,
-    pub(crate) users_online: MetricsByName<Gauge, ()>,
+    pub(crate) sessions: MetricWithConfiguredLabel<Gauge, (SessionStateLabel,)>,
+    pub(crate) users_online: MetricWithConfiguredLabel<Gauge, ()>,
     pub(crate) actors: GaugeFamily<StateMachineLabel>,
     pub(crate) waiting: GaugeFamily<MeasuredQueue>,
     /// The longest input queue of any account; sampled once a second.

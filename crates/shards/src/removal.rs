@@ -20,7 +20,7 @@ use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::{AccountDataStore, StoreError, removal};
 use tokio::time::timeout;
 
-use crate::homes::ShardDirectory;
+use crate::homes::AccountWorkerDirectory;
 use crate::metrics::RouterMetrics;
 use crate::shard::ShardStanzaBatch;
 
@@ -36,7 +36,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends removal notices to the contacts of an account.
 pub(crate) struct RemovalNotifier {
-    pub(crate) shards: Arc<ShardDirectory>,
+    pub(crate) shards: Arc<AccountWorkerDirectory>,
     pub(crate) store: Arc<dyn AccountDataStore>,
     pub(crate) hosts: VirtualHosts,
     pub(crate) clock: Clock,

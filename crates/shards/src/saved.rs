@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use rookery_accounts::decode_legacy_sessions;
 use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use crate::homes::AccountRouter;
 use crate::shard::RestoreSession;
@@ -102,15 +102,15 @@ impl VersionedRecord for SavedAccount {
         prost::Message::encode_to_vec(&message)
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let message: SavedAccountRecord = prost::Message::decode(body)?;
         let account = BareJid::parse(&message.account);
-        let account = account.map_err(|_| RecordError::Field("invalid account JID"))?;
+        let account = account.map_err(|_| RecordDecodeError::Field("invalid account JID"))?;
         let sessions = message.sessions.into_iter().map(|session| {
-            let jid: Jid =
-                (session.jid.parse()).map_err(|_| RecordError::Field("invalid session JID"))?;
+            let jid: Jid = (session.jid.parse())
+                .map_err(|_| RecordDecodeError::Field("invalid session JID"))?;
             if jid.bare() != account {
-                return Err(RecordError::Field(
+                return Err(RecordDecodeError::Field(
                     "a saved session belongs to another account",
                 ));
             }
@@ -118,7 +118,7 @@ impl VersionedRecord for SavedAccount {
             Ok((SessionKey { jid, id }, session.written))
         });
         Ok(Self {
-            sessions: sessions.collect::<Result<_, RecordError>>()?,
+            sessions: sessions.collect::<Result<_, RecordDecodeError>>()?,
             account,
             legacy_state: message.known,
         })

@@ -15,7 +15,7 @@ use rookery_homes::RoutedStanzaReporter;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaType};
 use tokio::time::timeout;
 
-use crate::homes::{AccountRouter, ShardDirectory};
+use crate::homes::{AccountRouter, AccountWorkerDirectory};
 use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics, RoutingOutcome};
 use crate::shard::{FindSessionByJid, ShardStanzaBatch};
 use rookery_accounts::{StanzaDestination, destination_of};
@@ -26,9 +26,9 @@ const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// One batch of stanzas for each shard (the actor that runs one thread's accounts), by shard index.
 type StanzaBatchesByShard = Vec<Vec<RoutedStanzas>>;
 
-// === impl ShardDirectory ===
+// === impl AccountWorkerDirectory ===
 
-impl ShardDirectory {
+impl AccountWorkerDirectory {
     /// Passes a stanza to the service of its domain, on the node that owns its recipient.
     pub(crate) fn send_to_service(
         &self,

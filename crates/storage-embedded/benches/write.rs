@@ -7,8 +7,8 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use futures_util::future::try_join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, RecordStore, RecordUpdate, RecordWrite, ScramCredentials, ScramKeys, StoreError,
-    WriteFence,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, ScramCredentials,
+    ScramKeys, StoreError, WriteFencingToken,
 };
 use rookery_storage_embedded::{EmbeddedStore, EmbeddedStoreConfig};
 use rookery_telemetry::MetricRegistry;
@@ -35,14 +35,14 @@ fn credentials() -> ScramCredentials {
     }
 }
 
-fn update(number: usize) -> RecordUpdate {
-    let write = RecordWrite::Put {
+fn update(number: usize) -> AccountRecordUpdate {
+    let write = AccountRecordWrite::Put {
         kind: "note",
         name: String::new(),
         value: vec![b'x'; 300],
         terms: Vec::new(),
     };
-    RecordUpdate {
+    AccountRecordUpdate {
         account: account(number % ACCOUNTS),
         writes: vec![write],
         limit: u64::MAX,
@@ -52,7 +52,7 @@ fn update(number: usize) -> RecordUpdate {
 async fn write_at_once(store: &EmbeddedStore, first: usize, at_once: usize) {
     let one = async |number| -> Result<(), StoreError> {
         store
-            .update_data(update(number), WriteFence::NONE)
+            .update_data(update(number), WriteFencingToken::NONE)
             .await
             .map(drop)
     };

@@ -1,11 +1,11 @@
-//! `RecordStore` in SQL: reads and writes the records that features keep for an account, and loads them with the
+//! `AccountRecordStore` in SQL: reads and writes the records that features keep for an account, and loads them with the
 //! account's roster.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountRecord, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
-    StoreError, StoredAccountState, WriteFence, kinds,
+    AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountRecordWrite,
+    RecordUpdateOutcome, SearchTerm, StoreError, StoredAccountState, WriteFencingToken, kinds,
 };
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Params, Row, params, params_from_iter};
@@ -16,7 +16,7 @@ use crate::roster;
 use crate::store::EmbeddedStore;
 
 #[async_trait]
-impl RecordStore for EmbeddedStore {
+impl AccountRecordStore for EmbeddedStore {
     async fn load_account(
         &self,
         account: &BareJid,
@@ -40,8 +40,8 @@ impl RecordStore for EmbeddedStore {
 
     async fn update_data(
         &self,
-        update: RecordUpdate,
-        _: WriteFence,
+        update: AccountRecordUpdate,
+        _: WriteFencingToken,
     ) -> Result<RecordUpdateOutcome, StoreError> {
         self.write(move |connection| write(connection, &update))
             .await
@@ -137,7 +137,10 @@ fn load(
 }
 
 /// Applies all writes, or none if they would exceed the account's quota.
-fn write(connection: &Connection, update: &RecordUpdate) -> rusqlite::Result<RecordUpdateOutcome> {
+fn write(
+    connection: &Connection,
+    update: &AccountRecordUpdate,
+) -> rusqlite::Result<RecordUpdateOutcome> {
     let account = &update.account;
     let sql = "SELECT id, data_bytes FROM accounts WHERE host = ?1 AND local = ?2";
     let found: Option<(i64, i64)> = connection
@@ -172,12 +175,12 @@ fn apply_writes(
     connection: &Connection,
     id: i64,
     host: &str,
-    writes: &[RecordWrite],
+    writes: &[AccountRecordWrite],
 ) -> rusqlite::Result<i64> {
     let mut growth = 0;
     for write in writes {
         match write {
-            RecordWrite::Put {
+            AccountRecordWrite::Put {
                 kind,
                 name,
                 value,
@@ -200,8 +203,10 @@ fn apply_writes(
                     statement.execute(params![host, kind, field, text, id, name])?;
                 }
             }
-            RecordWrite::Remove { kind, name } => growth -= remove(connection, id, kind, name)?,
-            RecordWrite::Clear { kind } => {
+            AccountRecordWrite::Remove { kind, name } => {
+                growth -= remove(connection, id, kind, name)?
+            }
+            AccountRecordWrite::Clear { kind } => {
                 let sql = "DELETE FROM data WHERE account = ?1 AND kind = ?2
                            RETURNING length(CAST(name AS BLOB)) + length(value)";
                 growth -= deleted_bytes(connection, sql, params![id, kind])?;
@@ -290,9 +295,9 @@ mod tests {
         BareJid::parse(&format!("user{number:05}@example.org")).unwrap()
     }
 
-    fn put(owner: usize, kind: &'static str, name: &str) -> RecordUpdate {
+    fn put(owner: usize, kind: &'static str, name: &str) -> AccountRecordUpdate {
         let text = format!("{owner}-{name}.");
-        let write = RecordWrite::Put {
+        let write = AccountRecordWrite::Put {
             kind,
             name: name.to_owned(),
             value: vec![0; 100],
@@ -301,7 +306,7 @@ mod tests {
                 text,
             }],
         };
-        RecordUpdate {
+        AccountRecordUpdate {
             account: account(owner),
             writes: vec![write],
             limit: u64::MAX,

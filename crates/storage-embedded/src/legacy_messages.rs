@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use prost::Message;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{
-    MessageIdAssigner, MessageIdDigest, MessageLog, MessageLogPaging as _, MessageToStore,
-    NewMessageRow, RetentionReason, StanzaDedupId,
+    MessageIdAssigner, MessageIdDigest, MessageLog, MessageLogPaging as _, MessageStoragePurpose,
+    MessageToStore, NewMessageRow, StanzaDedupId,
 };
-use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{StoreError, WriteFence};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::{StoreError, WriteFencingToken};
 use rusqlite::{Connection, params};
 
 use crate::accounts::count;
@@ -136,7 +136,8 @@ async fn append(page: Vec<LegacyOfflineRow>, log: &dyn MessageLog) -> Result<(),
     for earlier in page {
         let account = earlier.account.clone();
         if rows.last().is_none_or(|row| row.account != account) {
-            writer = MessageIdAssigner::new(WriteFence::NONE, log.tail(&account).await?.last);
+            writer =
+                MessageIdAssigner::new(WriteFencingToken::NONE, log.tail(&account).await?.last);
         }
         rows.push(writer.next_row(account, earlier.into_message()));
     }
@@ -183,7 +184,7 @@ impl LegacyOfflineRow {
             with: stanza
                 .and_then(|stanza| stanza.from)
                 .unwrap_or_else(|| account.to_jid()),
-            purpose: RetentionReason::Delivery(Vec::new()),
+            purpose: MessageStoragePurpose::Delivery(Vec::new()),
         }
     }
 }
@@ -198,7 +199,7 @@ impl VersionedRecord for LegacyOfflineMessage {
         self.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self::decode(body)?)
     }
 }

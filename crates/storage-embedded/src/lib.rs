@@ -30,7 +30,7 @@ pub use backup::{BackupSourceError, EmbeddedBackupSource};
 pub use config::{EmbeddedDurability, EmbeddedStoreConfig};
 pub use lock::{StoreLock, StoreLockError};
 pub use log::{
-    EmbeddedMessageLog, MessageLogConfig, MessageLogConfigError, MessageLogReport,
+    EmbeddedMessageLog, MessageLogCheckReport, MessageLogConfig, MessageLogConfigError,
     UnreadableLogRange, UnreadableMessage, check_log, repair_log,
 };
 pub use open::EmbeddedOpenError;

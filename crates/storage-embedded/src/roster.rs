@@ -5,7 +5,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
     Roster, RosterItem, RosterStore, RosterTombstone, RosterUpdate, RosterWrite, StoreError,
-    WriteFence,
+    WriteFencingToken,
 };
 use rusqlite::{Connection, OptionalExtension, params};
 
@@ -35,7 +35,11 @@ enum EncodedRosterWrite {
 
 #[async_trait]
 impl RosterStore for EmbeddedStore {
-    async fn update_roster(&self, update: RosterUpdate, _: WriteFence) -> Result<bool, StoreError> {
+    async fn update_roster(
+        &self,
+        update: RosterUpdate,
+        _: WriteFencingToken,
+    ) -> Result<bool, StoreError> {
         let RosterUpdate {
             account,
             version,

@@ -12,7 +12,8 @@ use std::time::Duration;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::backup::{ExportMessageLogs, MessageRowBackup};
 use rookery_storage::message_log::{
-    AppendOutcome, MessageLog, MessageRetention, RetentionReason, StanzaDedupId, StoredMessageId,
+    AppendOutcome, MessageLog, MessageRetention, MessageStoragePurpose, StanzaDedupId,
+    StoredMessageId,
 };
 use rookery_storage_embedded::{
     BackupSourceError, EmbeddedBackupSource, EmbeddedMessageLog, EmbeddedStore,
@@ -108,7 +109,7 @@ fn message(mark: u64) -> Draft {
         account: romeo(),
         epoch: 0,
         with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
-        purpose: RetentionReason::Archive,
+        purpose: MessageStoragePurpose::Archive,
     }
 }
 

@@ -7,7 +7,7 @@ use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
     MessageLogPaging as _, MessageRow,
 };
-use rookery_storage::{AccountStore, RecordStore};
+use rookery_storage::{AccountRecordStore, AccountStore};
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedStore, EmbeddedStoreConfig, MessageLogConfig, check_log,
 };

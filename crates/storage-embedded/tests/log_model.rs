@@ -8,9 +8,10 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
-    MemoryMessageLog, MessageIdDigest, MessageLog, MessageLogPaging as _, MessageRetention,
-    MessageRow, MessageRowHeader, PageStart, RetentionReason, StanzaDedupId, StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
+    ArchivedMessagePage, MemoryMessageLog, MessageIdDigest, MessageLog, MessageLogPaging as _,
+    MessageRetention, MessageRow, MessageRowHeader, MessageStoragePurpose, StanzaDedupId,
+    StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
@@ -32,7 +33,7 @@ enum LogOperation {
     Append {
         accounts: Vec<usize>,
         with: usize,
-        purpose: RetentionReason,
+        purpose: MessageStoragePurpose,
         count: u64,
         /// Milliseconds to advance the clock by; may be negative.
         clock_step: i64,
@@ -59,9 +60,9 @@ struct LogAndModel {
 fn step() -> impl Strategy<Value = LogOperation> {
     let account = 0..3_usize;
     let purpose = prop_oneof![
-        3 => Just(RetentionReason::Archive),
-        1 => Just(RetentionReason::Delivery(vec!["orchard".to_owned()])),
-        2 => Just(RetentionReason::Both(Vec::new())),
+        3 => Just(MessageStoragePurpose::Archive),
+        1 => Just(MessageStoragePurpose::Delivery(vec!["orchard".to_owned()])),
+        2 => Just(MessageStoragePurpose::Both(Vec::new())),
     ];
     let append = (
         prop::collection::vec(account.clone(), 1..4),
@@ -109,7 +110,7 @@ fn address(number: usize) -> Jid {
 }
 
 /// The fields of a row that must be equal in the log and the model.
-fn comparable(row: &MessageRow) -> (u64, StanzaDedupId, u64, Jid, RetentionReason, Vec<u8>) {
+fn comparable(row: &MessageRow) -> (u64, StanzaDedupId, u64, Jid, MessageStoragePurpose, Vec<u8>) {
     let MessageRow {
         id,
         ingress,
@@ -130,7 +131,7 @@ fn comparable(row: &MessageRow) -> (u64, StanzaDedupId, u64, Jid, RetentionReaso
 
 fn all_comparable(
     rows: &[MessageRow],
-) -> Vec<(u64, StanzaDedupId, u64, Jid, RetentionReason, Vec<u8>)> {
+) -> Vec<(u64, StanzaDedupId, u64, Jid, MessageStoragePurpose, Vec<u8>)> {
     rows.iter().map(comparable).collect()
 }
 
@@ -224,7 +225,7 @@ impl LogAndModel {
         &self,
         accounts: &[usize],
         with: usize,
-        purpose: &RetentionReason,
+        purpose: &MessageStoragePurpose,
         count: u64,
     ) -> Vec<Draft> {
         let row = |number: &usize| Draft {
@@ -344,9 +345,9 @@ impl LogAndModel {
         assert_eq!(ours, self.model.count(account, filter.clone(), 20).await);
         let middle = self.pick(usize::MAX / 2);
         for (beside, end) in [
-            (None, PageStart::Oldest),
-            (None, PageStart::Newest),
-            (middle, PageStart::Newest),
+            (None, ArchivePageDirection::Oldest),
+            (None, ArchivePageDirection::Newest),
+            (middle, ArchivePageDirection::Newest),
         ] {
             let query = |beside| ArchivePageQuery {
                 filter: filter.clone(),

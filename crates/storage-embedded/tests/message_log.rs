@@ -15,7 +15,7 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
     MessageLog, MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _,
-    MessageRetention, MessageRow, RetentionReason, StanzaDedupId, StoredMessageId,
+    MessageRetention, MessageRow, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig, check_log, repair_log,
@@ -92,7 +92,7 @@ fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
 }
 
-fn message(mark: u64, purpose: RetentionReason) -> Draft {
+fn message(mark: u64, purpose: MessageStoragePurpose) -> Draft {
     Draft {
         ingress: StanzaDedupId {
             session: 1,
@@ -108,7 +108,11 @@ fn message(mark: u64, purpose: RetentionReason) -> Draft {
     }
 }
 
-async fn add(log: &EmbeddedMessageLog, mark: u64, purpose: RetentionReason) -> StoredMessageId {
+async fn add(
+    log: &EmbeddedMessageLog,
+    mark: u64,
+    purpose: MessageStoragePurpose,
+) -> StoredMessageId {
     let appended = log
         .append_drafts(vec![message(mark, purpose)])
         .await
@@ -121,7 +125,7 @@ async fn add(log: &EmbeddedMessageLog, mark: u64, purpose: RetentionReason) -> S
 
 async fn fill(log: &EmbeddedMessageLog, marks: std::ops::Range<u64>) -> Vec<StoredMessageId> {
     let mut ids = Vec::new();
-    let messages = marks.map(|mark| message(mark, RetentionReason::Archive));
+    let messages = marks.map(|mark| message(mark, MessageStoragePurpose::Archive));
     let messages: Vec<Draft> = messages.collect();
     // One batch always goes into one segment.
     for some in messages.chunks(20) {
@@ -153,7 +157,7 @@ fn ids(rows: &[MessageRow]) -> Vec<StoredMessageId> {
 #[tokio::test]
 async fn a_reopened_log_keeps_its_state() {
     let mut log = TempLog::open(&MessageLogConfig::default());
-    let both = RetentionReason::Both(vec!["balcony".to_owned()]);
+    let both = MessageStoragePurpose::Both(vec!["balcony".to_owned()]);
     let archived = fill(&log, 0..100).await;
     let waiting = add(&log, 100, both.clone()).await;
     let delivered = add(&log, 101, both).await;
@@ -170,7 +174,7 @@ async fn a_reopened_log_keeps_its_state() {
     let owed = log.read_owed(&romeo(), None, 10).await.unwrap();
     assert_eq!(ids(&owed), [waiting]);
     let again = log
-        .append_drafts(vec![message(3, RetentionReason::Archive)])
+        .append_drafts(vec![message(3, MessageStoragePurpose::Archive)])
         .await
         .unwrap();
     assert_eq!(again, [AppendOutcome::Fenced { epoch: 7 }]);
@@ -182,7 +186,7 @@ async fn a_reopened_log_keeps_its_state() {
         log.open(&romeo(), 7).await,
         Ok(MessageLogOpenOutcome::Home(tail))
     );
-    let mut again = message(3, RetentionReason::Archive);
+    let mut again = message(3, MessageStoragePurpose::Archive);
     again.epoch = 7;
     let again = log.append_drafts(vec![again]).await.unwrap();
     assert_eq!(again, [AppendOutcome::Duplicate(archived[3])]);
@@ -192,7 +196,7 @@ async fn a_reopened_log_keeps_its_state() {
 async fn a_missing_index_is_rebuilt_from_the_log() {
     let mut log = TempLog::open(&small_segments());
     fill(&log, 0..500).await;
-    let delivered = add(&log, 500, RetentionReason::Both(Vec::new())).await;
+    let delivered = add(&log, 500, MessageStoragePurpose::Both(Vec::new())).await;
     log.confirm(&romeo(), vec![delivered]).await.unwrap();
     let before = archive(&log).await;
     assert!(log.segments().len() > 5);
@@ -204,7 +208,7 @@ async fn a_missing_index_is_rebuilt_from_the_log() {
 /// Appends messages for another account, to fill segments.
 async fn fill_for(log: &EmbeddedMessageLog, account: &BareJid, marks: std::ops::Range<u64>) {
     for mark in marks {
-        let mut message = message(mark, RetentionReason::Archive);
+        let mut message = message(mark, MessageStoragePurpose::Archive);
         message.account = account.clone();
         log.append_drafts(vec![message]).await.unwrap();
     }
@@ -222,7 +226,7 @@ async fn a_rebuilt_index_keeps_epochs_and_erasures_of_deleted_segments() {
     let juliet = BareJid::parse("juliet@capulet.example").unwrap();
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
     // The first segment gets one row that stays and one row of an account that is erased later.
-    let waiting = add(&log, 0, RetentionReason::Both(Vec::new())).await;
+    let waiting = add(&log, 0, MessageStoragePurpose::Both(Vec::new())).await;
     fill_for(&log, &nurse, 0..1).await;
     // The segment that records the erasure is deleted, because all its other rows are removed.
     fill_for(&log, &juliet, 0..100).await;
@@ -244,7 +248,7 @@ async fn a_rebuilt_index_keeps_epochs_and_erasures_of_deleted_segments() {
     assert_eq!(ids(&owed), [waiting]);
     assert_eq!(log.span(&nurse).await, Ok(None));
     let fenced = log
-        .append_drafts(vec![message(1, RetentionReason::Archive)])
+        .append_drafts(vec![message(1, MessageStoragePurpose::Archive)])
         .await;
     assert_eq!(fenced, Ok(vec![AppendOutcome::Fenced { epoch: 7 }]));
 }
@@ -314,7 +318,7 @@ async fn a_closed_log_rejects_operations() {
     log.close().await;
     let closed = |error| matches!(error, StoreError::Rejected(_));
     let append = log
-        .append_drafts(vec![message(0, RetentionReason::Archive)])
+        .append_drafts(vec![message(0, MessageStoragePurpose::Archive)])
         .await;
     assert!(append.is_err_and(closed));
     assert!(log.span(&romeo()).await.is_err_and(closed));
@@ -331,7 +335,7 @@ async fn appends_wait_in_order_when_the_queue_is_full() {
     let log = TempLog::open(&config);
     // Most messages need over half of the queue's bytes, and some need more than all of them.
     let message = |mark: u64| {
-        let mut message = message(mark, RetentionReason::Archive);
+        let mut message = message(mark, MessageStoragePurpose::Archive);
         message.payload = vec![b'x'; usize::try_from(mark % 7).unwrap() * 500].into();
         message
     };
@@ -375,7 +379,7 @@ async fn a_damaged_owed_row_does_not_block_delivery() {
     let mut log = TempLog::open(&MessageLogConfig::default());
     let mut rows = Vec::new();
     for mark in 0..3 {
-        rows.push(add(&log, mark, RetentionReason::Delivery(Vec::new())).await);
+        rows.push(add(&log, mark, MessageStoragePurpose::Delivery(Vec::new())).await);
     }
     log.reopen(|folder| damage(folder, &[b"001"])).await;
     assert_eq!(log.tail(&romeo()).await.unwrap().owed, 3);
@@ -401,8 +405,8 @@ async fn with_a_locked_index(work: impl AsyncFnOnce(&EmbeddedMessageLog)) {
 async fn no_read_waits_for_the_index() {
     with_a_locked_index(async |log| {
         let archived = fill(log, 0..10).await;
-        let waiting = add(log, 10, RetentionReason::Both(Vec::new())).await;
-        let delivered = add(log, 11, RetentionReason::Both(Vec::new())).await;
+        let waiting = add(log, 10, MessageStoragePurpose::Both(Vec::new())).await;
+        let delivered = add(log, 11, MessageStoragePurpose::Both(Vec::new())).await;
         log.confirm(&romeo(), vec![delivered]).await.unwrap();
         let payload = "a tombstone".into();
         let replaced = log.replace(&romeo(), archived[3], payload).await;
@@ -422,7 +426,7 @@ async fn no_read_waits_for_the_index() {
                 .any(|row| row.payload == "a tombstone")
         );
         let repeat = log
-            .append_drafts(vec![message(0, RetentionReason::Archive)])
+            .append_drafts(vec![message(0, MessageStoragePurpose::Archive)])
             .await;
         assert_eq!(repeat, Ok(vec![AppendOutcome::Duplicate(archived[0])]));
         assert_eq!(
@@ -439,7 +443,7 @@ async fn no_read_waits_for_the_index() {
 async fn damage_before_acknowledged_messages_is_not_taken_for_the_end() {
     let log = TempLog::open(&MessageLogConfig::default());
     for mark in 0..3 {
-        add(&log, mark, RetentionReason::Archive).await;
+        add(&log, mark, MessageStoragePurpose::Archive).await;
     }
     // Simulate a crash before anything was indexed.
     let folder = tempfile::tempdir().unwrap();
@@ -478,7 +482,7 @@ async fn until(condition: impl Fn() -> bool) {
 #[tokio::test]
 async fn retention_frees_disk_space() {
     let mut log = TempLog::open(&small_segments());
-    let waiting = add(&log, 0, RetentionReason::Both(Vec::new())).await;
+    let waiting = add(&log, 0, MessageStoragePurpose::Both(Vec::new())).await;
     fill(&log, 1..1000).await;
     let first = log.segments()[0];
     assert!(log.segments().len() > 10);
@@ -493,7 +497,7 @@ async fn retention_frees_disk_space() {
     assert_eq!(ids(&owed), [waiting]);
     assert_eq!(
         owed[0].payload,
-        message(0, RetentionReason::Archive).payload
+        message(0, MessageStoragePurpose::Archive).payload
     );
     let left = archive(&log).await;
     assert_eq!(left.len(), 10);
@@ -530,9 +534,9 @@ async fn erasing_a_log_wipes_payloads_that_no_other_account_shares() {
     let mut log = TempLog::open(&small_segments());
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
     fill_for(&log, &nurse, 0..100).await;
-    let mut own = message(1000, RetentionReason::Archive);
+    let mut own = message(1000, MessageStoragePurpose::Archive);
     own.payload = "wherefore".into();
-    let mut shared = message(1001, RetentionReason::Archive);
+    let mut shared = message(1001, MessageStoragePurpose::Archive);
     shared.payload = "parting".into();
     let mut copy = shared.clone();
     copy.account = nurse.clone();
@@ -648,7 +652,7 @@ async fn repair_drops_only_damaged_rows() {
     assert_eq!(lost, [ids[120], ids[201], ids[202], ids[203]]);
     let left: Vec<StoredMessageId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
     assert_eq!(self::ids(&archive(&log).await), left);
-    let next = add(&log, 300, RetentionReason::Archive).await;
+    let next = add(&log, 300, MessageStoragePurpose::Archive).await;
     assert!(left.iter().all(|id| *id < next));
 }
 
@@ -692,7 +696,7 @@ async fn an_interrupted_repair_is_safe_and_can_be_rerun() {
 async fn a_damaged_log_opens_after_repair() {
     let log = TempLog::open(&MessageLogConfig::default());
     for mark in 0..6 {
-        add(&log, mark, RetentionReason::Archive).await;
+        add(&log, mark, MessageStoragePurpose::Archive).await;
     }
     // Simulate a crash before anything was indexed.
     let folder = tempfile::tempdir().unwrap();

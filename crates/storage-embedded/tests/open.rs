@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, ScramCredentials,
-    ScramKeys, WriteFence,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, RecordUpdateOutcome,
+    ScramCredentials, ScramKeys, WriteFencingToken,
 };
 use rookery_storage_embedded::{EmbeddedOpenError, EmbeddedStore, EmbeddedStoreConfig};
 use rookery_telemetry::MetricRegistry;
@@ -101,9 +101,9 @@ async fn a_store_with_the_first_schema_is_migrated() {
     let store = open(&path).unwrap();
     let romeo = BareJid::parse("romeo@montague.example").unwrap();
     assert_eq!(store.account_exists(&romeo).await, Ok(true));
-    let update = RecordUpdate {
+    let update = AccountRecordUpdate {
         account: romeo.clone(),
-        writes: vec![RecordWrite::Put {
+        writes: vec![AccountRecordWrite::Put {
             kind: "note",
             name: String::new(),
             value: b"1".to_vec(),
@@ -112,7 +112,7 @@ async fn a_store_with_the_first_schema_is_migrated() {
         limit: 1,
     };
     assert_eq!(
-        store.update_data(update, WriteFence::NONE).await,
+        store.update_data(update, WriteFencingToken::NONE).await,
         Ok(RecordUpdateOutcome::Done)
     );
     let state = store.load_account(&romeo, &["note"]).await.unwrap();

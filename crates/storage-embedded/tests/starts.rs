@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
     AppendOutcome, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
-    MessageLogPaging as _, MessageRetention, RetentionReason, StanzaDedupId, StoredMessageId,
+    MessageLogPaging as _, MessageRetention, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig, check_log, repair_log,
@@ -52,7 +52,7 @@ async fn append(log: &EmbeddedMessageLog, number: u64, received: u64) -> StoredM
         account: account(number),
         epoch: 0,
         with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
-        purpose: RetentionReason::Archive,
+        purpose: MessageStoragePurpose::Archive,
     };
     match log.append_drafts(vec![message]).await.unwrap()[..] {
         [AppendOutcome::Stored(id)] => id,

@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, EntityCreateOutcome, MeteredStore, RecordStore, RecordUpdate,
-    RecordUpdateOutcome, RecordWrite, ScramCredentials, ScramKeys, StoreError, WriteFence,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, EntityCreateOutcome,
+    MeteredStore, RecordUpdateOutcome, ScramCredentials, ScramKeys, StoreError, WriteFencingToken,
 };
 use rookery_storage_embedded::{EmbeddedBackendLabel, EmbeddedStore, EmbeddedStoreConfig};
 use rookery_telemetry::MetricRegistry;
@@ -68,18 +68,18 @@ fn credentials() -> ScramCredentials {
 
 /// Writes a record that is named by its mark.
 async fn put(store: &EmbeddedStore, mark: u64) -> Result<RecordUpdateOutcome, StoreError> {
-    let write = RecordWrite::Put {
+    let write = AccountRecordWrite::Put {
         kind: "note",
         name: format!("{mark:03}"),
         value: vec![1],
         terms: Vec::new(),
     };
-    let update = RecordUpdate {
+    let update = AccountRecordUpdate {
         account: romeo(),
         writes: vec![write],
         limit: u64::MAX,
     };
-    store.update_data(update, WriteFence::NONE).await
+    store.update_data(update, WriteFencingToken::NONE).await
 }
 
 /// The names of all records.
@@ -138,20 +138,21 @@ async fn concurrent_writes_are_applied_in_order() {
         .create_accounts(vec![(romeo(), credentials())])
         .await
         .unwrap();
-    let note = |number: u64| RecordWrite::Put {
+    let note = |number: u64| AccountRecordWrite::Put {
         kind: "note",
         name: String::new(),
         value: number.to_be_bytes().to_vec(),
         terms: Vec::new(),
     };
-    let update = |number| RecordUpdate {
+    let update = |number| AccountRecordUpdate {
         account: romeo(),
         writes: vec![note(number)],
         limit: u64::MAX,
     };
-    let written =
-        join_all((0..500).map(|number| fixture.update_data(update(number), WriteFence::NONE)))
-            .await;
+    let written = join_all(
+        (0..500).map(|number| fixture.update_data(update(number), WriteFencingToken::NONE)),
+    )
+    .await;
     assert!(
         written
             .iter()

@@ -17,7 +17,9 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{MessageIdAssigner, MessageLog, RetentionReason, StanzaDedupId};
+use rookery_storage::message_log::{
+    MessageIdAssigner, MessageLog, MessageStoragePurpose, StanzaDedupId,
+};
 use rookery_storage_redis::{RedisConfig, RedisDurability, RedisStore};
 use rookery_storage_suite::Draft;
 use rookery_telemetry::MetricRegistry;
@@ -104,7 +106,7 @@ fn message(account: &BareJid, number: u64) -> Draft {
         account: account.clone(),
         epoch: 0,
         with: account.clone().into(),
-        purpose: RetentionReason::Archive,
+        purpose: MessageStoragePurpose::Archive,
     }
 }
 

@@ -1,4 +1,4 @@
-//! `RecordStore` implementation: the records that features keep for an account.
+//! `AccountRecordStore` implementation: the records that features keep for an account.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use futures_util::{StreamExt, stream};
 use redis::{Cmd, Value, cmd};
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountRecord, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
-    StoreError, StoredAccountState, WriteFence,
+    AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountRecordWrite,
+    RecordUpdateOutcome, SearchTerm, StoreError, StoredAccountState, WriteFencingToken,
 };
 
 use crate::directory;
@@ -23,7 +23,7 @@ use crate::{reply, rosters};
 const CONCURRENT_FETCHES: usize = 32;
 
 #[async_trait]
-impl RecordStore for RedisStore {
+impl AccountRecordStore for RedisStore {
     async fn load_account(
         &self,
         account: &BareJid,
@@ -64,8 +64,8 @@ impl RecordStore for RedisStore {
 
     async fn update_data(
         &self,
-        update: RecordUpdate,
-        fence: WriteFence,
+        update: AccountRecordUpdate,
+        fence: WriteFencingToken,
     ) -> Result<RecordUpdateOutcome, StoreError> {
         self.update(update, fence).await
     }
@@ -125,8 +125,8 @@ impl RedisStore {
 
     async fn update(
         &self,
-        update: RecordUpdate,
-        fence: WriteFence,
+        update: AccountRecordUpdate,
+        fence: WriteFencingToken,
     ) -> Result<RecordUpdateOutcome, StoreError> {
         let account = &update.account;
         let keys = self.dispatcher.keys(account);
@@ -169,8 +169,8 @@ impl RedisStore {
     /// Builds the script call for an update, and the index entries that its records need.
     fn update_command(
         &self,
-        update: &RecordUpdate,
-        fence: WriteFence,
+        update: &AccountRecordUpdate,
+        fence: WriteFencingToken,
         keys: &RedisKeyBuilder,
         kinds: &[&'static str],
     ) -> (Cmd, BTreeSet<SearchIndexEntry>) {
@@ -190,7 +190,7 @@ impl RedisStore {
             let nth = kinds.iter().position(|kind| *kind == kind_of(write));
             let nth = nth.unwrap_or_default() + 1;
             match write {
-                RecordWrite::Put {
+                AccountRecordWrite::Put {
                     kind,
                     name,
                     value,
@@ -201,8 +201,8 @@ impl RedisStore {
                     command.arg("p").arg(nth).arg(name);
                     command.arg(value).arg(terms.write())
                 }
-                RecordWrite::Remove { name, .. } => command.arg("r").arg(nth).arg(name),
-                RecordWrite::Clear { .. } => command.arg("c").arg(nth),
+                AccountRecordWrite::Remove { name, .. } => command.arg("r").arg(nth).arg(name),
+                AccountRecordWrite::Clear { .. } => command.arg("c").arg(nth),
             };
         }
         (command, entries)
@@ -258,11 +258,11 @@ impl RedisStore {
     }
 }
 
-fn kind_of(write: &RecordWrite) -> &'static str {
+fn kind_of(write: &AccountRecordWrite) -> &'static str {
     match write {
-        RecordWrite::Put { kind, .. }
-        | RecordWrite::Remove { kind, .. }
-        | RecordWrite::Clear { kind } => kind,
+        AccountRecordWrite::Put { kind, .. }
+        | AccountRecordWrite::Remove { kind, .. }
+        | AccountRecordWrite::Clear { kind } => kind,
     }
 }
 

@@ -61,13 +61,13 @@ pub(crate) struct WriteConnection {
     pub(crate) connection: Option<MultiplexedConnection>,
     /// Whether this writer has connected before, so that the next connection counts as a reconnect.
     pub(crate) connected: bool,
-    pub(crate) mark: ReplicationProbeKey,
+    pub(crate) mark: DummyWriteKeyForWait,
 }
 
 /// The Redis key of the dummy write (the *mark*) that ends each batch, so that `WAIT` has a write to wait for. The key
 /// is chosen from a hash slot that this server owns.
 #[derive(Debug, Default)]
-pub(crate) struct ReplicationProbeKey {
+pub(crate) struct DummyWriteKeyForWait {
     /// The Redis key for the dummy write that ends each batch; `None` while the server owns no hash slot.
     key: Option<String>,
     /// How many keys for the dummy write Redis has rejected because their hash slots moved. Selects the next key.

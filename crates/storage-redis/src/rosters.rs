@@ -6,7 +6,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
     Roster, RosterItem, RosterStore, RosterTombstone, RosterUpdate, RosterWrite, StoreError,
-    WriteFence,
+    WriteFencingToken,
 };
 
 use crate::fence::hex_digits;
@@ -19,7 +19,7 @@ impl RosterStore for RedisStore {
     async fn update_roster(
         &self,
         update: RosterUpdate,
-        fence: WriteFence,
+        fence: WriteFencingToken,
     ) -> Result<bool, StoreError> {
         let keys = self.dispatcher.keys(&update.account);
         let names = ["account", "roster", "tombstones", "home"].map(|name| keys.key(name));

@@ -16,7 +16,7 @@ use crate::config::RedisTopology;
 use crate::dial::{RedisConnectTarget, RedisConnector};
 use crate::failure::RedisFailure;
 use crate::keys::RedisKeyBuilder;
-use crate::lane::{ReplicationProbeKey, WRITE_CONNECTIONS, WriteConnection};
+use crate::lane::{DummyWriteKeyForWait, WRITE_CONNECTIONS, WriteConnection};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::FairWriteQueue;
 use crate::reads::ReadConnection;
@@ -179,7 +179,7 @@ impl SlotRouter {
                 metrics: self.metrics.clone(),
                 connection: None,
                 connected: false,
-                mark: ReplicationProbeKey::default(),
+                mark: DummyWriteKeyForWait::default(),
             };
             self.scope
                 .spawn("redis-writes", lane.run())

@@ -3,8 +3,8 @@
 use super::{account, credentials, jid, roster};
 use rookery_storage::EntityCreateOutcome;
 use rookery_storage::StoreError;
-use rookery_storage::{AccountDataStore, WriteFence};
-use rookery_storage::{RecordUpdate, RecordUpdateOutcome, RecordWrite};
+use rookery_storage::{AccountDataStore, WriteFencingToken};
+use rookery_storage::{AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome};
 use rookery_storage::{Roster, RosterTombstone, RosterUpdate, RosterWrite};
 
 /// An account exists and has credentials only after it has been created.
@@ -108,19 +108,19 @@ pub async fn a_deleted_account_leaves_no_data(
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;
     for account in [&romeo, &juliet] {
-        let note = RecordWrite::Put {
+        let note = AccountRecordWrite::Put {
             kind: "note",
             name: String::new(),
             value: b"1".to_vec(),
             terms: Vec::new(),
         };
-        let update = RecordUpdate {
+        let update = AccountRecordUpdate {
             account: account.clone(),
             writes: vec![note],
             limit: u64::MAX,
         };
         assert_eq!(
-            store.update_data(update, WriteFence::NONE).await?,
+            store.update_data(update, WriteFencingToken::NONE).await?,
             RecordUpdateOutcome::Done
         );
     }
@@ -135,7 +135,7 @@ pub async fn a_deleted_account_leaves_no_data(
         floor: 2,
         writes,
     };
-    assert!(store.update_roster(update, WriteFence::NONE).await?);
+    assert!(store.update_roster(update, WriteFencingToken::NONE).await?);
 
     assert!(store.delete_account(&romeo).await?);
     account(store, "romeo@montague.example").await?;

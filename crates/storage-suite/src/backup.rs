@@ -13,11 +13,11 @@ use rookery_storage::backup::{
 };
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, MessageIdDigest, MessageLog,
-    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _, PAGE_BYTES,
-    RetentionReason, StanzaDedupId, StoredMessageId,
+    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _, MessageStoragePurpose,
+    PAGE_BYTES, StanzaDedupId, StoredMessageId,
 };
-use rookery_storage::{AccountDataStore, WriteFence};
-use rookery_storage::{RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm};
+use rookery_storage::{AccountDataStore, WriteFencingToken};
+use rookery_storage::{AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, SearchTerm};
 use rookery_storage::{RosterItem, RosterTombstone, RosterUpdate, RosterWrite, Subscription};
 
 /// Receive time of the first message in each test case.
@@ -69,7 +69,7 @@ fn romeo() -> BareJid {
 }
 
 /// A message for Romeo from Juliet, received `mark` milliseconds after the start.
-fn message(mark: u64, purpose: RetentionReason) -> Draft {
+fn message(mark: u64, purpose: MessageStoragePurpose) -> Draft {
     let from = "juliet@capulet.example/balcony";
     Draft {
         ingress: StanzaDedupId {
@@ -151,18 +151,18 @@ async fn populate_account(store: &dyn AccountDataStore) -> Result<(), StoreError
             RosterWrite::Remove(gone),
         ],
     };
-    assert!(store.update_roster(update, WriteFence::NONE).await?);
+    assert!(store.update_roster(update, WriteFencingToken::NONE).await?);
     let term = |field, text: &str| SearchTerm {
         field,
         text: text.to_owned(),
     };
-    let put = |kind, name: &str, terms| RecordWrite::Put {
+    let put = |kind, name: &str, terms| AccountRecordWrite::Put {
         kind,
         name: name.to_owned(),
         value: vec![0, 159, 146, 150],
         terms,
     };
-    let update = RecordUpdate {
+    let update = AccountRecordUpdate {
         account: romeo(),
         writes: vec![
             put("vcard", "", vec![term("nick", "romeo"), term("fn", "m")]),
@@ -172,7 +172,7 @@ async fn populate_account(store: &dyn AccountDataStore) -> Result<(), StoreError
         limit: u64::MAX,
     };
     assert_eq!(
-        store.update_data(update, WriteFence::NONE).await?,
+        store.update_data(update, WriteFencingToken::NONE).await?,
         RecordUpdateOutcome::Done
     );
     Ok(())
@@ -210,9 +210,9 @@ pub async fn an_account_is_restored_unchanged(
         .await?;
     assert_eq!(found.len(), 1);
     // Restored records count towards the quota.
-    let full = RecordUpdate {
+    let full = AccountRecordUpdate {
         account: romeo(),
-        writes: vec![RecordWrite::Put {
+        writes: vec![AccountRecordWrite::Put {
             kind: "client",
             name: "c".to_owned(),
             value: Vec::new(),
@@ -221,7 +221,9 @@ pub async fn an_account_is_restored_unchanged(
         limit: 14,
     };
     assert_eq!(
-        into.store.update_data(full, WriteFence::NONE).await?,
+        into.store
+            .update_data(full, WriteFencingToken::NONE)
+            .await?,
         RecordUpdateOutcome::QuotaExceeded
     );
     Ok(())
@@ -256,13 +258,13 @@ pub async fn a_log_is_restored_unchanged(
     let mut ids = Vec::new();
     for mark in 0..40 {
         let purpose = match mark % 4 {
-            0 | 1 => RetentionReason::Archive,
-            2 => RetentionReason::Both(routed()),
-            _ => RetentionReason::Delivery(routed()),
+            0 | 1 => MessageStoragePurpose::Archive,
+            2 => MessageStoragePurpose::Both(routed()),
+            _ => MessageStoragePurpose::Delivery(routed()),
         };
         ids.push(add(from.log, message(mark, purpose)).await?);
     }
-    let mut early = message(40, RetentionReason::Archive);
+    let mut early = message(40, MessageStoragePurpose::Archive);
     early.received = START - HOUR;
     add(from.log, early).await?;
     let some = |from: usize| ids.iter().copied().skip(from).step_by(4);
@@ -312,8 +314,12 @@ pub async fn a_restored_log_continues_above_its_last_id(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
-    let kept = add(from.log, message(0, RetentionReason::Archive)).await?;
-    let last = add(from.log, message(1, RetentionReason::Delivery(Vec::new()))).await?;
+    let kept = add(from.log, message(0, MessageStoragePurpose::Archive)).await?;
+    let last = add(
+        from.log,
+        message(1, MessageStoragePurpose::Delivery(Vec::new())),
+    )
+    .await?;
     from.log.confirm(&romeo(), vec![last]).await?;
     from.log.open(&romeo(), 12).await?;
     copy_log(from, into).await?;
@@ -322,7 +328,7 @@ pub async fn a_restored_log_continues_above_its_last_id(
         owed: 0,
     };
     assert_eq!(into.log.tail(&romeo()).await?, tail);
-    let mut early = message(2, RetentionReason::Archive);
+    let mut early = message(2, MessageStoragePurpose::Archive);
     early.received = 0;
     let next = add(into.log, early).await?;
     assert!(next > last, "{next} comes after {last}");
@@ -342,7 +348,7 @@ pub async fn logs_are_read_in_parts_of_bounded_size(
 ) -> Result<(), StoreError> {
     let size = PAGE_BYTES / 3;
     for mark in 0..8 {
-        let mut large = message(mark, RetentionReason::Both(Vec::new()));
+        let mut large = message(mark, MessageStoragePurpose::Both(Vec::new()));
         large.payload = vec![b'x'; size].into();
         add(from.log, large).await?;
     }

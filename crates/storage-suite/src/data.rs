@@ -4,14 +4,16 @@ use rookery_stanza::BareJid;
 
 use super::{account, credentials, jid};
 use rookery_storage::StoreError;
-use rookery_storage::{AccountDataStore, RecordStore, WriteFence};
-use rookery_storage::{AccountRecord, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm};
+use rookery_storage::{AccountDataStore, AccountRecordStore, WriteFencingToken};
+use rookery_storage::{
+    AccountRecord, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, SearchTerm,
+};
 
 const CARD: &str = "card";
 const NOTE: &str = "note";
 
-fn put(kind: &'static str, name: &str, value: &[u8]) -> RecordWrite {
-    RecordWrite::Put {
+fn put(kind: &'static str, name: &str, value: &[u8]) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
         kind,
         name: name.to_owned(),
         value: value.to_vec(),
@@ -20,12 +22,12 @@ fn put(kind: &'static str, name: &str, value: &[u8]) -> RecordWrite {
 }
 
 /// A write of a record with these search terms.
-fn put_with_terms(name: &str, terms: &[(&'static str, &str)]) -> RecordWrite {
+fn put_with_terms(name: &str, terms: &[(&'static str, &str)]) -> AccountRecordWrite {
     let term = |(field, text): &(&'static str, &str)| SearchTerm {
         field,
         text: (*text).to_owned(),
     };
-    RecordWrite::Put {
+    AccountRecordWrite::Put {
         kind: CARD,
         name: name.to_owned(),
         value: name.as_bytes().to_vec(),
@@ -33,8 +35,8 @@ fn put_with_terms(name: &str, terms: &[(&'static str, &str)]) -> RecordWrite {
     }
 }
 
-fn remove(kind: &'static str, name: &str) -> RecordWrite {
-    RecordWrite::Remove {
+fn remove(kind: &'static str, name: &str) -> AccountRecordWrite {
+    AccountRecordWrite::Remove {
         kind,
         name: name.to_owned(),
     }
@@ -49,24 +51,24 @@ fn datum(kind: &str, name: &str, value: &[u8]) -> AccountRecord {
 }
 
 async fn update(
-    store: &impl RecordStore,
+    store: &impl AccountRecordStore,
     account: &BareJid,
     limit: u64,
-    writes: Vec<RecordWrite>,
+    writes: Vec<AccountRecordWrite>,
 ) -> Result<RecordUpdateOutcome, StoreError> {
-    let update = RecordUpdate {
+    let update = AccountRecordUpdate {
         account: account.clone(),
         writes,
         limit,
     };
-    store.update_data(update, WriteFence::NONE).await
+    store.update_data(update, WriteFencingToken::NONE).await
 }
 
 /// Applies writes that are within the quota.
 async fn change(
-    store: &impl RecordStore,
+    store: &impl AccountRecordStore,
     account: &BareJid,
-    writes: Vec<RecordWrite>,
+    writes: Vec<AccountRecordWrite>,
 ) -> Result<(), StoreError> {
     let written = update(store, account, u64::MAX, writes).await?;
     assert_eq!(written, RecordUpdateOutcome::Done);
@@ -188,7 +190,7 @@ pub async fn writes_to_records_are_made_in_order(
     let romeo = account(store, "romeo@montague.example").await?;
     let writes = vec![
         put(NOTE, "a", b"1"),
-        RecordWrite::Clear { kind: NOTE },
+        AccountRecordWrite::Clear { kind: NOTE },
         put(NOTE, "b", b"2"),
         put(NOTE, "c", b"3"),
         remove(NOTE, "c"),
@@ -208,7 +210,12 @@ pub async fn records_of_different_accounts_are_isolated(
     let juliet = account(store, "juliet@capulet.example").await?;
     change(store, &romeo, vec![put(NOTE, "a", b"1")]).await?;
     change(store, &juliet, vec![put(NOTE, "a", b"2")]).await?;
-    change(store, &romeo, vec![RecordWrite::Clear { kind: NOTE }]).await?;
+    change(
+        store,
+        &romeo,
+        vec![AccountRecordWrite::Clear { kind: NOTE }],
+    )
+    .await?;
     assert_eq!(store.read_data(&romeo, NOTE, None).await?, []);
     let read = store.read_data(&juliet, NOTE, None).await?;
     assert_eq!(read, [datum(NOTE, "a", b"2")]);

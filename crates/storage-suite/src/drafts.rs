@@ -8,8 +8,8 @@ use rookery_stanza::{BareJid, Jid};
 
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, MessageIdAssigner, MessageIdDigest, MessageLog, MessageToStore, NewMessageRow,
-    RetentionReason, StanzaDedupId,
+    AppendOutcome, MessageIdAssigner, MessageIdDigest, MessageLog, MessageStoragePurpose,
+    MessageToStore, NewMessageRow, StanzaDedupId,
 };
 
 /// A [`NewMessageRow`] without its id.
@@ -23,7 +23,7 @@ pub struct Draft {
     pub account: BareJid,
     pub epoch: u64,
     pub with: Jid,
-    pub purpose: RetentionReason,
+    pub purpose: MessageStoragePurpose,
 }
 
 impl Draft {

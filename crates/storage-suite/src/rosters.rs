@@ -4,7 +4,7 @@ use rookery_stanza::BareJid;
 
 use super::{account, jid, roster};
 use rookery_storage::StoreError;
-use rookery_storage::{AccountDataStore, WriteFence};
+use rookery_storage::{AccountDataStore, WriteFencingToken};
 use rookery_storage::{
     Roster, RosterItem, RosterTombstone, RosterUpdate, RosterWrite, Subscription,
 };
@@ -48,7 +48,7 @@ async fn update(
         writes,
     };
     assert!(
-        store.update_roster(update, WriteFence::NONE).await?,
+        store.update_roster(update, WriteFencingToken::NONE).await?,
         "{account} exists"
     );
     Ok(roster(store, account).await?.unwrap_or_default())
@@ -66,7 +66,7 @@ pub async fn there_is_no_roster_without_an_account(
         floor: 0,
         writes,
     };
-    assert!(!store.update_roster(update, WriteFence::NONE).await?);
+    assert!(!store.update_roster(update, WriteFencingToken::NONE).await?);
     assert_eq!(roster(store, &nobody).await?, None);
     account(store, "nobody@montague.example").await?;
     assert_eq!(roster(store, &nobody).await?, Some(Roster::default()));
@@ -211,7 +211,7 @@ pub async fn tombstones_below_the_floor_are_dropped(
         floor: 3,
         writes,
     };
-    assert!(store.update_roster(update, WriteFence::NONE).await?);
+    assert!(store.update_roster(update, WriteFencingToken::NONE).await?);
     let left = vec![
         tombstone("3@a.example", 3),
         tombstone("4@a.example", 4),

@@ -6,7 +6,7 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
-use crate::WriteFence;
+use crate::WriteFencingToken;
 use crate::error::StoreError;
 use crate::roster::Roster;
 
@@ -32,7 +32,7 @@ pub struct SearchTerm {
 
 /// One change to the records of an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RecordWrite {
+pub enum AccountRecordWrite {
     /// Inserts a record, or replaces the one with the same kind and name.
     Put {
         /// The kind of the record to write.
@@ -60,11 +60,11 @@ pub enum RecordWrite {
 
 /// Atomic changes to the records of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecordUpdate {
+pub struct AccountRecordUpdate {
     /// The owner of the records.
     pub account: BareJid,
     /// The record changes, which are applied in this order.
-    pub writes: Vec<RecordWrite>,
+    pub writes: Vec<AccountRecordWrite>,
     /// Quota for all of the account's records, in bytes, including their names. An update that reduces their total size
     /// is always allowed.
     pub limit: u64,
@@ -92,7 +92,7 @@ pub struct StoredAccountState {
 
 /// Reads, updates and searches the records that features store for accounts.
 #[async_trait]
-pub trait RecordStore: Send + Sync {
+pub trait AccountRecordStore: Send + Sync {
     /// Loads a consistent snapshot of the roster and the records of these kinds. `None` if the account does not
     /// exist.
     async fn load_account(
@@ -113,8 +113,8 @@ pub trait RecordStore: Send + Sync {
     /// newer actor has taken over the account. A single-node store ignores `fence`.
     async fn update_data(
         &self,
-        update: RecordUpdate,
-        fence: WriteFence,
+        update: AccountRecordUpdate,
+        fence: WriteFencingToken,
     ) -> Result<RecordUpdateOutcome, StoreError>;
 
     /// Searches the records of a kind across the accounts of `host`. Returns up to `limit`, sorted by localpart.

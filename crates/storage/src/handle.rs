@@ -1,7 +1,7 @@
 //! Opens an account, room or pubsub service (an *entity*) in the store for its *home*: the one actor in the cluster
 //! that may write the entity's data. Opening locks out the entity's earlier homes.
 //!
-//! Each new home of an entity has a higher *epoch* number, which its writes carry as a fencing token ([`WriteFence`]).
+//! Each new home of an entity has a higher *epoch* number, which its writes carry as a fencing token ([`WriteFencingToken`]).
 //! Once a newer home has opened and read the entity, the store rejects writes from older homes, since the newer home
 //! would not see those writes.
 
@@ -15,14 +15,14 @@ use crate::message_log::{
     MessageToStore, StoredMessageId,
 };
 use crate::{
-    AccountDataStore, EntityCreateOutcome, RecordUpdate, RecordUpdateOutcome, RecordWrite,
-    StoreError, StoredAccountState, StoredEntityKind,
+    AccountDataStore, AccountRecordUpdate, AccountRecordWrite, EntityCreateOutcome,
+    RecordUpdateOutcome, StoreError, StoredAccountState, StoredEntityKind,
 };
 
 /// Fencing token of a write: the epoch (generation number) of the actor that owns the account, room or pubsub service.
 /// The store rejects the write if a newer actor has taken over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WriteFence(u64);
+pub struct WriteFencingToken(u64);
 
 /// The store and the message log that together hold all accounts, rooms and pubsub services. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -58,15 +58,15 @@ struct FencedEntityWriterState {
     entities: EntityStorage,
     entity: BareJid,
     kind: StoredEntityKind,
-    fence: WriteFence,
+    fence: WriteFencingToken,
     /// Assigns a message id and the epoch (fencing token) to each appended message. An unclustered server has no epoch
     /// of its own: if a cluster wrote the message log earlier, the server adopts the epoch stored there.
     writer: Mutex<MessageIdAssigner>,
 }
 
-// === impl WriteFence ===
+// === impl WriteFencingToken ===
 
-impl WriteFence {
+impl WriteFencingToken {
     /// No fencing token: the store accepts the write whichever actor owns the data. Used on a single node, and by
     /// writers other than the owning actor.
     pub const NONE: Self = Self(0);
@@ -92,12 +92,12 @@ impl EntityStorage {
     pub async fn open(
         &self,
         entity: &BareJid,
-        fence: WriteFence,
+        fence: WriteFencingToken,
         kinds: &[&'static str],
     ) -> Result<EntityOpenOutcome, StoreError> {
         // Opening a message log creates it, so check first that the address exists. Otherwise a stanza to any made-up
         // address would leave a message log behind.
-        if fence != WriteFence::NONE && !self.store.account_exists(entity).await? {
+        if fence != WriteFencingToken::NONE && !self.store.account_exists(entity).await? {
             return Ok(EntityOpenOutcome::Missing);
         }
         self.read(entity, fence, kinds).await
@@ -106,7 +106,7 @@ impl EntityStorage {
     async fn read(
         &self,
         entity: &BareJid,
-        fence: WriteFence,
+        fence: WriteFencingToken,
         kinds: &[&'static str],
     ) -> Result<EntityOpenOutcome, StoreError> {
         // Read the message log even if the account turns out not to exist, so that existing and missing accounts cause
@@ -139,7 +139,7 @@ impl FencedEntityWriter {
         entities: EntityStorage,
         entity: BareJid,
         kind: StoredEntityKind,
-        fence: WriteFence,
+        fence: WriteFencingToken,
         records: &[&'static str],
     ) -> Result<(Self, Option<StoredAccountState>), StoreError> {
         let opening = match entities.store.entity(&entity).await? {
@@ -199,10 +199,10 @@ impl FencedEntityWriter {
     /// The store fails, or a newer actor has taken over the account, room or pubsub service.
     pub async fn update(
         &self,
-        writes: Vec<RecordWrite>,
+        writes: Vec<AccountRecordWrite>,
         limit: u64,
     ) -> Result<RecordUpdateOutcome, StoreError> {
-        let update = RecordUpdate {
+        let update = AccountRecordUpdate {
             account: self.0.entity.clone(),
             writes,
             limit,
@@ -245,7 +245,9 @@ impl FencedEntityWriter {
                 Some(epoch) if epoch <= own => {
                     return Err(unavailable("the message log has lost its fencing token"));
                 }
-                Some(_) if self.0.fence != WriteFence::NONE => return Err(StoreError::Fenced),
+                Some(_) if self.0.fence != WriteFencingToken::NONE => {
+                    return Err(StoreError::Fenced);
+                }
                 Some(epoch) => self.0.writer.lock().set_epoch(epoch),
             }
         }
@@ -271,7 +273,7 @@ fn unavailable(why: &str) -> StoreError {
 mod tests {
     use super::*;
     use crate::memory::MemoryStore;
-    use crate::message_log::{MemoryMessageLog, RetentionReason, StanzaDedupId};
+    use crate::message_log::{MemoryMessageLog, MessageStoragePurpose, StanzaDedupId};
 
     fn room() -> BareJid {
         BareJid::parse("hall@rooms.example").unwrap()
@@ -286,7 +288,7 @@ mod tests {
 
     async fn open(
         entities: &EntityStorage,
-        fence: WriteFence,
+        fence: WriteFencingToken,
     ) -> Result<FencedEntityWriter, StoreError> {
         Ok(
             FencedEntityWriter::open(entities.clone(), room(), StoredEntityKind::Room, fence, &[])
@@ -302,7 +304,7 @@ mod tests {
             origin: None,
             payload: "<message/>".into(),
             with: room().to_jid(),
-            purpose: RetentionReason::Archive,
+            purpose: MessageStoragePurpose::Archive,
         };
         Ok(handle.append(vec![message]).await?.len())
     }
@@ -310,7 +312,7 @@ mod tests {
     #[tokio::test]
     async fn opening_a_missing_entity_stores_nothing() {
         let entities = entities();
-        open(&entities, WriteFence::at(5)).await.unwrap();
+        open(&entities, WriteFencingToken::at(5)).await.unwrap();
         let logs = entities.log.list_logs("rooms.example", None, 10).await;
         assert_eq!(logs, Ok(Vec::new()));
     }
@@ -318,13 +320,13 @@ mod tests {
     #[tokio::test]
     async fn an_earlier_home_can_neither_open_nor_append_nor_destroy() {
         let entities = entities();
-        let earlier = open(&entities, WriteFence::at(5)).await.unwrap();
+        let earlier = open(&entities, WriteFencingToken::at(5)).await.unwrap();
         earlier.create().await.unwrap();
         assert_eq!(append(&earlier, 1).await, Ok(1));
-        let later = open(&entities, WriteFence::at(6)).await.unwrap();
+        let later = open(&entities, WriteFencingToken::at(6)).await.unwrap();
         assert_eq!(append(&earlier, 2).await, Err(StoreError::Fenced));
         assert_eq!(earlier.destroy().await, Err(StoreError::Fenced));
-        let again = open(&entities, WriteFence::at(5)).await;
+        let again = open(&entities, WriteFencingToken::at(5)).await;
         assert_eq!(again.err(), Some(StoreError::Fenced));
         assert_eq!(append(&later, 2).await, Ok(1));
     }
@@ -334,7 +336,7 @@ mod tests {
         let entities = entities();
         let account = vec![(room(), crate::ScramCredentials::default())];
         entities.store.create_accounts(account).await.unwrap();
-        let refused = open(&entities, WriteFence::at(5)).await.unwrap_err();
+        let refused = open(&entities, WriteFencingToken::at(5)).await.unwrap_err();
         let why = "it is an account, not a room".to_owned();
         assert_eq!(refused, StoreError::Corrupt(why));
     }
@@ -342,21 +344,21 @@ mod tests {
     #[tokio::test]
     async fn a_home_that_missed_a_write_fails_until_it_opens_again() {
         let entities = entities();
-        let stale = open(&entities, WriteFence::NONE).await.unwrap();
+        let stale = open(&entities, WriteFencingToken::NONE).await.unwrap();
         stale.create().await.unwrap();
-        let other = open(&entities, WriteFence::NONE).await.unwrap();
+        let other = open(&entities, WriteFencingToken::NONE).await.unwrap();
         assert_eq!(append(&other, 1).await, Ok(1));
         let refused = append(&stale, 2).await;
         assert!(matches!(refused, Err(StoreError::Unavailable(_))));
-        let again = open(&entities, WriteFence::NONE).await.unwrap();
+        let again = open(&entities, WriteFencingToken::NONE).await.unwrap();
         assert_eq!(append(&again, 2).await, Ok(1));
     }
 
     #[tokio::test]
     async fn only_one_of_two_homes_creates_an_entity() {
         let entities = entities();
-        let earlier = open(&entities, WriteFence::at(5)).await.unwrap();
-        let later = open(&entities, WriteFence::at(6)).await.unwrap();
+        let earlier = open(&entities, WriteFencingToken::at(5)).await.unwrap();
+        let later = open(&entities, WriteFencingToken::at(6)).await.unwrap();
         earlier.create().await.unwrap();
         assert!(
             later.create().await.is_err(),
@@ -367,7 +369,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_destroyed_entity_can_be_created_again_by_the_same_home() {
-        for fence in [WriteFence::NONE, WriteFence::at(5)] {
+        for fence in [WriteFencingToken::NONE, WriteFencingToken::at(5)] {
             let handle = open(&entities(), fence).await.unwrap();
             handle.create().await.unwrap();
             handle.destroy().await.unwrap();
@@ -379,21 +381,21 @@ mod tests {
     #[tokio::test]
     async fn a_node_without_a_cluster_appends_to_the_log_of_a_former_cluster() {
         let entities = entities();
-        let clustered = open(&entities, WriteFence::at(5)).await.unwrap();
+        let clustered = open(&entities, WriteFencingToken::at(5)).await.unwrap();
         clustered.create().await.unwrap();
-        let alone = open(&entities, WriteFence::NONE).await.unwrap();
+        let alone = open(&entities, WriteFencingToken::NONE).await.unwrap();
         assert_eq!(append(&alone, 1).await, Ok(1));
     }
 
     #[tokio::test]
     async fn a_lost_epoch_is_a_failure_of_the_store_and_opening_restores_it() {
         let entities = entities();
-        let handle = open(&entities, WriteFence::at(5)).await.unwrap();
+        let handle = open(&entities, WriteFencingToken::at(5)).await.unwrap();
         handle.create().await.unwrap();
         entities.log.erase(&room()).await.unwrap();
         let refused = append(&handle, 1).await;
         assert!(matches!(refused, Err(StoreError::Unavailable(_))));
-        let again = open(&entities, WriteFence::at(5)).await.unwrap();
+        let again = open(&entities, WriteFencingToken::at(5)).await.unwrap();
         assert_eq!(append(&again, 1).await, Ok(1));
     }
 }

@@ -29,12 +29,12 @@ pub use claims::ClusterBootstrapStore;
 pub use client::{StoredClient, StoredFastToken};
 pub use credentials::{ScramCredentials, ScramHash, ScramKeys};
 pub use data::{
-    AccountRecord, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
-    StoredAccountState,
+    AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountRecordWrite,
+    RecordUpdateOutcome, SearchTerm, StoredAccountState,
 };
 pub use entity::StoredEntityKind;
 pub use error::StoreError;
-pub use handle::{EntityOpenOutcome, EntityStorage, FencedEntityWriter, WriteFence};
+pub use handle::{EntityOpenOutcome, EntityStorage, FencedEntityWriter, WriteFencingToken};
 pub use measured::MeteredStore;
 pub use removal::ExternalAccountData;
 pub use roster::{
@@ -42,6 +42,6 @@ pub use roster::{
 };
 
 /// All storage traits for accounts, rosters and records, as one trait object.
-pub trait AccountDataStore: AccountStore + RosterStore + RecordStore + fmt::Debug {}
+pub trait AccountDataStore: AccountStore + RosterStore + AccountRecordStore + fmt::Debug {}
 
-impl<T: AccountStore + RosterStore + RecordStore + fmt::Debug> AccountDataStore for T {}
+impl<T: AccountStore + RosterStore + AccountRecordStore + fmt::Debug> AccountDataStore for T {}

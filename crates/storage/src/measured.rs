@@ -17,9 +17,9 @@ use crate::message_log::{
 };
 use crate::metrics::{StoreOperationLabel, StoreOperationOutcome};
 use crate::{
-    AccountRecord, AccountStore, ClusterBootstrapStore, EntityCreateOutcome, RecordStore,
-    RecordUpdate, RecordUpdateOutcome, RosterStore, RosterUpdate, ScramCredentials, SearchTerm,
-    StoreError, StoredAccountState, StoredEntityKind, WriteFence,
+    AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountStore, ClusterBootstrapStore,
+    EntityCreateOutcome, RecordUpdateOutcome, RosterStore, RosterUpdate, ScramCredentials,
+    SearchTerm, StoreError, StoredAccountState, StoredEntityKind, WriteFencingToken,
 };
 
 type Result<T> = std::result::Result<T, StoreError>;
@@ -166,7 +166,7 @@ impl<S: AccountStore + ?Sized, B: MetricLabel> AccountStore for MeteredStore<S, 
 
 #[async_trait]
 impl<S: RosterStore + ?Sized, B: MetricLabel> RosterStore for MeteredStore<S, B> {
-    async fn update_roster(&self, update: RosterUpdate, fence: WriteFence) -> Result<bool> {
+    async fn update_roster(&self, update: RosterUpdate, fence: WriteFencingToken) -> Result<bool> {
         self.measure(
             StoreOperationLabel::UpdateRoster,
             self.inner.update_roster(update, fence),
@@ -176,7 +176,7 @@ impl<S: RosterStore + ?Sized, B: MetricLabel> RosterStore for MeteredStore<S, B>
 }
 
 #[async_trait]
-impl<S: RecordStore + ?Sized, B: MetricLabel> RecordStore for MeteredStore<S, B> {
+impl<S: AccountRecordStore + ?Sized, B: MetricLabel> AccountRecordStore for MeteredStore<S, B> {
     async fn load_account(
         &self,
         account: &BareJid,
@@ -204,8 +204,8 @@ impl<S: RecordStore + ?Sized, B: MetricLabel> RecordStore for MeteredStore<S, B>
 
     async fn update_data(
         &self,
-        update: RecordUpdate,
-        fence: WriteFence,
+        update: AccountRecordUpdate,
+        fence: WriteFencingToken,
     ) -> Result<RecordUpdateOutcome> {
         self.measure(
             StoreOperationLabel::UpdateData,

@@ -7,10 +7,10 @@ use prost::Message;
 use rookery_stanza::{BareJid, Condition, StanzaError};
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
-use crate::record::{RecordError, VersionedRecord};
+use crate::record::{RecordDecodeError, VersionedRecord};
 use crate::{
-    AccountDataStore, AccountRecord, RecordUpdate, RecordUpdateOutcome, RecordWrite, StoreError,
-    WriteFence,
+    AccountDataStore, AccountRecord, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome,
+    StoreError, WriteFencingToken,
 };
 
 /// Reads and writes the records of accounts, and enforces the per-account quota.
@@ -98,8 +98,12 @@ impl AccountRecords {
     }
 
     /// Builds a record update that carries the account's quota, without applying the update.
-    pub fn update(&self, account: &BareJid, writes: Vec<RecordWrite>) -> RecordUpdate {
-        RecordUpdate {
+    pub fn update(
+        &self,
+        account: &BareJid,
+        writes: Vec<AccountRecordWrite>,
+    ) -> AccountRecordUpdate {
+        AccountRecordUpdate {
             account: account.clone(),
             writes,
             limit: self.bytes_per_account,
@@ -113,8 +117,8 @@ impl AccountRecords {
     pub async fn write(
         &self,
         account: BareJid,
-        fence: WriteFence,
-        writes: Vec<RecordWrite>,
+        fence: WriteFencingToken,
+        writes: Vec<AccountRecordWrite>,
     ) -> Result<(), StanzaError> {
         let written = self.store.update_data(self.update(&account, writes), fence);
         outcome_to_stanza_result(written.await.map_err(|error| to_stanza_error(&error))?)
@@ -157,10 +161,10 @@ impl VersionedRecord for StoredElement {
         StoredElementProto { xml }.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let StoredElementProto { xml } = StoredElementProto::decode(body)?;
         Element::parse(&xml, &StreamNamespaces::default(), &STORED_XML_LIMITS)
             .map(Self)
-            .map_err(|_| RecordError::Field("it is not a valid XML element"))
+            .map_err(|_| RecordDecodeError::Field("it is not a valid XML element"))
     }
 }

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
-use crate::WriteFence;
+use crate::WriteFencingToken;
 use crate::error::StoreError;
 
 /// Who receives whose presence (RFC 6121 §2.1.2.5).
@@ -98,6 +98,6 @@ pub trait RosterStore: Send + Sync {
     async fn update_roster(
         &self,
         update: RosterUpdate,
-        fence: WriteFence,
+        fence: WriteFencingToken,
     ) -> Result<bool, StoreError>;
 }

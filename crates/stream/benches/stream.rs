@@ -8,7 +8,7 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_stream::{
-    ClientStreamConfig, LoginGrants, OfferedSaslMechanisms, Sasl2InlineFeatures, SaslReply,
+    ClientStreamConfig, OfferedSaslMechanisms, Sasl2InlineFeatures, Sasl2SuccessDetails, SaslReply,
     SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamFeatureProvider, StreamFrame,
     StreamFramer, StreamInput, StreamNegotiation, StreamNegotiationStage, StreamTlsDetails,
     StreamTlsMode,
@@ -85,7 +85,7 @@ fn bound(clock: &Clock) -> StreamNegotiation {
         StreamInput::Sasl(SaslReply::Success {
             data: None,
             jid,
-            grants: LoginGrants::default(),
+            grants: Sasl2SuccessDetails::default(),
         }),
         now,
         &mut effects,

@@ -57,7 +57,7 @@ pub enum SaslReply {
         /// The account, which is the authorization identity.
         jid: BareJid,
         /// Client id, resource and token for a SASL2 client (XEP-0388).
-        grants: LoginGrants,
+        grants: Sasl2SuccessDetails,
     },
     /// The credentials are valid, but the client must first complete a task (XEP-0388 §"Continue").
     Continue {
@@ -81,7 +81,7 @@ pub enum SaslReply {
 
 /// Client id, resource and token that a successful SASL2 authentication grants (XEP-0388).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LoginGrants {
+pub struct Sasl2SuccessDetails {
     /// The client's id within the account, if it sent a user agent id.
     pub client: Option<ClientId>,
     /// A stable resource for the client (XEP-0386 §"Resource identifier generation").

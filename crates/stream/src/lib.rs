@@ -38,7 +38,7 @@ pub use effect::{
 pub use failure::stream_error;
 pub use features::{limits, write_features};
 pub use framing::{FrameOrSkipped, StreamFrame, StreamFramer};
-pub use input::{GrantedFastToken, LoginGrants, SaslReply, StreamInput};
+pub use input::{GrantedFastToken, Sasl2SuccessDetails, SaslReply, StreamInput};
 pub use limit::StreamLimitKind;
 pub use negotiation::{StreamNegotiation, StreamTlsMode};
 pub use offer::SerializedSaslOffer;

@@ -27,7 +27,7 @@ pub struct LabeledMetric<M, L> {
 ///
 /// The first 32 values get their own series; the rest share the value `other`.
 #[derive(Clone, Debug)]
-pub struct MetricsByName<M, L> {
+pub struct MetricWithConfiguredLabel<M, L> {
     families: Arc<HashMap<Box<str>, LabeledMetric<M, L>>>,
     other: LabeledMetric<M, L>,
 }
@@ -139,9 +139,9 @@ impl<A: MetricLabel> GaugeFamily<A> {
     }
 }
 
-// === impl MetricsByName ===
+// === impl MetricWithConfiguredLabel ===
 
-impl<M: MetricHandle, L: MetricLabelSet> MetricsByName<M, L> {
+impl<M: MetricHandle, L: MetricLabelSet> MetricWithConfiguredLabel<M, L> {
     pub(crate) fn new(names: &[&str]) -> Self {
         let named = |name: &&str| (Box::from(*name), LabeledMetric::new());
         Self {

@@ -12,7 +12,7 @@ use prometheus::{Encoder, TextEncoder};
 use crate::family::{
     CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, DurationGaugeFamily,
     GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, LabeledMetric, LabeledSeries,
-    MetricFamilyCollector, MetricsByName,
+    MetricFamilyCollector, MetricWithConfiguredLabel,
 };
 use crate::growing::DynamicLabelMetric;
 use crate::labels::{MetricLabel, MetricLabelSet};
@@ -176,8 +176,8 @@ impl MetricRegistry {
         help: &'static str,
         label: &'static str,
         values: &[&str],
-    ) -> MetricsByName<M, L> {
-        let by_name = MetricsByName::new(values);
+    ) -> MetricWithConfiguredLabel<M, L> {
+        let by_name = MetricWithConfiguredLabel::new(values);
         let mut labels = vec![(label, Vec::new())];
         labels.extend(described::<L>());
         self.add(name, help, labels, by_name.series(label));
@@ -397,7 +397,7 @@ mod tests {
         let registry = MetricRegistry::new();
         let names: Vec<String> = (10..50).map(|number| format!("{number}.example")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let gauges: MetricsByName<Gauge, (Side,)> =
+        let gauges: MetricWithConfiguredLabel<Gauge, (Side,)> =
             registry.by_name("sessions", "Sessions?", "host", &names);
         gauges.of("10.example").of(Side::Near).add(2);
         gauges.of("49.example").of(Side::Far).add(3);

@@ -16,9 +16,9 @@ use rookery_session::stream_management::{
     ResumeRequester, ResumedSessionOrigin, ResumptionId, SmFailure, SmResumeRequest,
 };
 use rookery_session::{
-    ClientInput, ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
-    NonStanzaInputWithIndex, ResumeRefusal, ResumedSession, SessionActor, SessionContext,
-    SessionLocation, SessionTakeoverRequest, SessionToConnection,
+    ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
+    NonStanzaInputWithIndex, NonzaOrRejectedStanza, ResumeRefusal, ResumedSession, SessionActor,
+    SessionContext, SessionLocation, SessionTakeoverRequest, SessionToConnection,
 };
 use rookery_stanza::{BareJid, Condition, Stanza, ns};
 use rookery_xml::Element;
@@ -155,7 +155,7 @@ impl Connection {
                 ToServer::Stanza(stanza) => stanzas.push(stanza),
                 ToServer::Nonza(element) => asides.push(NonStanzaInputWithIndex {
                     stanzas_before: stanzas.len(),
-                    input: ClientInput::Nonza(element),
+                    input: NonzaOrRejectedStanza::Nonza(element),
                 }),
                 _ => {}
             }

@@ -14,12 +14,12 @@ use rookery_delivery::{ExceededLimit, SessionId, SessionKey, StanzaRecoveryMode}
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StoredMessageId};
 use rookery_storage::message_log::{
-    MessageIdDigest, MessageToStore, RetentionReason, StanzaDedupId,
+    MessageIdDigest, MessageStoragePurpose, MessageToStore, StanzaDedupId,
 };
 
 use super::carbons::CarbonSource;
 use super::effect::{
-    AccountEffect, AccountEffects, AccountStep, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation, AccountWrite,
 };
 use super::notifications::is_call;
 use super::session::AccountSession;
@@ -28,7 +28,7 @@ use crate::labels::RoutingOutcome;
 
 /// A message to append to the account's message log, with the action to take once it is durable.
 #[derive(Debug)]
-pub(crate) struct LogAppend {
+pub(crate) struct PendingMessageAppend {
     /// The message, before the account's `<stanza-id/>` (XEP-0359) is added to it.
     stanza: Stanza,
     ingress: StanzaDedupId,
@@ -36,7 +36,7 @@ pub(crate) struct LogAppend {
     received: u64,
     /// The other party of the conversation.
     with: Jid,
-    purpose: RetentionReason,
+    purpose: MessageStoragePurpose,
     treatment: MessageHandling,
     next_action: ActionAfterLogAppend,
 }
@@ -91,9 +91,9 @@ impl DeduplicationIdGenerator {
     }
 }
 
-// === impl LogAppend ===
+// === impl PendingMessageAppend ===
 
-impl LogAppend {
+impl PendingMessageAppend {
     /// Serialises the message as a new entry for the message log.
     pub(crate) fn to_message(&self) -> MessageToStore {
         MessageToStore {
@@ -135,7 +135,7 @@ impl LogAppend {
     ///
     /// The message has had no effect here, so that node handles it again. The deduplication id keeps an inbound message
     /// from being stored twice.
-    pub(super) fn fenced(self, step: &mut AccountStep) {
+    pub(super) fn fenced(self, step: &mut AccountActionsAndWrites) {
         if let ActionAfterLogAppend::SendCarbons = self.next_action {
             // Only an unclustered node forwards a message before storing it, so no other node owns the account. The log
             // rejected an outdated epoch (fencing number). The epoch has just been updated, so retry the append.
@@ -210,7 +210,7 @@ impl Account {
         session: SessionId,
         mut stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         StanzaId::remove_forged(&mut stanza, &self.jid);
         let treatment = self.treatment(&stanza, ConversationSide::Sender, cx);
@@ -227,12 +227,12 @@ impl Account {
                 } else {
                     ActionAfterLogAppend::Forward(session)
                 };
-                step.append_row(LogAppend {
+                step.append_row(PendingMessageAppend {
                     with: to.clone(),
                     stanza,
                     ingress,
                     received: cx.now,
-                    purpose: RetentionReason::Archive,
+                    purpose: MessageStoragePurpose::Archive,
                     treatment,
                     next_action: plan,
                 });
@@ -261,7 +261,7 @@ impl Account {
         stanza: Stanza,
         ingress: Option<StanzaDedupId>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let treatment = self.treatment(&stanza, ConversationSide::Recipient, cx);
         if self.existence != AccountExistence::Stored {
@@ -293,14 +293,14 @@ impl Account {
             // earlier offline messages.
         }
         let routed = (treatment.stored_until_delivered && has_room).then(|| self.resources(&to));
-        let Some(purpose) = RetentionReason::of(treatment.archived, routed) else {
+        let Some(purpose) = MessageStoragePurpose::of(treatment.archived, routed) else {
             return self.deliver_unstored(&to, stanza, treatment, cx, step);
         };
         if is_left && has_room {
             self.owed.count_offline(stanza.size());
         }
         let with = stanza.from.clone().unwrap_or_else(|| self.jid.to_jid());
-        step.append_row(LogAppend {
+        step.append_row(PendingMessageAppend {
             with,
             ingress: ingress.unwrap_or_else(|| self.ingress.next_id()),
             received: cx.now,
@@ -346,7 +346,11 @@ impl Account {
     ///
     /// Only messages delivered live since this node loaded the account count. A crashed node may not have delivered its
     /// messages, and a message whose write timed out has not reached all clients.
-    pub(super) fn has_delivered(&self, append: &LogAppend, row: StoredMessageId) -> bool {
+    pub(super) fn has_delivered(
+        &self,
+        append: &PendingMessageAppend,
+        row: StoredMessageId,
+    ) -> bool {
         let row = Some(row);
         let is_from_others = append.ingress.is_of_content();
         let was_here = row > self.owed.last_at_open && row <= self.owed.last_delivered;
@@ -357,7 +361,11 @@ impl Account {
 
     /// Appends a message again under a new deduplication id. The message log took it for a duplicate, but it is a new
     /// message with the same content as an earlier one.
-    pub(super) fn append_with_new_id(&mut self, mut append: LogAppend, step: &mut AccountStep) {
+    pub(super) fn append_with_new_id(
+        &mut self,
+        mut append: PendingMessageAppend,
+        step: &mut AccountActionsAndWrites,
+    ) {
         append.ingress = self.ingress.next_id();
         step.append_row(append);
     }
@@ -366,13 +374,13 @@ impl Account {
     /// and was resent after a crash.
     pub(super) fn appended(
         &mut self,
-        append: LogAppend,
+        append: PendingMessageAppend,
         row: StoredMessageId,
         is_repeat: bool,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
-        let LogAppend {
+        let PendingMessageAppend {
             stanza,
             ingress,
             purpose,
@@ -447,10 +455,10 @@ fn offline_storage_full() -> StanzaError {
     error.with_text("the recipient is offline and their offline storage is full")
 }
 
-// === impl AccountStep ===
+// === impl AccountActionsAndWrites ===
 
-impl AccountStep {
-    fn append_row(&mut self, append: LogAppend) {
+impl AccountActionsAndWrites {
+    fn append_row(&mut self, append: PendingMessageAppend) {
         self.write(AccountWrite::new(AccountStoreOperation::Append(Box::new(
             append,
         ))));

@@ -9,7 +9,7 @@ use rookery_delivery::SessionId;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Stanza, StoredMessageId, ns};
 
-use super::effect::{AccountEffect, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect};
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
@@ -101,7 +101,7 @@ impl Account {
         id: SessionId,
         state: ClientState,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
             return;

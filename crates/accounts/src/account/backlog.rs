@@ -13,7 +13,7 @@ use rookery_delivery::{SessionDelivery, SessionId, StanzaRecoveryMode};
 use rookery_stanza::{Stanza, StoredMessageId, ns};
 use rookery_storage::message_log::{self, MessageRow};
 
-use super::effect::{AccountEffect, AccountStep, AccountStoreOperation, AccountWrite};
+use super::effect::{AccountActionsAndWrites, AccountEffect, AccountStoreOperation, AccountWrite};
 use super::session::AccountSession;
 use super::unlogged::UnstoredMessageQueue;
 use super::{Account, AccountContext, AccountExistence, durable};
@@ -121,7 +121,7 @@ impl AccountSession {
         &mut self,
         stanza: Stanza,
         row: StoredMessageId,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) -> bool {
         if self.is_held() {
             return false;
@@ -148,7 +148,7 @@ impl AccountSession {
 impl Account {
     /// Starts to read the next page of stored messages for a session that has not received them all. Called after
     /// every input of the account; only one page is read at a time.
-    pub(super) fn read_next_page(&mut self, step: &mut AccountStep) {
+    pub(super) fn read_next_page(&mut self, step: &mut AccountActionsAndWrites) {
         if !self.is_any_behind() {
             return;
         }
@@ -258,7 +258,7 @@ impl Account {
         &mut self,
         rows: Vec<MessageRow>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let Some(session) = self.owed.reading.take() else {
             return;
@@ -290,7 +290,7 @@ impl Account {
         id: SessionId,
         row: MessageRow,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let is_left = self.is_missing(id, &row);
         let Some(session) = self.sessions.get_mut(id) else {
@@ -344,7 +344,7 @@ impl Account {
         session: SessionId,
         row: MessageRow,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let (id, received) = (row.id, row.received);
         let stanza = match durable::read(row.payload) {
@@ -367,7 +367,7 @@ impl Account {
     }
 
     /// Marks a session as having received all stored messages, so that new messages are delivered to it immediately.
-    fn caught_up(&mut self, id: SessionId, step: &mut AccountStep) {
+    fn caught_up(&mut self, id: SessionId, step: &mut AccountActionsAndWrites) {
         if self.owed.offline_recipient == Some(id) {
             self.owed.offline_recipient = None;
             self.owed.reset_if_drained();
@@ -423,7 +423,11 @@ impl Account {
 
     /// Discards the queue of stored messages that an ended session had yet to receive. They become offline messages,
     /// unless another client has confirmed them.
-    pub(super) fn drop_backlog(&mut self, ended: &mut AccountSession, step: &mut AccountStep) {
+    pub(super) fn drop_backlog(
+        &mut self,
+        ended: &mut AccountSession,
+        step: &mut AccountActionsAndWrites,
+    ) {
         if self.owed.offline_recipient == Some(ended.key.id) {
             self.clear_offline_recipient(ended.key.id);
         }
@@ -449,7 +453,10 @@ fn accepts_bare_jid_messages(session: &AccountSession) -> bool {
 }
 
 /// Records as delivered those messages of a discarded backlog that another client of the account has received.
-fn confirm_received_by_others(own: BTreeMap<StoredMessageId, bool>, step: &mut AccountStep) {
+fn confirm_received_by_others(
+    own: BTreeMap<StoredMessageId, bool>,
+    step: &mut AccountActionsAndWrites,
+) {
     let had = own.into_iter().filter(|(_, had)| *had);
     let had: Vec<StoredMessageId> = had.map(|(row, _)| row).collect();
     if !had.is_empty() {

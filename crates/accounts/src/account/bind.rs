@@ -6,7 +6,7 @@ use rookery_delivery::{
 };
 use rookery_stanza::{ClientId, Condition, Jid, StanzaError, StanzaErrorType, ns};
 
-use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::{Account, AccountContext, AccountExistence, ResourceBind};
 use crate::config::BindConflictPolicy;
 
@@ -24,7 +24,7 @@ impl Account {
         &mut self,
         bind: ResourceBind,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let (session, terms) = (bind.session, bind.params);
         // The bind request may be a duplicate, resent after the node that owned the account crashed.
@@ -116,7 +116,7 @@ impl Account {
         jid: Jid,
         terms: BindParams,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         self.end_directed(cx, step);
         if self.sessions.is_empty() {
@@ -214,7 +214,7 @@ impl Account {
         key: &SessionKey,
         undelivered: Vec<SessionDelivery>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let mut ended = self.sessions.remove(key.id);
         let mut returned = undelivered;
@@ -238,7 +238,12 @@ impl Account {
 
     /// Gives a resource that became free to the session that waits for it, unless the account was removed in
     /// the meantime.
-    fn bind_next_pending(&mut self, jid: &Jid, cx: &AccountContext<'_>, step: &mut AccountStep) {
+    fn bind_next_pending(
+        &mut self,
+        jid: &Jid,
+        cx: &AccountContext<'_>,
+        step: &mut AccountActionsAndWrites,
+    ) {
         let Some(at) = self.pending.iter().position(|pending| pending.jid == *jid) else {
             return;
         };
@@ -261,7 +266,7 @@ impl Account {
         why: BatchRejectReason,
         batch: Vec<SessionDelivery>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
             return self.reroute_all(batch, None, cx, step);
@@ -281,7 +286,7 @@ impl Account {
         &mut self,
         id: SessionId,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if let Some(session) = self.sessions.get(id) {
             let key = session.key.clone();

@@ -4,10 +4,10 @@ use rookery_archive::{MessageContentKind, MessageHandling, PushUrgency};
 use rookery_delivery::{BatchRejectReason, SessionId, StanzaRecoveryMode};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, MessageType, Stanza, StanzaType, StoredMessageId, ns};
-use rookery_storage::message_log::RetentionReason;
+use rookery_storage::message_log::MessageStoragePurpose;
 
 use super::carbons::CarbonSource;
-use super::effect::{AccountEffects, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffects};
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 use crate::labels::RoutingOutcome;
@@ -20,7 +20,7 @@ impl Account {
         stanza: Stanza,
         treatment: MessageHandling,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if self.is_any_behind() {
             // Start the delivery of offline messages first, so that this one does not overtake them.
@@ -95,7 +95,7 @@ impl Account {
         &self,
         mut message: Stanza,
         row: StoredMessageId,
-        purpose: &RetentionReason,
+        purpose: &MessageStoragePurpose,
         cx: &AccountContext<'_>,
     ) -> Stanza {
         if purpose.is_archived() || self.host(cx).is_none_or(|host| !host.archive) {
@@ -112,7 +112,7 @@ impl Account {
         stanza: &Stanza,
         row: StoredMessageId,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) -> RoutingOutcome {
         let (mut outcome, mut is_to_come) = (RoutingOutcome::Offline, false);
         for id in to {
@@ -145,7 +145,7 @@ impl Account {
     pub(super) fn deliver_from_log(
         &mut self,
         row: StoredMessageId,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) -> Vec<SessionId> {
         self.release_undelivered(row);
         self.read_next_page(step);
@@ -161,7 +161,7 @@ impl Account {
         &mut self,
         to: &[SessionId],
         stanza: &Stanza,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) -> RoutingOutcome {
         let mut outcome = RoutingOutcome::Offline;
         for id in to {

@@ -7,7 +7,7 @@ use rookery_archive::{ConversationSide, MessageHandling};
 use rookery_delivery::{SessionDelivery, SessionId};
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType};
 
-use super::effect::{AccountEffect, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect};
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
@@ -19,7 +19,7 @@ impl Account {
         id: SessionId,
         waiting: Vec<SessionDelivery>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
             // The session has already ended. Its unconfirmed messages became offline messages, so do nothing.
@@ -52,7 +52,7 @@ impl Account {
         &mut self,
         ended: &AccountSession,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let is_replaced = self.pending.iter().any(|next| next.jid == ended.key.jid);
         if ended.is_detached() && !is_replaced && ended.directed_recipients.iter().any(Jid::is_full)

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::{AccountRecord, RecordUpdate, RecordWrite};
+use rookery_storage::{AccountRecord, AccountRecordUpdate, AccountRecordWrite};
 
-use super::effect::{AccountStep, AccountStoreOperation, AccountWrite};
+use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWrite};
 use super::{Account, AccountContext, CrashedSessionPresence};
 
 /// The store's record kind for directed presence. Each record has an empty value, and is named by the session's
@@ -54,7 +54,7 @@ impl Account {
         session: &Jid,
         to: &Jid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if !self.is_stored() || cx.env.hosts.is_local_domain(to.domain()) {
             return;
@@ -63,7 +63,7 @@ impl Account {
         let name = name(&directed);
         if self.directed.0.insert(directed) {
             let mut writes = self.take_ended(session);
-            writes.push(RecordWrite::Put {
+            writes.push(AccountRecordWrite::Put {
                 kind: DIRECTED,
                 name,
                 value: Vec::new(),
@@ -74,7 +74,7 @@ impl Account {
     }
 
     /// Deletes the directed-presence records of an ended session, after the recipients were sent unavailable presence.
-    pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut AccountStep) {
+    pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut AccountActionsAndWrites) {
         let writes = self.take_ended(session);
         if !writes.is_empty() {
             self.write_directed(writes, step);
@@ -83,7 +83,11 @@ impl Account {
 
     /// Sends unavailable presence for sessions that ended in a crash: those that have directed-presence records in the
     /// store but are no longer bound.
-    pub(super) fn end_directed(&mut self, cx: &AccountContext<'_>, step: &mut AccountStep) {
+    pub(super) fn end_directed(
+        &mut self,
+        cx: &AccountContext<'_>,
+        step: &mut AccountActionsAndWrites,
+    ) {
         let sessions = self.directed.0.iter().map(|(session, _)| session);
         let lost: BTreeSet<&Jid> = sessions
             .filter(|it| self.sessions.at(it).is_none())
@@ -98,7 +102,7 @@ impl Account {
 
     /// Forgets the recipients whose directed presence from this session has ended. Returns the store writes that
     /// delete their records.
-    fn take_ended(&mut self, session: &Jid) -> Vec<RecordWrite> {
+    fn take_ended(&mut self, session: &Jid) -> Vec<AccountRecordWrite> {
         let shared = self
             .sessions
             .at(session)
@@ -109,16 +113,16 @@ impl Account {
             let stays = from != session || shared.is_some_and(|it| it.contains(to));
             if !stays {
                 let (kind, name) = (DIRECTED, name(directed));
-                writes.push(RecordWrite::Remove { kind, name });
+                writes.push(AccountRecordWrite::Remove { kind, name });
             }
             stays
         });
         writes
     }
 
-    fn write_directed(&self, writes: Vec<RecordWrite>, step: &mut AccountStep) {
+    fn write_directed(&self, writes: Vec<AccountRecordWrite>, step: &mut AccountActionsAndWrites) {
         step.write(AccountWrite::new(AccountStoreOperation::Data(
-            RecordUpdate {
+            AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes,
                 // These records are exempt from the storage quota, because a session's recipients are limited.

@@ -5,7 +5,7 @@ use rookery_extension::IqAnswerWithActions;
 use rookery_stanza::{Stanza, StanzaParseError, StoredMessageId};
 use rookery_storage::message_log::MessageRow;
 
-use super::effect::{AccountEffects, AccountStep, AccountStoreOperation, AccountWrite};
+use super::effect::{AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWrite};
 use super::log_summary::MessageLogSummary;
 use super::{Account, AccountContext};
 
@@ -39,7 +39,7 @@ impl Account {
         write: AccountWrite,
         answer: StoreResult,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let AccountWrite {
             change,
@@ -101,10 +101,10 @@ impl Account {
     /// Treats every write of a step as failed because the store is unavailable, and returns the resulting actions.
     pub(crate) fn fail_writes(
         &mut self,
-        asked: AccountStep,
+        asked: AccountActionsAndWrites,
         cx: &AccountContext<'_>,
     ) -> AccountEffects {
-        let mut step = AccountStep {
+        let mut step = AccountActionsAndWrites {
             effects: asked.effects,
             writes: Vec::new(),
             redo: None,
@@ -118,7 +118,7 @@ impl Account {
     }
 }
 
-impl AccountStep {
+impl AccountActionsAndWrites {
     /// Adds actions that are performed once all store writes added so far have finished.
     pub fn append(&mut self, mut effects: AccountEffects) {
         self.next_effects().0.append(&mut effects.0);

@@ -10,10 +10,10 @@ use rookery_extension::{IqAnswerWithActions, ResultMessageStream};
 use rookery_stanza::payload::archive::ArchiveMetadata;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StanzaType, StoredMessageId};
 use rookery_storage::message_log::StanzaDedupId;
-use rookery_storage::{RecordUpdate, RosterUpdate};
+use rookery_storage::{AccountRecordUpdate, RosterUpdate};
 use rookery_xml::Element;
 
-use super::appending::LogAppend;
+use super::appending::PendingMessageAppend;
 use super::input::AccountInput;
 use super::offline::OfflineMessagesRequest;
 use crate::labels::{RoutingOutcome as Counted, SessionStateLabel};
@@ -113,11 +113,11 @@ pub(crate) enum AccountStoreOperation {
     /// Change the roster.
     Roster(RosterUpdate),
     /// Update the records that features keep for the account.
-    Data(RecordUpdate),
+    Data(AccountRecordUpdate),
     /// Run the handler of an IQ request that needs the store.
     FeatureRequest(FeatureRequest),
     /// Append a message to the account's message log.
-    Append(Box<LogAppend>),
+    Append(Box<PendingMessageAppend>),
     /// Read a page of stored messages that no client has confirmed, starting after this id.
     Read(Option<StoredMessageId>),
     /// Wait until the message log has recorded all messages that clients have confirmed so far.
@@ -139,7 +139,7 @@ pub(crate) struct FeatureRequest {
 /// The result of handling one input of an account: actions to perform at once, and store writes with the actions that
 /// must wait for them.
 #[derive(Debug, Default)]
-pub struct AccountStep {
+pub struct AccountActionsAndWrites {
     /// The actions that wait for none of this step's writes.
     pub effects: AccountEffects,
     /// The store writes in order, each with the actions that follow it.
@@ -277,9 +277,9 @@ impl AccountStoreOperation {
     }
 }
 
-// === impl AccountStep ===
+// === impl AccountActionsAndWrites ===
 
-impl AccountStep {
+impl AccountActionsAndWrites {
     /// Returns the list to which new actions are added. They are performed after all store writes added so far.
     pub fn next_effects(&mut self) -> &mut AccountEffects {
         match self.writes.last_mut() {
@@ -294,7 +294,7 @@ impl AccountStep {
     }
 }
 
-impl rookery_homes::ScheduledStep for AccountStep {
+impl rookery_homes::ScheduledStep for AccountActionsAndWrites {
     fn has_writes(&self) -> bool {
         !self.writes.is_empty()
     }
@@ -357,7 +357,7 @@ impl AccountEffect {
     }
 }
 
-impl AccountStep {
+impl AccountActionsAndWrites {
     /// How many messages these actions and store writes add to the in-flight messages metric until they are done.
     pub fn messages(&self) -> i64 {
         let of =

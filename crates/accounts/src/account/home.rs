@@ -9,7 +9,7 @@ use rookery_homes::HomeScheduler;
 use rookery_storage::StoredAccountState;
 use rookery_storage::message_log::MessageLogEndSummary;
 
-use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::subscription::removed_contacts;
 use super::{
     Account, AccountContext, AccountInput, InputOrigin, InputQueue, QueuedInput, StoreJobResults,
@@ -17,15 +17,15 @@ use super::{
 };
 
 /// An account's actions that wait for store writes, grouped by the input that caused them, with that input's origin.
-pub type StepsAwaitingStore = Vec<(AccountStep, InputOrigin)>;
+pub type StepsAwaitingStore = Vec<(AccountActionsAndWrites, InputOrigin)>;
 
 /// A batch of an account's inputs that are handled together.
-pub type AccountInputBatch = rookery_homes::HomeInputBatch<(AccountStep, InputOrigin)>;
+pub type AccountInputBatch = rookery_homes::HomeInputBatch<(AccountActionsAndWrites, InputOrigin)>;
 /// What to do after a batch of an account's inputs, such as starting a store write or loading the account.
-pub type AccountNextAction = rookery_homes::SchedulerAction<(AccountStep, InputOrigin)>;
+pub type AccountNextAction = rookery_homes::SchedulerAction<(AccountActionsAndWrites, InputOrigin)>;
 /// A finished batch of an account's store reads and writes, with its results.
 pub type FinishedAccountJob =
-    rookery_homes::FinishedJob<(AccountStep, InputOrigin), StoreJobResults>;
+    rookery_homes::FinishedJob<(AccountActionsAndWrites, InputOrigin), StoreJobResults>;
 
 /// An account with its queued inputs and pending writes.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub struct AccountHome {
     /// The inputs that the account has not handled yet.
     pub queue: InputQueue,
     /// Tracks whether the account is loaded and still owned by this node, and its pending store writes.
-    pub scheduler: HomeScheduler<(AccountStep, InputOrigin), StoreJobResults>,
+    pub scheduler: HomeScheduler<(AccountActionsAndWrites, InputOrigin), StoreJobResults>,
 }
 
 /// The account's state machine has panicked.
@@ -44,7 +44,7 @@ pub struct AccountPanic;
 
 /// The work that an account has left to do after a batch of its store operations has finished.
 #[derive(Debug)]
-pub struct StoreJobContinuation {
+pub struct AccountWorkAfterStoreJob {
     /// The actions and further writes that follow from the store's results.
     pub steps: StepsAwaitingStore,
     /// The actions and writes that need another store job. The writes of `steps` are queued after them.
@@ -114,7 +114,7 @@ impl AccountHome {
                 self.queue.push_back((input, cause));
                 continue;
             }
-            let mut step = AccountStep::default();
+            let mut step = AccountActionsAndWrites::default();
             if catch_panic(|| self.account.handle(input, cx, &mut step)) {
                 handled.push((self.account.fail_writes(step, cx), cause));
             }
@@ -194,7 +194,7 @@ impl AccountHome {
         input: AccountInput,
         cause: &InputOrigin,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) -> Result<(), AccountPanic> {
         let may_be_fenced = !cx.is_only_home && turn.is_waiting();
         let redo = may_be_fenced.then(|| input.clone_if_stanza()).flatten();
@@ -212,7 +212,7 @@ impl AccountHome {
     pub fn hold(
         &mut self,
         turn: &mut AccountInputBatch,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
         cause: &InputOrigin,
     ) {
         let (mut effects, redo) = (AccountEffects::default(), step.redo.take());
@@ -228,7 +228,7 @@ impl AccountHome {
         }
         if !step.writes.is_empty() || !effects.0.is_empty() {
             let writes = std::mem::take(&mut step.writes);
-            let held = AccountStep {
+            let held = AccountActionsAndWrites {
                 effects,
                 writes,
                 redo,
@@ -255,7 +255,7 @@ impl AccountHome {
         &mut self,
         done: FinishedAccountJob,
         cx: &AccountContext<'_>,
-    ) -> StoreJobContinuation {
+    ) -> AccountWorkAfterStoreJob {
         let FinishedAccountJob {
             steps,
             answer: mut answers,
@@ -272,7 +272,7 @@ impl AccountHome {
         }
         let (mut next, mut is_broken) = (StepsAwaitingStore::with_capacity(steps.len()), false);
         for (step, cause) in steps {
-            let mut then = AccountStep::default();
+            let mut then = AccountActionsAndWrites::default();
             then.append(step.effects);
             then.redo = step.redo;
             for (write, after) in step.writes {
@@ -290,7 +290,7 @@ impl AccountHome {
                 }
             }
         }
-        StoreJobContinuation {
+        AccountWorkAfterStoreJob {
             steps: next,
             turn: AccountInputBatch::closed(retries),
             has_panicked: is_broken,
@@ -308,7 +308,7 @@ impl AccountHome {
 ///
 /// These are delivery confirmations, which later reads must see, and outgoing messages. The messages do wait if an
 /// earlier step also `sends` a stanza.
-fn take_unordered(step: &mut AccountStep, mut sends: bool) -> Vec<AccountEffect> {
+fn take_unordered(step: &mut AccountActionsAndWrites, mut sends: bool) -> Vec<AccountEffect> {
     let passes = |effect: &mut AccountEffect| match effect {
         AccountEffect::Confirm(_) => true,
         AccountEffect::Accepted | AccountEffect::Forward(..) => !sends,
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn only_confirmations_bypass_pending_writes() {
-        let mut step = AccountStep::default();
+        let mut step = AccountActionsAndWrites::default();
         step.next_effects()
             .push(AccountEffect::Forget(SessionId(1)));
         let rows = vec![StoredMessageId::from_halves(1, 1)];

@@ -4,7 +4,7 @@
 
 use rookery_stanza::{Condition, Jid, Stanza, StanzaType};
 
-use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::outbound::reject_unhandled;
 use super::{Account, AccountContext};
 use crate::labels::RoutingOutcome;
@@ -15,7 +15,7 @@ impl Account {
         &self,
         stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let StanzaType::Iq(kind) = stanza.kind else {
             return match self.send_for(&stanza, cx, step.next_effects()) {

@@ -4,7 +4,7 @@ use rookery_extension::FilterVerdict;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType};
 use rookery_storage::message_log::StanzaDedupId;
 
-use super::effect::AccountStep;
+use super::effect::AccountActionsAndWrites;
 use super::input::{is_departure, is_from_foreign_client};
 use super::subscription::removed_contact;
 use super::{Account, AccountContext};
@@ -20,7 +20,12 @@ impl Account {
 
     /// Passes presence and IQ results from a subscriber on another server to the features, so that they learn its
     /// client's capabilities.
-    fn follow_contact(&mut self, stanza: &Stanza, cx: &AccountContext<'_>, step: &mut AccountStep) {
+    fn follow_contact(
+        &mut self,
+        stanza: &Stanza,
+        cx: &AccountContext<'_>,
+        step: &mut AccountActionsAndWrites,
+    ) {
         let is_of_interest = matches!(
             stanza.kind,
             StanzaType::Presence(PresenceType::Available | PresenceType::Unavailable)
@@ -47,7 +52,7 @@ impl Account {
         mut stanza: Stanza,
         ingress: Option<StanzaDedupId>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if self.jid.local().is_none() {
             return self.received_at_host(stanza, cx, step);

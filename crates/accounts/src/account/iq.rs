@@ -9,7 +9,7 @@ use rookery_extension::{
 };
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaType, ns};
 
-use super::effect::{AccountEffect, AccountEffects, AccountStep, AccountWrite};
+use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWrite};
 use super::{Account, AccountContext};
 use crate::config::StrangerIqPolicy;
 
@@ -20,7 +20,7 @@ impl Account {
         stanza: Stanza,
         kind: IqType,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         match &stanza.to {
             Some(to) if to.is_full() => self.iq_to_full(stanza, kind, cx, step.next_effects()),
@@ -69,7 +69,7 @@ impl Account {
         &mut self,
         stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if is_roster(&stanza) && self.exists() {
             return self.roster_request(stanza, cx, step);
@@ -90,7 +90,7 @@ impl Account {
         request: Stanza,
         answer: IqAnswer,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         match answer {
             IqAnswer::Results(mut results) => {
@@ -110,7 +110,7 @@ impl Account {
         request: Stanza,
         host: &Arc<VirtualHost>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let answer = query_features(&request, &IqAddressee::Host, host, self.view(cx), cx);
         reply(request, answer, step);
@@ -166,7 +166,7 @@ fn query_features(
 }
 
 /// Sends or schedules a feature's answer to an IQ request, in the cases that are the same for hosts and accounts.
-fn reply(request: Stanza, answer: IqAnswer, step: &mut AccountStep) {
+fn reply(request: Stanza, answer: IqAnswer, step: &mut AccountActionsAndWrites) {
     match answer {
         IqAnswer::Now(result) => step.next_effects().answer(request, result),
         IqAnswer::Later(future) => step

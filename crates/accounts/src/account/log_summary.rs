@@ -8,7 +8,7 @@ use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::StoredMessageId;
 use rookery_storage::message_log::{ArchiveIdRange, MessageLogEndSummary, MessageRowHeader};
 
-use super::effect::{AccountStep, AccountStoreOperation, AccountWrite};
+use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWrite};
 use super::session::AccountSession;
 use super::{Account, AccountContext, AccountExistence};
 
@@ -21,9 +21,9 @@ pub(crate) struct MessageLogSummary {
     pub(crate) owed: Vec<MessageRowHeader>,
 }
 
-// === impl AccountStep ===
+// === impl AccountActionsAndWrites ===
 
-impl AccountStep {
+impl AccountActionsAndWrites {
     /// Summarises the message log, and then answers the bind request. If the read fails, the bind still succeeds and
     /// all offline messages stay pending.
     pub(super) fn summarize_log(&mut self, session: SessionKey) {
@@ -48,7 +48,7 @@ impl Account {
         &mut self,
         session: SessionKey,
         survey: MessageLogSummary,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let MessageLogSummary { span, owed } = survey;
         if !self.sessions.iter().any(AccountSession::is_behind) {

@@ -5,7 +5,7 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, MessageType, Stanza};
 use rookery_storage::message_log::StanzaDedupId;
 
-use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
@@ -27,7 +27,7 @@ impl Account {
         kind: MessageType,
         ingress: Option<StanzaDedupId>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if !self.exists() {
             return no_such_user(stanza, kind, step.next_effects());

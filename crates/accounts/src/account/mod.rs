@@ -1,6 +1,6 @@
 //! The state machine of one account. It handles all stanzas from and to the account, in one order.
 //!
-//! [`Account`] does no I/O. [`Account::handle`] turns an input into an [`AccountStep`], in which every action waits
+//! [`Account`] does no I/O. [`Account::handle`] turns an input into an [`AccountActionsAndWrites`], in which every action waits
 //! until the writes that it depends on are durable. [`AccountHome`] runs it on the node that owns the account.
 //!
 //! * `outbound`: stanzas from the account's clients (RFC 6120 §10.3, RFC 6121 §4.6.3);
@@ -65,15 +65,17 @@ use rookery_storage::message_log::{MessageIdAssigner, MessageLogEndSummary};
 
 pub use answers::StoreJobResults;
 pub use appending::DeduplicationIdGenerator;
-pub(crate) use appending::LogAppend;
+pub(crate) use appending::PendingMessageAppend;
 pub(crate) use backlog::PAGE_ROWS;
 pub(crate) use directed::DIRECTED;
 pub(crate) use durable::StoreResult;
 pub(crate) use effect::AccountStoreOperation;
-pub use effect::{AccountEffect, AccountEffects, AccountStep, AccountWrite, IqResult, messages};
+pub use effect::{
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWrite, IqResult, messages,
+};
 pub use home::{
-    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, FinishedAccountJob,
-    StepsAwaitingStore, StoreJobContinuation,
+    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, AccountWorkAfterStoreJob,
+    FinishedAccountJob, StepsAwaitingStore,
 };
 pub use input::{AccountInput, CrashedSessionPresence, ResourceBind};
 pub use inputs::{InputOrigin, InputQueue, QueuedInput};
@@ -247,7 +249,12 @@ impl Account {
     }
 
     /// Handles one input, and adds the resulting store writes and actions to `step`.
-    pub fn handle(&mut self, input: AccountInput, cx: &AccountContext<'_>, step: &mut AccountStep) {
+    pub fn handle(
+        &mut self,
+        input: AccountInput,
+        cx: &AccountContext<'_>,
+        step: &mut AccountActionsAndWrites,
+    ) {
         #[cfg(test)]
         tests::mistake(&input);
         match input {

@@ -9,7 +9,7 @@ use rookery_stanza::{
 };
 use smallvec::SmallVec;
 
-use super::effect::AccountStep;
+use super::effect::AccountActionsAndWrites;
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
@@ -26,7 +26,7 @@ impl Account {
         &mut self,
         messages: &[(Stanza, Option<StoredMessageId>)],
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let (quiet, readable): (SmallVec<[_; 1]>, SmallVec<[_; 1]>) =
             messages.iter().partition(|(stanza, _)| is_quiet(stanza));
@@ -76,7 +76,11 @@ impl Account {
 
     /// Requests the push notifications that were skipped because a session in active use was about to deliver the
     /// messages. Called when a session has ended or lost its connection.
-    pub(super) fn notify_of_expected(&mut self, cx: &AccountContext<'_>, step: &mut AccountStep) {
+    pub(super) fn notify_of_expected(
+        &mut self,
+        cx: &AccountContext<'_>,
+        step: &mut AccountActionsAndWrites,
+    ) {
         let expected = std::mem::take(&mut self.owed.expected);
         if !expected.is_empty() {
             self.report_pending(&expected.into_iter().rev().collect::<Vec<_>>(), cx, step);
@@ -120,7 +124,7 @@ impl Account {
         from: &Jid,
         id: &str,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let error = match stanza.kind {
             StanzaType::Iq(IqType::Result) => None,

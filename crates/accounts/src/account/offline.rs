@@ -9,7 +9,7 @@ use rookery_extension::OfflineMessagesCallback;
 use rookery_stanza::{Condition, Stanza};
 use rookery_storage::message_log::MessageRowHeader;
 
-use super::effect::{AccountStep, AccountStoreOperation, AccountWrite};
+use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWrite};
 use super::{Account, AccountContext};
 
 /// A request about offline messages, with the function that answers it from their list.
@@ -18,9 +18,9 @@ pub(crate) struct OfflineMessagesRequest {
     answer: OfflineMessagesCallback,
 }
 
-// === impl AccountStep ===
+// === impl AccountActionsAndWrites ===
 
-impl AccountStep {
+impl AccountActionsAndWrites {
     /// Lists the unconfirmed stored messages, so that the request can be answered from that list.
     pub(super) fn list_offline(&mut self, request: Stanza, answer: OfflineMessagesCallback) {
         let write = AccountWrite::new(AccountStoreOperation::Offline(OfflineMessagesRequest {
@@ -40,7 +40,7 @@ impl Account {
         OfflineMessagesRequest { request, answer }: OfflineMessagesRequest,
         mut owed: Vec<MessageRowHeader>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         owed.retain(|row| !self.sessions.have_row(row.id) && !self.owed.is_unpersisted(row.id));
         self.apply_answer(*request, answer(owed), cx, step);

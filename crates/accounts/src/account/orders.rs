@@ -6,11 +6,11 @@ use rookery_extension::{
     AccountView, FeatureAction, FilterVerdict, IqAnswerWithActions, IqToClient,
 };
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaError, StanzaType, ns};
-use rookery_storage::WriteFence;
+use rookery_storage::WriteFencingToken;
 use rookery_xml::Element;
 
 use super::effect::{
-    AccountEffect, AccountEffects, AccountStep, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation, AccountWrite,
 };
 use super::session::AccountSession;
 use super::{Account, AccountContext};
@@ -20,7 +20,7 @@ impl Account {
     pub(super) fn view(&self, cx: &AccountContext<'_>) -> AccountView<'_> {
         AccountView {
             jid: &self.jid,
-            fence: WriteFence::at(self.epoch()),
+            fence: WriteFencingToken::at(self.epoch()),
             feature_state: &self.feature_state,
             roster: &self.roster,
             sessions: &self.sessions,
@@ -30,7 +30,12 @@ impl Account {
     }
 
     /// Sends a feature's stanza. A subscription request is handled as if a client had sent it.
-    fn send(&mut self, stanza: Stanza, cx: &AccountContext<'_>, step: &mut AccountStep) {
+    fn send(
+        &mut self,
+        stanza: Stanza,
+        cx: &AccountContext<'_>,
+        step: &mut AccountActionsAndWrites,
+    ) {
         match (stanza.kind, stanza.to.clone()) {
             (_, Some(to)) if !self.may_send_to(&to, cx) => return,
             (StanzaType::Presence(kind @ PresenceType::Subscribe), Some(to)) => {
@@ -59,7 +64,7 @@ impl Account {
         request: Stanza,
         outcome: IqAnswerWithActions,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let from = request.from.clone();
         let IqAnswerWithActions {
@@ -84,7 +89,7 @@ impl Account {
         orders: Vec<FeatureAction>,
         asker: Option<&Jid>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         for order in orders {
             match order {
@@ -199,7 +204,7 @@ impl Account {
         &mut self,
         stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         step.next_effects().ignore(&stanza);
         let (Some(from), Some(id)) = (&stanza.from, &stanza.id) else {

@@ -7,7 +7,7 @@ use rookery_extension::{FilterVerdict, VirtualHost};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType, ns};
 
-use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::{Account, AccountContext, iq};
 use crate::decide::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
@@ -19,7 +19,7 @@ impl Account {
         session: &SessionKey,
         mut stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         match stanza.kind {
             StanzaType::Message(_) => {
@@ -44,7 +44,7 @@ impl Account {
         session: &SessionKey,
         mut stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let verdict = match self.federation_error(&stanza, cx) {
             Some(error) => FilterVerdict::Refuse(error),
@@ -67,7 +67,7 @@ impl Account {
         session: &SessionKey,
         stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let Some(to) = stanza.to.clone() else {
             return self.sent_without_to(session, stanza, cx, step);
@@ -86,7 +86,7 @@ impl Account {
         session: &SessionKey,
         mut stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         match stanza.kind {
             StanzaType::Message(_) => {
@@ -105,7 +105,7 @@ impl Account {
         stanza: Stanza,
         to: &Jid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         match stanza.kind {
             StanzaType::Message(_) => {
@@ -168,7 +168,7 @@ impl Account {
         stanza: Stanza,
         to: &Jid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if !cx.env.hosts.is_local_domain(to.domain()) {
             let orders = cx.env.features.on_send_to_remote(&stanza, self.view(cx));
@@ -189,7 +189,7 @@ impl Account {
         stanza: Stanza,
         to: &Jid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if self.is_own(to) {
             self.received(stanza, None, cx, step);
@@ -206,7 +206,7 @@ impl Account {
         stanza: Stanza,
         host: &Arc<VirtualHost>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if let StanzaType::Iq(kind) = stanza.kind {
             let is_host = stanza.to.as_ref().is_some_and(Jid::is_bare);
@@ -238,7 +238,7 @@ impl Account {
         session: &SessionKey,
         copy: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let copy = copy.with_from(session.jid.clone());
         if let StanzaType::Message(_) = copy.kind {
@@ -260,7 +260,7 @@ impl Account {
         stanza: Stanza,
         to: &Jid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if let StanzaType::Presence(
             kind @ (PresenceType::Subscribed

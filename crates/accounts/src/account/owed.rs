@@ -9,11 +9,11 @@ use rookery_delivery::SessionId;
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::message_log::{MessageLogEndSummary, MessageRow};
 
-use super::effect::{AccountEffect, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect};
 use super::session::AccountSession;
 use super::sessions::AccountSessions;
 use super::{Account, durable, notifications};
-use crate::config::OfflineLimit;
+use crate::config::OfflineStorageLimits;
 use crate::labels::SessionStateLabel;
 
 /// How many stored messages without readable content, such as receipts, are tracked to keep them out of the unread
@@ -194,7 +194,7 @@ impl OfflineMessageState {
     }
 
     /// Whether one more offline message of this size fits within the account's offline storage limits.
-    pub(super) fn has_room(&self, size: usize, limit: OfflineLimit) -> bool {
+    pub(super) fn has_room(&self, size: usize, limit: OfflineStorageLimits) -> bool {
         let bytes = self.bytes.saturating_add(size as u64);
         self.rows < limit.messages as u64 && bytes <= limit.bytes
     }
@@ -301,7 +301,11 @@ impl Account {
     }
 
     /// Turns the unconfirmed messages and the backlog of an ended session into offline messages.
-    pub(super) fn release_rows(&mut self, ended: &mut AccountSession, step: &mut AccountStep) {
+    pub(super) fn release_rows(
+        &mut self,
+        ended: &mut AccountSession,
+        step: &mut AccountActionsAndWrites,
+    ) {
         self.drop_backlog(ended, step);
         for row in ended.unconfirmed.iter() {
             if !self.sessions.have_row(row) {
@@ -341,7 +345,11 @@ impl Account {
     }
 
     /// Handles a client's confirmation that it received these stored messages, so that they are not delivered again.
-    pub(super) fn confirmed(&mut self, mut rows: Vec<StoredMessageId>, step: &mut AccountStep) {
+    pub(super) fn confirmed(
+        &mut self,
+        mut rows: Vec<StoredMessageId>,
+        step: &mut AccountActionsAndWrites,
+    ) {
         for row in &rows {
             self.owed.quiet.remove(row);
             self.owed.senders.remove(row);

@@ -7,7 +7,7 @@ use rookery_extension::{FeatureStateMap, PresenceEvent, SessionView};
 use rookery_stanza::payload::room_status;
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaType, ns};
 
-use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::session::AccountSession;
 use super::{Account, AccountContext, CrashedSessionPresence};
 use crate::labels::RoutingOutcome;
@@ -43,7 +43,7 @@ impl Account {
         stanza: Stanza,
         kind: PresenceType,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         match kind {
             PresenceType::Available => self.available(session, stanza, cx, step),
@@ -65,7 +65,7 @@ impl Account {
         key: &SessionKey,
         stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let Ok(priority) = priority(&stanza) else {
             return step.next_effects().bounce(stanza, Condition::BadRequest);
@@ -124,7 +124,7 @@ impl Account {
         key: &SessionKey,
         stanza: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let Some(session) = self.sessions.get_mut(key.id) else {
             return;
@@ -144,7 +144,7 @@ impl Account {
         &mut self,
         session: &mut AccountSession,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let stanza = Stanza::presence(PresenceType::Unavailable);
         let mut ended = UnavailableSessionState::of(session);
@@ -180,7 +180,7 @@ impl Account {
         &mut self,
         sessions: Vec<CrashedSessionPresence>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         for CrashedSessionPresence {
             jid,
@@ -215,7 +215,7 @@ impl Account {
         &mut self,
         jid: Jid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let fallen = CrashedSessionPresence {
             jid,
@@ -233,7 +233,7 @@ impl Account {
         stanza: Stanza,
         ended: UnavailableSessionState,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let mut shared = ended.directed_recipients;
         if ended.was_available {
@@ -311,7 +311,7 @@ impl Account {
         stanza: &Stanza,
         initial: bool,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let event = PresenceEvent {
             session,

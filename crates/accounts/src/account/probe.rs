@@ -2,7 +2,7 @@
 
 use rookery_stanza::{Jid, PresenceType, Stanza};
 
-use super::effect::{AccountEffects, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffects};
 use super::{Account, AccountContext};
 use crate::labels::RoutingOutcome;
 
@@ -25,7 +25,7 @@ impl Account {
         &mut self,
         stanza: &Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let is_plain = stanza.names().is_empty() || !self.exists();
         let asked = || cx.env.features.on_probe(stanza, self.view(cx));

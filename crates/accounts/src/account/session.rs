@@ -58,7 +58,7 @@ pub(crate) struct AccountSession {
     /// there, or the move is cancelled.
     pub(super) suspended: bool,
     /// The session's feature state. Allocated on first use, because few sessions have any.
-    pub(super) features: Option<Box<SessionFeatures>>,
+    pub(super) features: Option<Box<SessionFeatureState>>,
     /// The id of the newest entry in the message log when the session was bound. Only later entries can have been
     /// routed to this session.
     pub(super) after: Option<StoredMessageId>,
@@ -77,7 +77,7 @@ pub(super) struct ClosingSessionDeliveries {
 
 /// Per-session data of the features: subscriptions to IQ pushes, unanswered queries to the client, and other state.
 #[derive(Debug, Default)]
-pub(crate) struct SessionFeatures {
+pub(crate) struct SessionFeatureState {
     /// The topics, such as carbons or block list changes, for which the session has asked to be sent updates.
     pub(super) topics: Vec<Cow<'static, str>>,
     /// The IQ queries that the client has not answered: each IQ id, with the tag by which a feature knows its query.
@@ -260,7 +260,7 @@ impl AccountSession {
     }
 
     /// The session's feature state, created on first use.
-    pub(crate) fn features(&mut self) -> &mut SessionFeatures {
+    pub(crate) fn features(&mut self) -> &mut SessionFeatureState {
         self.features.get_or_insert_default()
     }
 
@@ -319,9 +319,9 @@ impl ClosingSessionDeliveries {
     }
 }
 
-// === impl SessionFeatures ===
+// === impl SessionFeatureState ===
 
-impl SessionFeatures {
+impl SessionFeatureState {
     /// Subscribes the session to pushes about a topic.
     pub(crate) fn follow(&mut self, topic: impl Into<Cow<'static, str>>) {
         let topic = topic.into();

@@ -4,7 +4,7 @@ use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
 
-use super::effect::{AccountEffect, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect};
 use super::session::{AccountSession, refuse_request};
 use super::{Account, AccountContext};
 use crate::labels::RoutingOutcome;
@@ -16,7 +16,7 @@ impl Account {
         returned: Vec<SessionDelivery>,
         ended: Option<&AccountSession>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         // Skip a stored message that the client of another session has confirmed in the meantime.
         let is_owed = |row: &StoredMessageId| ended.is_none_or(|it| it.unconfirmed.contains(*row));
@@ -41,7 +41,7 @@ impl Account {
         delivery: SessionDelivery,
         ended: Option<&AccountSession>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let stanza = delivery.stanza;
         match delivery.custody {
@@ -71,7 +71,7 @@ impl Account {
         kind: MessageType,
         ended: Option<&AccountSession>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let to_bare = stanza.to.as_ref().is_some_and(Jid::is_bare);
         if to_bare && ended.is_some_and(|ended| self.sessions.cover(ended)) {

@@ -14,7 +14,8 @@ use rookery_stanza::payload::archive::MamQuery;
 use rookery_stanza::payload::result_set::PagePosition;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageRow, PageStart, StoredMessageId,
+    ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageRow,
+    StoredMessageId,
 };
 
 pub use results::{ArchiveResults, metadata};
@@ -246,7 +247,7 @@ impl ArchiveQuery {
             let mut ids: Vec<StoredMessageId> = rows.into_iter().map(|row| row.id).collect();
             // The store may return only the first of these ids, to limit the size of a read. When paging backwards,
             // ask for the newest first, so that the older ones are left for the next page.
-            if named.page.end == PageStart::Newest {
+            if named.page.end == ArchivePageDirection::Newest {
                 ids.reverse();
             }
             (
@@ -270,8 +271,10 @@ fn page_query(
     limits: &ArchiveQueryLimits,
 ) -> Result<ArchivePageQuery, StanzaError> {
     let end = match query.page.position {
-        PagePosition::First | PagePosition::After(_) | PagePosition::Index(0) => PageStart::Oldest,
-        PagePosition::Before(_) | PagePosition::Last => PageStart::Newest,
+        PagePosition::First | PagePosition::After(_) | PagePosition::Index(0) => {
+            ArchivePageDirection::Oldest
+        }
+        PagePosition::Before(_) | PagePosition::Last => ArchivePageDirection::Newest,
         PagePosition::Index(_) => return Err(Condition::FeatureNotImplemented.into()),
     };
     let size = match query.page.max {
@@ -323,8 +326,8 @@ fn select(mut rows: Vec<MessageRow>, page: &ArchivePageQuery) -> (Vec<MessageRow
     rows.dedup_by_key(|row| row.id);
     let complete = rows.len() <= page.limit;
     match page.end {
-        PageStart::Oldest => rows.truncate(page.limit),
-        PageStart::Newest => drop(rows.drain(..rows.len().saturating_sub(page.limit))),
+        ArchivePageDirection::Oldest => rows.truncate(page.limit),
+        ArchivePageDirection::Newest => drop(rows.drain(..rows.len().saturating_sub(page.limit))),
     }
     (rows, complete)
 }

@@ -24,7 +24,7 @@ use crate::exchange::{
     ScramKeyRequest,
 };
 use crate::hashing::PasswordHashingPool;
-use crate::login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin, StoredKeyInfo};
+use crate::login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin, StoredScramKeyInfo};
 use crate::mechanism::SaslMechanism;
 use crate::metrics::{AuthMetrics, LoginMetricGuard, LoginResult, MechanismLabel};
 use crate::offer::{SaslOffer, TlsAuthCapabilities, TlsAuthDetails};
@@ -237,7 +237,7 @@ impl Authenticator {
                 let initial = initial.map(Zeroizing::new);
                 // A new `<auth/>` discards any SASL exchange in progress (RFC 6120 §6.4.2).
                 login.set_exchange(None);
-                login.set_stored_key_info(StoredKeyInfo::default());
+                login.set_stored_key_info(StoredScramKeyInfo::default());
                 drop(login.take_tasks());
                 login.set_sasl2_options(wishes);
                 let mechanism = require_offered_mechanism(login, &mechanism)?;
@@ -310,7 +310,7 @@ impl Authenticator {
         &self,
         host: &str,
         wanted: &ScramKeyRequest,
-    ) -> Result<(ScramKeyLookup, StoredKeyInfo), StoreError> {
+    ) -> Result<(ScramKeyLookup, StoredScramKeyInfo), StoreError> {
         let usual = wanted.hash.unwrap_or(PLAIN_HASHES[0]);
         let decoy = self.inner.decoys.keys(usual, host, &wanted.claim);
         let credentials = match wanted.claim.account() {
@@ -330,7 +330,7 @@ impl Authenticator {
             Some((keys, hash)) => (keys, hash, true),
             None => (decoy, usual, false),
         };
-        let of_account = credentials.map(|credentials| StoredKeyInfo {
+        let of_account = credentials.map(|credentials| StoredScramKeyInfo {
             outdated: upgrade::outdated(&credentials, self.inner.iterations),
             salt: Some(credentials.salt().to_vec()),
         });

@@ -14,11 +14,11 @@ const RESOURCE_BYTES: usize = 9;
 
 /// The server secret from which client ids, XMPP resources and FAST tokens are derived. It is equal on all nodes and
 /// stable across restarts.
-pub(super) struct ClientSecret(Zeroizing<[u8; 32]>);
+pub(super) struct ClientDerivationSecret(Zeroizing<[u8; 32]>);
 
-// === impl ClientSecret ===
+// === impl ClientDerivationSecret ===
 
-impl ClientSecret {
+impl ClientDerivationSecret {
     pub(super) fn new(secret: [u8; 32]) -> Self {
         Self(Zeroizing::new(secret))
     }
@@ -75,14 +75,17 @@ mod tests {
 
     #[test]
     fn derived_ids_and_tokens_depend_on_every_input() {
-        let client_secret = ClientSecret::new([1; 32]);
+        let client_secret = ClientDerivationSecret::new([1; 32]);
         let juliet = BareJid::parse("juliet@example.com").unwrap();
         let romeo = BareJid::parse("romeo@example.com").unwrap();
         let client = client_secret.client(&juliet, "a");
         assert_eq!(client, client_secret.client(&juliet, "a"));
         assert_ne!(client, client_secret.client(&romeo, "a"));
         assert_ne!(client, client_secret.client(&juliet, "b"));
-        assert_ne!(client, ClientSecret::new([2; 32]).client(&juliet, "a"));
+        assert_ne!(
+            client,
+            ClientDerivationSecret::new([2; 32]).client(&juliet, "a")
+        );
         let resource = client_secret.resource(&juliet, "a");
         assert_eq!(resource.len(), 12);
         assert!(!client.to_string().contains(&resource));

@@ -2,7 +2,7 @@
 
 use rookery_stanza::{BareJid, ClientId};
 use rookery_storage::record::VersionedRecord as _;
-use rookery_storage::{RecordWrite, StoreError, StoredClient};
+use rookery_storage::{AccountRecordWrite, StoreError, StoredClient};
 
 use super::{CLIENT_RECORD_KIND, ClientRegistry, tokens};
 use crate::metrics::TokenEvent;
@@ -91,7 +91,7 @@ impl ClientRegistry {
             return Ok(RevokeClientAccessResult::KnowsPassword);
         }
         let name = id.to_string();
-        let remove = RecordWrite::Remove {
+        let remove = AccountRecordWrite::Remove {
             kind: CLIENT_RECORD_KIND,
             name,
         };

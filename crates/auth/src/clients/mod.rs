@@ -17,16 +17,16 @@ use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::{BareJid, ClientId};
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{
-    AccountDataStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, StoreError, StoredClient,
-    StoredFastToken, WriteFence,
+    AccountDataStore, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, StoreError,
+    StoredClient, StoredFastToken, WriteFencingToken,
 };
-use rookery_stream::{GrantedFastToken, LoginGrants, Sasl2Options};
+use rookery_stream::{GrantedFastToken, Sasl2Options, Sasl2SuccessDetails};
 use rookery_telemetry::CounterFamily;
 use tokio::sync::{Mutex, MutexGuard};
 
-use self::identity::ClientSecret;
+use self::identity::ClientDerivationSecret;
 pub use self::listing::{KnownClient, RevokeClientAccessResult};
-use self::tokens::{FastTokenRejection, NewToken, SLOTS, TokenSlot};
+use self::tokens::{FastTokenParams, FastTokenRejection, FastTokenSlot, SLOTS};
 use crate::config::AuthConfig;
 use crate::hashed_token::FastTokenSecret;
 use crate::metrics::TokenEvent;
@@ -46,7 +46,7 @@ pub struct ClientRegistry {
 
 struct ClientRegistryState {
     store: Arc<dyn AccountDataStore>,
-    client_secret: ClientSecret,
+    client_secret: ClientDerivationSecret,
     clock: Clock,
     settings: ReloadableSettings<AuthConfig>,
     events: CounterFamily<TokenEvent>,
@@ -61,19 +61,19 @@ pub(crate) struct LockedClientRecord<'a> {
     client: StoredClient,
     salt: Vec<u8>,
     /// The client's two FAST tokens. A missing token is replaced by a fake, so that timing does not reveal its absence.
-    pub(crate) tokens: [TokenCandidate; 2],
+    pub(crate) tokens: [FastTokenCandidate; 2],
 }
 
 /// A FAST token to check a login against. If the client has no token, this is a fake that hides the fact.
-pub(crate) struct TokenCandidate {
+pub(crate) struct FastTokenCandidate {
     /// The real or decoy token value.
     pub(crate) secret: FastTokenSecret,
     /// Which of the client's two stored FAST tokens this is, or `None` for a fake token.
-    pub(crate) slot: Option<TokenSlot>,
+    pub(crate) slot: Option<FastTokenSlot>,
 }
 
 /// A successful login without a FAST token, to be saved in the client's record.
-pub(crate) struct ClientLogin<'a> {
+pub(crate) struct NonTokenLogin<'a> {
     /// The account that the client logged in to.
     pub(crate) account: &'a BareJid,
     /// The salt of the account's password at the time of the login. A different salt later reveals a password change.
@@ -107,7 +107,7 @@ impl ClientRegistry {
     ) -> Self {
         let inner = ClientRegistryState {
             store,
-            client_secret: ClientSecret::new(secret),
+            client_secret: ClientDerivationSecret::new(secret),
             clock,
             settings,
             events,
@@ -119,8 +119,8 @@ impl ClientRegistry {
     }
 
     /// Derives the client id and resource for a user agent id.
-    fn identify(&self, account: &BareJid, agent: &str) -> LoginGrants {
-        LoginGrants {
+    fn identify(&self, account: &BareJid, agent: &str) -> Sasl2SuccessDetails {
+        Sasl2SuccessDetails {
             client: Some(self.inner.client_secret.client(account, agent)),
             resource: Some(self.inner.client_secret.resource(account, agent)),
             token: None,
@@ -150,7 +150,7 @@ impl ClientRegistry {
                 replay_counter: 0,
             };
             let slot = token.is_some().then_some(slot);
-            TokenCandidate {
+            FastTokenCandidate {
                 secret: inner
                     .client_secret
                     .token(account, id, token.unwrap_or(&made_up)),
@@ -174,10 +174,10 @@ impl ClientRegistry {
     pub(crate) async fn record_token_login(
         &self,
         held: LockedClientRecord<'_>,
-        slot: TokenSlot,
+        slot: FastTokenSlot,
         wishes: &Sasl2Options,
         wanted: Option<&str>,
-    ) -> Result<LoginGrants, FastLoginError> {
+    ) -> Result<Sasl2SuccessDetails, FastLoginError> {
         let now = self.now();
         let used = wishes.fast.unwrap_or_default();
         let mut client = held.client.clone();
@@ -192,7 +192,7 @@ impl ClientRegistry {
         let due =
             || tokens::due_for_rotation(&client, &settings.fast, now).filter(|_| !used.invalidate);
         let mechanism = wanted.map(str::to_owned).or_else(due);
-        let mut grants = LoginGrants {
+        let mut grants = Sasl2SuccessDetails {
             token: mechanism.and_then(|mechanism| {
                 self.issue(&held.account, held.id, &mut client, &mechanism, now)
             }),
@@ -222,9 +222,9 @@ impl ClientRegistry {
 
     /// Updates a client's record after a login without a FAST token. If the store fails, the login still succeeds, but
     /// the client is issued no token.
-    pub(crate) async fn record_login(&self, arrival: ClientLogin<'_>) -> LoginGrants {
+    pub(crate) async fn record_login(&self, arrival: NonTokenLogin<'_>) -> Sasl2SuccessDetails {
         let Some(agent) = arrival.sasl2_options.agent.as_deref() else {
-            return LoginGrants::default();
+            return Sasl2SuccessDetails::default();
         };
         let mut grants = self.identify(arrival.account, agent);
         let (Some(id), Some(salt)) = (grants.client, arrival.salt) else {
@@ -244,7 +244,7 @@ impl ClientRegistry {
 
     async fn store_client_record(
         &self,
-        arrival: &ClientLogin<'_>,
+        arrival: &NonTokenLogin<'_>,
         id: ClientId,
         salt: &[u8],
     ) -> Result<Option<GrantedFastToken>, StoreError> {
@@ -310,7 +310,7 @@ impl ClientRegistry {
         &self,
         account: &BareJid,
         now: u64,
-    ) -> Result<Vec<RecordWrite>, StoreError> {
+    ) -> Result<Vec<AccountRecordWrite>, StoreError> {
         let records = self
             .inner
             .store
@@ -337,7 +337,7 @@ impl ClientRegistry {
             evicted || now.saturating_sub(*last_seen) > forget
         });
         Ok(gone
-            .map(|(_, (_, name))| RecordWrite::Remove {
+            .map(|(_, (_, name))| AccountRecordWrite::Remove {
                 kind: CLIENT_RECORD_KIND,
                 name,
             })
@@ -358,7 +358,7 @@ impl ClientRegistry {
             tracing::error!(%error, "login token not issued: no random bytes available");
             return None;
         }
-        let new = NewToken {
+        let new = FastTokenParams {
             mechanism,
             seed,
             now,
@@ -402,15 +402,18 @@ impl ClientRegistry {
     async fn write(
         &self,
         account: &BareJid,
-        writes: Vec<RecordWrite>,
+        writes: Vec<AccountRecordWrite>,
     ) -> Result<RecordUpdateOutcome, StoreError> {
-        let update = RecordUpdate {
+        let update = AccountRecordUpdate {
             account: account.clone(),
             writes,
             // No quota is needed: an account has a bounded number of client records, and each is small.
             limit: i64::MAX.unsigned_abs(),
         };
-        self.inner.store.update_data(update, WriteFence::NONE).await
+        self.inner
+            .store
+            .update_data(update, WriteFencingToken::NONE)
+            .await
     }
 
     /// The current Unix time, in seconds.
@@ -431,8 +434,8 @@ impl fmt::Debug for ClientRegistry {
     }
 }
 
-fn put(id: ClientId, client: &StoredClient) -> RecordWrite {
-    RecordWrite::Put {
+fn put(id: ClientId, client: &StoredClient) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
         kind: CLIENT_RECORD_KIND,
         name: id.to_string(),
         value: client.to_record(),

@@ -10,7 +10,7 @@ use crate::config::FastConfig;
 
 /// Names one of the two FAST tokens that a client can have: the newly issued one, or the one in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TokenSlot {
+pub(crate) enum FastTokenSlot {
     /// The most recently issued token, which the client has not used yet. A login is checked against it first.
     Fresh,
     /// The token that the client last used.
@@ -27,7 +27,7 @@ pub(crate) enum FastTokenRejection {
 }
 
 /// The inputs for issuing a FAST token to a client.
-pub(crate) struct NewToken<'a> {
+pub(crate) struct FastTokenParams<'a> {
     /// The mechanism that the token is valid for.
     pub(crate) mechanism: &'a str,
     /// Random seed of the token.
@@ -37,17 +37,17 @@ pub(crate) struct NewToken<'a> {
 }
 
 /// The two FAST tokens that a client can have, in the order in which a login checks them.
-pub(crate) const SLOTS: [TokenSlot; 2] = [TokenSlot::Fresh, TokenSlot::Current];
+pub(crate) const SLOTS: [FastTokenSlot; 2] = [FastTokenSlot::Fresh, FastTokenSlot::Current];
 
 /// The client's newly issued or current FAST token, as `slot` selects, if it was issued for this SASL mechanism.
 pub(crate) fn token_in_slot<'a>(
     client: &'a StoredClient,
-    slot: TokenSlot,
+    slot: FastTokenSlot,
     mechanism: &str,
 ) -> Option<&'a StoredFastToken> {
     let token = match slot {
-        TokenSlot::Fresh => client.unused_token.as_ref(),
-        TokenSlot::Current => client.current_token.as_ref(),
+        FastTokenSlot::Fresh => client.unused_token.as_ref(),
+        FastTokenSlot::Current => client.current_token.as_ref(),
     };
     token.filter(|token| token.mechanism == mechanism)
 }
@@ -56,15 +56,15 @@ pub(crate) fn token_in_slot<'a>(
 /// invalidates the previous one (XEP-0484 §"Server initiates token rotation").
 pub(crate) fn validate_and_use(
     client: &mut StoredClient,
-    slot: TokenSlot,
+    slot: FastTokenSlot,
     used: FastTokenUse,
     salt: &[u8],
     now: u64,
 ) -> Result<(), FastTokenRejection> {
     let is_old = client.salt != salt;
     let token = match slot {
-        TokenSlot::Fresh => &mut client.unused_token,
-        TokenSlot::Current => &mut client.current_token,
+        FastTokenSlot::Fresh => &mut client.unused_token,
+        FastTokenSlot::Current => &mut client.current_token,
     };
     let Some(token) = token else {
         return Err(FastTokenRejection::Expired);
@@ -78,7 +78,7 @@ pub(crate) fn validate_and_use(
         }
         token.replay_counter = count;
     }
-    if slot == TokenSlot::Fresh {
+    if slot == FastTokenSlot::Fresh {
         client.current_token = client.unused_token.take();
     }
     if used.invalidate {
@@ -102,7 +102,7 @@ pub(crate) fn due_for_rotation(
 }
 
 /// Adds a newly issued FAST token to the client's record. It replaces an earlier one that the client never used.
-pub(crate) fn issue(client: &mut StoredClient, issue: &NewToken<'_>, config: &FastConfig) {
+pub(crate) fn issue(client: &mut StoredClient, issue: &FastTokenParams<'_>, config: &FastConfig) {
     client.unused_token = Some(StoredFastToken {
         seed: issue.seed.to_vec(),
         mechanism: issue.mechanism.to_owned(),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     fn issue_token(client: &mut StoredClient, seed: u8, now: u64) {
-        let new = NewToken {
+        let new = FastTokenParams {
             mechanism: NONE,
             seed: [seed; 16],
             now,
@@ -162,7 +162,7 @@ mod tests {
 
     fn use_token(
         client: &mut StoredClient,
-        slot: TokenSlot,
+        slot: FastTokenSlot,
         now: u64,
     ) -> Result<(), FastTokenRejection> {
         validate_and_use(client, slot, FastTokenUse::default(), SALT, now)
@@ -171,16 +171,16 @@ mod tests {
     #[test]
     fn old_token_is_valid_until_the_new_one_is_used_s_rotation() {
         let mut client = client();
-        use_token(&mut client, TokenSlot::Fresh, 1).unwrap();
+        use_token(&mut client, FastTokenSlot::Fresh, 1).unwrap();
         assert_eq!(seeds(&client), [None, Some(1)]);
         issue_token(&mut client, 2, 20);
-        use_token(&mut client, TokenSlot::Current, 21).unwrap();
+        use_token(&mut client, FastTokenSlot::Current, 21).unwrap();
         assert_eq!(
             seeds(&client),
             [Some(2), Some(1)],
             "the client missed the new token"
         );
-        use_token(&mut client, TokenSlot::Fresh, 22).unwrap();
+        use_token(&mut client, FastTokenSlot::Fresh, 22).unwrap();
         assert_eq!(seeds(&client), [None, Some(2)]);
     }
 
@@ -194,15 +194,15 @@ mod tests {
     #[test]
     fn token_is_bound_to_its_mechanism_lifetime_and_password() {
         let client = client();
-        assert!(token_in_slot(&client, TokenSlot::Fresh, "HT-SHA-256-EXPR").is_none());
+        assert!(token_in_slot(&client, FastTokenSlot::Fresh, "HT-SHA-256-EXPR").is_none());
         let mut late = client.clone();
         assert_eq!(
-            use_token(&mut late, TokenSlot::Fresh, 100),
+            use_token(&mut late, FastTokenSlot::Fresh, 100),
             Err(FastTokenRejection::Expired)
         );
         let used = FastTokenUse::default();
         let mut changed = client.clone();
-        let refused = validate_and_use(&mut changed, TokenSlot::Fresh, used, b"other", 1);
+        let refused = validate_and_use(&mut changed, FastTokenSlot::Fresh, used, b"other", 1);
         assert_eq!(refused, Err(FastTokenRejection::Expired));
         assert!(has_valid_token(&client, SALT, 99));
         assert!(!has_valid_token(&client, SALT, 100) && !has_valid_token(&client, b"other", 1));
@@ -216,28 +216,29 @@ mod tests {
             invalidate: false,
         };
         assert_eq!(
-            validate_and_use(&mut client, TokenSlot::Fresh, count(0), SALT, 1),
+            validate_and_use(&mut client, FastTokenSlot::Fresh, count(0), SALT, 1),
             Err(FastTokenRejection::Replayed),
             "a positive integer"
         );
-        validate_and_use(&mut client, TokenSlot::Fresh, count(5), SALT, 1).unwrap();
+        validate_and_use(&mut client, FastTokenSlot::Fresh, count(5), SALT, 1).unwrap();
         for seen in [4, 5] {
-            let refused = validate_and_use(&mut client, TokenSlot::Current, count(seen), SALT, 1);
+            let refused =
+                validate_and_use(&mut client, FastTokenSlot::Current, count(seen), SALT, 1);
             assert_eq!(refused, Err(FastTokenRejection::Replayed), "{seen}");
         }
-        validate_and_use(&mut client, TokenSlot::Current, count(6), SALT, 1).unwrap();
+        validate_and_use(&mut client, FastTokenSlot::Current, count(6), SALT, 1).unwrap();
     }
 
     #[test]
     fn a_client_that_logs_out_has_no_token_left_s_token_invalidation() {
         let mut client = client();
-        use_token(&mut client, TokenSlot::Fresh, 1).unwrap();
+        use_token(&mut client, FastTokenSlot::Fresh, 1).unwrap();
         issue_token(&mut client, 2, 2);
         let out = FastTokenUse {
             count: None,
             invalidate: true,
         };
-        validate_and_use(&mut client, TokenSlot::Current, out, SALT, 3).unwrap();
+        validate_and_use(&mut client, FastTokenSlot::Current, out, SALT, 3).unwrap();
         assert_eq!(seeds(&client), [None, None]);
     }
 
@@ -245,7 +246,7 @@ mod tests {
     fn rotation_is_due_by_the_age_of_the_current_token() {
         let mut client = client();
         assert_eq!(due_for_rotation(&client, &config(), 50), None);
-        use_token(&mut client, TokenSlot::Fresh, 1).unwrap();
+        use_token(&mut client, FastTokenSlot::Fresh, 1).unwrap();
         assert_eq!(due_for_rotation(&client, &config(), 9), None);
         assert_eq!(
             due_for_rotation(&client, &config(), 10).as_deref(),

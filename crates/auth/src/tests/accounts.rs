@@ -6,8 +6,8 @@ use rookery_lifecycle::TaskScope;
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    RecordStore, RecordUpdate, RecordWrite, RosterItem, RosterStore, RosterUpdate, RosterWrite,
-    StoreError, Subscription, WriteFence, removal,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, RosterItem, RosterStore,
+    RosterUpdate, RosterWrite, StoreError, Subscription, WriteFencingToken, removal,
 };
 use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
@@ -77,24 +77,32 @@ async fn deleting_an_account_leaves_a_removal_notice_for_its_contacts() {
             .map(|jid| RosterWrite::Put(contact(jid)))
             .into(),
     };
-    assert!(store.update_roster(update, WriteFence::NONE).await.unwrap());
+    assert!(
+        store
+            .update_roster(update, WriteFencingToken::NONE)
+            .await
+            .unwrap()
+    );
     // The nurse has pre-approved this account, and tybalt another one whose name has the same prefix.
     for (account, approved) in [
         (&nurse, &romeo),
         (&tybalt, &BareJid::parse("romeo@localhost.net").unwrap()),
     ] {
-        let write = RecordWrite::Put {
+        let write = AccountRecordWrite::Put {
             kind: AccountManager::PRE_APPROVAL_KIND,
             name: approved.to_string(),
             value: Vec::new(),
             terms: vec![removal::account_search_term(approved)],
         };
-        let update = RecordUpdate {
+        let update = AccountRecordUpdate {
             account: account.clone(),
             writes: vec![write],
             limit: u64::MAX,
         };
-        store.update_data(update, WriteFence::NONE).await.unwrap();
+        store
+            .update_data(update, WriteFencingToken::NONE)
+            .await
+            .unwrap();
     }
     accounts.delete("romeo@localhost").await.unwrap();
     for (account, is_notified) in [(&juliet, true), (&nurse, true), (&tybalt, false)] {

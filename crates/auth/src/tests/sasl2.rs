@@ -8,9 +8,11 @@ use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    AccountStore as _, RecordStore as _, ScramCredentials, ScramHash, StoreError,
+    AccountRecordStore as _, AccountStore as _, ScramCredentials, ScramHash, StoreError,
 };
-use rookery_stream::{FastTokenUse, GrantedFastToken, LoginGrants, Sasl2Options, SaslCondition};
+use rookery_stream::{
+    FastTokenUse, GrantedFastToken, Sasl2Options, Sasl2SuccessDetails, SaslCondition,
+};
 use rookery_telemetry::MetricRegistry;
 use rookery_xml::Element;
 use tokio::runtime::Handle;
@@ -189,7 +191,7 @@ async fn same_user_agent_id_gets_the_same_client_id_and_resource_xep_0386() {
     assert_ne!(first.client, grants(other).await.client);
     assert_eq!(
         grants(Sasl2Options::default()).await,
-        LoginGrants::default()
+        Sasl2SuccessDetails::default()
     );
 }
 

@@ -8,8 +8,8 @@ use super::{
 use crate::summary::{BackupHostTotals, BackupSummary};
 use rookery_stanza::{Jid, StanzaDedupId, StoredMessageId};
 use rookery_storage::backup::{AccountBackup, MessageRowBackup, RecordBackup};
-use rookery_storage::message_log::{MessageIdDigest, MessageRow, RetentionReason};
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::message_log::{MessageIdDigest, MessageRow, MessageStoragePurpose};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_storage::{AccountRecord, Roster, RosterItem, RosterTombstone, StoredEntityKind};
 use std::collections::BTreeMap;
 
@@ -34,8 +34,8 @@ impl From<&MessageRowBackup> for BackupLogEntryProto {
 }
 
 impl BackupLogEntryProto {
-    pub(super) fn read(self) -> Result<MessageRowBackup, RecordError> {
-        let purpose = RetentionReason::of(self.archived, self.owed.then_some(self.routed));
+    pub(super) fn read(self) -> Result<MessageRowBackup, RecordDecodeError> {
+        let purpose = MessageStoragePurpose::of(self.archived, self.owed.then_some(self.routed));
         let row = MessageRow {
             id: StoredMessageId::from_halves(self.order, self.salt),
             ingress: StanzaDedupId {
@@ -44,8 +44,8 @@ impl BackupLogEntryProto {
             },
             received: self.received,
             with: Jid::parse(&self.with)
-                .map_err(|_| RecordError::Field("a correspondent is not a JID"))?,
-            purpose: purpose.ok_or(RecordError::Field(
+                .map_err(|_| RecordDecodeError::Field("a correspondent is not a JID"))?,
+            purpose: purpose.ok_or(RecordDecodeError::Field(
                 "a message is neither archived nor awaiting delivery",
             ))?,
             payload: self.payload,
@@ -83,7 +83,7 @@ impl BackupAccountProto {
         }
     }
 
-    pub(super) fn read(self) -> Result<BackupRecord, RecordError> {
+    pub(super) fn read(self) -> Result<BackupRecord, RecordDecodeError> {
         let items = self.items.iter().map(|item| inner::<RosterItem>(item));
         let tombstone = |gone: RosterTombstoneProto| {
             Ok(RosterTombstone {
@@ -96,13 +96,14 @@ impl BackupAccountProto {
         let entity = StoredEntityKind::from_record(&account, &self.credentials);
         let copy = AccountBackup {
             account,
-            entity: entity
-                .map_err(|_| RecordError::Field("the account's credentials cannot be read"))?,
+            entity: entity.map_err(|_| {
+                RecordDecodeError::Field("the account's credentials cannot be read")
+            })?,
             roster: Roster {
                 version: self.roster_version,
                 floor: self.roster_floor,
                 items: items.collect::<Result<_, _>>()?,
-                tombstones: tombstones.collect::<Result<_, RecordError>>()?,
+                tombstones: tombstones.collect::<Result<_, RecordDecodeError>>()?,
             },
             data: self
                 .data

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::backup::{AccountBackup, MessageRowBackup};
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use crate::summary::BackupSummary;
 
@@ -207,13 +207,13 @@ struct HostTotalsProto {
     files: u64,
 }
 
-fn bare(text: &str) -> Result<BareJid, RecordError> {
-    BareJid::parse(text).map_err(|_| RecordError::Field("an address is not a valid JID"))
+fn bare(text: &str) -> Result<BareJid, RecordDecodeError> {
+    BareJid::parse(text).map_err(|_| RecordDecodeError::Field("an address is not a valid JID"))
 }
 
 /// Decodes a nested record, such as a roster item inside an account.
-fn inner<R: VersionedRecord>(record: &[u8]) -> Result<R, RecordError> {
-    R::from_record(record).map_err(|_| RecordError::Field(R::NAME))
+fn inner<R: VersionedRecord>(record: &[u8]) -> Result<R, RecordDecodeError> {
+    R::from_record(record).map_err(|_| RecordDecodeError::Field(R::NAME))
 }
 
 // === impl BackupRecord ===
@@ -260,10 +260,10 @@ impl VersionedRecord for BackupRecord {
         .encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let content = BackupRecordProto::decode(body)?.content;
         Ok(
-            match content.ok_or(RecordError::Field("unknown record type"))? {
+            match content.ok_or(RecordDecodeError::Field("unknown record type"))? {
                 BackupRecordBody::Heading(heading) => Self::Heading(BackupHeader {
                     created_at: heading.made,
                     version: heading.version,

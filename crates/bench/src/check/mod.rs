@@ -9,7 +9,7 @@ use crate::harness::BenchHarness;
 use crate::options::{BenchOptions, BenchSaslMechanism, BenchTransportMode};
 
 pub use login::{LoginCheckResult, login};
-pub use nodes::{MessageFlowResult, exchange};
+pub use nodes::{CrossNodeDeliveryResult, exchange};
 pub use script::run_script;
 
 /// The credentials of an existing account that a check logs in with.

@@ -25,7 +25,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delivery counts and latency of the messages from one node to another.
 #[derive(Clone, Copy, Debug)]
-pub struct MessageFlowResult {
+pub struct CrossNodeDeliveryResult {
     /// The node that the messages came from.
     pub from: SocketAddr,
     /// The node that the messages went to.
@@ -37,7 +37,7 @@ pub struct MessageFlowResult {
 }
 
 /// One of the two clients that exchange messages across nodes.
-struct NodeCheckClient {
+struct CrossNodeCheckClient {
     harness: BenchHarness,
     session: BenchSession,
     node: SocketAddr,
@@ -57,11 +57,11 @@ pub async fn exchange(
     accounts: [&CheckAccount; 2],
     security: &CheckTlsOptions,
     nodes: [SocketAddr; 2],
-) -> Result<[MessageFlowResult; 2], BenchError> {
+) -> Result<[CrossNodeDeliveryResult; 2], BenchError> {
     let ([one, other], [here, there]) = (accounts, nodes);
     let mut ends = [
-        NodeCheckClient::log_in(one, other, security, here).await?,
-        NodeCheckClient::log_in(other, one, security, there).await?,
+        CrossNodeCheckClient::log_in(one, other, security, here).await?,
+        CrossNodeCheckClient::log_in(other, one, security, there).await?,
     ];
     // Both clients take their send timestamps and the check's id from one harness, so that each can interpret the
     // other's messages.
@@ -84,7 +84,7 @@ pub async fn exchange(
 
 /// Waits until both sides have received everything; false on timeout.
 async fn all_received(
-    ends: &mut [NodeCheckClient; 2],
+    ends: &mut [CrossNodeCheckClient; 2],
     clock: &BenchHarness,
 ) -> Result<bool, BenchError> {
     let deadline = Instant::now() + DELIVERY_TIMEOUT;
@@ -103,9 +103,9 @@ async fn all_received(
     Ok(true)
 }
 
-// === impl NodeCheckClient ===
+// === impl CrossNodeCheckClient ===
 
-impl NodeCheckClient {
+impl CrossNodeCheckClient {
     /// Logs in and waits until the session is available.
     async fn log_in(
         own: &CheckAccount,
@@ -172,8 +172,8 @@ impl NodeCheckClient {
     }
 
     /// The delivery counts and latency of the messages that this client sent to `other`.
-    fn flow(&self, other: &Self) -> MessageFlowResult {
-        MessageFlowResult {
+    fn flow(&self, other: &Self) -> CrossNodeDeliveryResult {
+        CrossNodeDeliveryResult {
             from: self.node,
             to: other.node,
             counts: other.received.final_counts(self.sent),

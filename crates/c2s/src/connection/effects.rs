@@ -2,7 +2,7 @@
 
 use actix::ActorContext;
 use rookery_delivery::TrafficLoad;
-use rookery_session::{ClientInput, ClientInputBatch, NonStanzaInputWithIndex};
+use rookery_session::{ClientInputBatch, NonStanzaInputWithIndex, NonzaOrRejectedStanza};
 use rookery_stanza::{InvalidStanza, Stanza, StreamCondition, StreamError};
 use rookery_stream::{StreamEffect, StreamEndReason, StreamInput};
 use rookery_telemetry::TraceSpan;
@@ -27,7 +27,7 @@ impl SessionInputBatch {
         self.stanzas.push(stanza);
     }
 
-    fn push_other_input(&mut self, what: ClientInput) {
+    fn push_other_input(&mut self, what: NonzaOrRejectedStanza) {
         let behind = self.stanzas.len();
         self.other_inputs.push(NonStanzaInputWithIndex {
             stanzas_before: behind,
@@ -49,7 +49,9 @@ impl C2sConnection {
         for effect in effects {
             match effect {
                 StreamEffect::Stanza(stanza) => batch.push_stanza(stanza, stanzas),
-                StreamEffect::Nonza(element) => batch.push_other_input(ClientInput::Nonza(element)),
+                StreamEffect::Nonza(element) => {
+                    batch.push_other_input(NonzaOrRejectedStanza::Nonza(element))
+                }
                 StreamEffect::Send(bytes) => self.outgoing.push_raw(bytes),
                 StreamEffect::StanzaFault(fault) => {
                     batch.push_other_input(self.invalid_stanza_reply(&fault));
@@ -83,7 +85,7 @@ impl C2sConnection {
 
     /// Builds the error reply to an invalid stanza. The session sends it, because stream management must count both
     /// the stanza and the reply.
-    fn invalid_stanza_reply(&self, fault: &InvalidStanza) -> ClientInput {
+    fn invalid_stanza_reply(&self, fault: &InvalidStanza) -> NonzaOrRejectedStanza {
         // Drop the `from` that the client claimed, so that the error goes back to the client (RFC 6120 §8.1.1.1).
         let mut stanza = fault.stanza.clone();
         stanza.from = None;
@@ -92,7 +94,7 @@ impl C2sConnection {
             self.context
                 .count_error_reply(fault.stanza.kind, fault.error.condition);
         }
-        ClientInput::Fault(reply.map(Box::new))
+        NonzaOrRejectedStanza::Fault(reply.map(Box::new))
     }
 
     /// Starts TLS after passing the queued plaintext to the transport.

@@ -36,9 +36,9 @@ use rookery_stream::{StreamInput, StreamNegotiation};
 use rookery_telemetry::TraceSpan;
 use tokio::time::Instant;
 
-use crate::admission::ConnectionPermit;
+use crate::admission::ClientConnectionSlot;
 use crate::context::ClientConnectionContext;
-use crate::handshakes::HandshakeReadTurn;
+use crate::handshakes::PreAuthReadTurnFuture;
 use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
 use crate::outgoing::{ClientOutputItem, ClientOutputQueue};
 use crate::security::LoginSecurityLabels;
@@ -59,7 +59,7 @@ pub(crate) struct AcceptedConnection {
     /// Whether the connection arrived over HTTPS.
     pub(crate) is_https: bool,
     pub(crate) peer: SocketAddr,
-    pub(crate) permit: ConnectionPermit,
+    pub(crate) permit: ClientConnectionSlot,
 }
 
 /// A client's connection.
@@ -91,7 +91,7 @@ struct PendingLogin {
     /// TLS details for the authenticator.
     tls: Option<rookery_auth::TlsAuthDetails>,
     /// Completes when this unauthenticated connection may read again. Such connections take turns, to limit CPU use.
-    turn: Option<HandshakeReadTurn>,
+    turn: Option<PreAuthReadTurnFuture>,
 }
 
 /// A connection's peer address, its slot in the connection limits, and its data for metrics and tracing.
@@ -99,7 +99,7 @@ struct PendingLogin {
 struct ClientConnectionInfo {
     listener: ClientListenerKind,
     peer: SocketAddr,
-    permit: ConnectionPermit,
+    permit: ClientConnectionSlot,
     accepted: Instant,
     gauge_guard: OpenConnectionGuard,
     /// TLS version, mechanism and channel binding of the login, once it has succeeded.
@@ -139,7 +139,7 @@ impl ClientConnectionInfo {
     fn new(
         counted: OpenConnectionGuard,
         peer: SocketAddr,
-        permit: ConnectionPermit,
+        permit: ClientConnectionSlot,
         accepted: Instant,
     ) -> Self {
         Self {

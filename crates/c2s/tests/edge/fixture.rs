@@ -22,7 +22,7 @@ use rookery_c2s::{
     StartTlsListenerConfig,
 };
 use rookery_delivery::{
-    AccountHomes, BindRefused, BindRequest, BoundResource, FlowControlPermit, HomeOverloaded,
+    AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, FlowControlPermit,
     LocalSessions, SessionDelivery, SessionKey, SessionPort, SessionTransfer,
 };
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
@@ -124,7 +124,7 @@ impl AccountHomes for FakeHomes {
         &self,
         _: &SessionKey,
         undelivered: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>> {
         self.record(Event::Unbound(undelivered));
         Ok(())
     }
@@ -134,7 +134,7 @@ impl AccountHomes for FakeHomes {
         _: &SessionKey,
         batch: Vec<Stanza>,
         permit: FlowControlPermit,
-    ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<Stanza>>> {
         if self.hold.load(Ordering::SeqCst) {
             self.held.lock().push(permit);
         }
@@ -147,7 +147,7 @@ impl AccountHomes for FakeHomes {
         &self,
         _: &SessionKey,
         rows: Vec<StoredMessageId>,
-    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<StoredMessageId>>> {
         self.record(Event::Confirmed(rows));
         Ok(())
     }
@@ -156,17 +156,17 @@ impl AccountHomes for FakeHomes {
         &self,
         _: &SessionKey,
         waiting: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>> {
         self.record(Event::Detached(waiting));
         Ok(())
     }
 
-    fn suspend(&self, _: &SessionKey) -> Result<(), HomeOverloaded<()>> {
+    fn suspend(&self, _: &SessionKey) -> Result<(), AccountMailboxFull<()>> {
         self.suspend.get().unwrap()();
         Ok(())
     }
 
-    fn connected(&self, _: &SessionKey, state: ClientState) -> Result<(), HomeOverloaded<()>> {
+    fn connected(&self, _: &SessionKey, state: ClientState) -> Result<(), AccountMailboxFull<()>> {
         self.record(Event::Connected(state));
         Ok(())
     }

@@ -9,7 +9,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use rookery_bench::BenchError;
-use rookery_bench::check::{CheckAccount, CheckTlsOptions, MessageFlowResult, exchange, login};
+use rookery_bench::check::{
+    CheckAccount, CheckTlsOptions, CrossNodeDeliveryResult, exchange, login,
+};
 use rookery_stanza::BareJid;
 use tokio::runtime::Runtime;
 
@@ -145,7 +147,7 @@ async fn check_nodes(
         return Err(CliError::Failed(faults.join("; ")));
     }
     let messages: u64 = flows.iter().map(|flow| flow.counts.received).sum();
-    let worst = |of: fn(&MessageFlowResult) -> f64| flows.iter().map(of).fold(0.0, f64::max);
+    let worst = |of: fn(&CrossNodeDeliveryResult) -> f64| flows.iter().map(of).fold(0.0, f64::max);
     let (median, slowest) = (worst(|it| it.delay_ms.p50), worst(|it| it.delay_ms.p99));
     Ok(format!(
         "{} nodes work: {messages} messages arrived once and in order; between the slowest two p50 is \
@@ -155,8 +157,8 @@ async fn check_nodes(
 }
 
 /// Describes the delivery problem between two nodes, if any.
-fn delivery_problem(flow: &MessageFlowResult, within: u32) -> Option<String> {
-    let MessageFlowResult {
+fn delivery_problem(flow: &CrossNodeDeliveryResult, within: u32) -> Option<String> {
+    let CrossNodeDeliveryResult {
         from,
         to,
         counts: balance,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    AccountHomes, BindRefused, BindRequest, BoundResource, FlowControlPermit, HomeOverloaded,
+    AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, FlowControlPermit,
     SessionCloseReason, SessionDelivery, SessionKey,
 };
 use rookery_lifecycle::TaskScope;
@@ -218,7 +218,7 @@ impl AccountHomes for ClusterAccountHomes {
         &self,
         session: &SessionKey,
         undelivered: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>> {
         self.shards.unbind(session, undelivered)
     }
 
@@ -227,7 +227,7 @@ impl AccountHomes for ClusterAccountHomes {
         session: &SessionKey,
         batch: Vec<Stanza>,
         permit: FlowControlPermit,
-    ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<Stanza>>> {
         self.shards.submit(session, batch, permit)
     }
 
@@ -235,7 +235,7 @@ impl AccountHomes for ClusterAccountHomes {
         &self,
         session: &SessionKey,
         rows: Vec<StoredMessageId>,
-    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<StoredMessageId>>> {
         self.shards.confirmed(session, rows)
     }
 
@@ -243,7 +243,7 @@ impl AccountHomes for ClusterAccountHomes {
         &self,
         session: &SessionKey,
         waiting: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>> {
         self.shards.detached(session, waiting)
     }
 
@@ -251,11 +251,11 @@ impl AccountHomes for ClusterAccountHomes {
         &self,
         session: &SessionKey,
         state: ClientState,
-    ) -> Result<(), HomeOverloaded<()>> {
+    ) -> Result<(), AccountMailboxFull<()>> {
         self.shards.connected(session, state)
     }
 
-    fn suspend(&self, session: &SessionKey) -> Result<(), HomeOverloaded<()>> {
+    fn suspend(&self, session: &SessionKey) -> Result<(), AccountMailboxFull<()>> {
         self.shards.suspend(session)
     }
 }

@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
-use crate::edge::{ComponentConnectionPermit, ComponentListenerContext};
+use crate::edge::{ComponentConnectionSlot, ComponentListenerContext};
 use crate::metrics::{ComponentConnectOutcome, ComponentStanzaDirection};
 use crate::queue::ComponentConnectionId;
 use crate::stream::{ComponentCloseReason, ComponentStream, ComponentStreamEffect};
@@ -46,7 +46,7 @@ struct ComponentConnection {
     listener: Arc<ComponentListenerContext>,
     id: ComponentConnectionId,
     peer: SocketAddr,
-    _permit: ComponentConnectionPermit,
+    _permit: ComponentConnectionSlot,
     socket: TcpStream,
     stream: ComponentStream,
     /// The component's domain, once it has authenticated.
@@ -93,7 +93,7 @@ struct ComponentConnectionDriver {
 pub(crate) fn accept(
     socket: std::net::TcpStream,
     peer: SocketAddr,
-    place: ComponentConnectionPermit,
+    place: ComponentConnectionSlot,
     edge: Arc<ComponentListenerContext>,
 ) {
     let mut random = [0; STREAM_ID_BYTES];

@@ -10,8 +10,8 @@ use rookery_extension::{
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::archive::{ArchivePolicy, MamPreferences};
 use rookery_stanza::{Condition, Jid, StanzaError, ns};
-use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{AccountRecord, RecordWrite, StoreError};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 use rookery_xml::Element;
 
 use super::{ArchiveConfig, ERROR_FOR_OTHERS, SCOPE, require_archive};
@@ -104,16 +104,16 @@ impl ArchivePreferencesHandler {
 }
 
 /// Builds the write that stores the preferences, or removes them for `None`.
-fn write(kept: Option<&ArchivePreferences>) -> RecordWrite {
+fn write(kept: Option<&ArchivePreferences>) -> AccountRecordWrite {
     let name = String::new();
     match kept {
-        Some(kept) => RecordWrite::Put {
+        Some(kept) => AccountRecordWrite::Put {
             kind: KIND,
             name,
             value: kept.to_record(),
             terms: Vec::new(),
         },
-        None => RecordWrite::Remove { kind: KIND, name },
+        None => AccountRecordWrite::Remove { kind: KIND, name },
     }
 }
 
@@ -199,18 +199,18 @@ impl VersionedRecord for ArchivePreferences {
         message.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let message = ArchivePreferencesProto::decode(body)?;
         let default = match ArchivePolicyProto::try_from(message.default) {
             Ok(ArchivePolicyProto::Always) => ArchivePolicy::Always,
             Ok(ArchivePolicyProto::Never) => ArchivePolicy::Never,
             Ok(ArchivePolicyProto::Roster) => ArchivePolicy::Roster,
-            Err(_) => return Err(RecordError::Field("unknown default policy")),
+            Err(_) => return Err(RecordDecodeError::Field("unknown default policy")),
         };
         let jids = |texts: Vec<String>| {
             let jids = texts.iter().map(|text| Jid::parse(text));
             jids.collect::<Result<Vec<_>, _>>()
-                .map_err(|_| RecordError::Field("an entry is not a valid JID"))
+                .map_err(|_| RecordDecodeError::Field("an entry is not a valid JID"))
         };
         Ok(Self(MamPreferences {
             default,

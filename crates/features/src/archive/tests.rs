@@ -12,7 +12,8 @@ use rookery_stanza::payload::archive::{
 use rookery_stanza::{Condition, Stanza, ns};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, MemoryMessageLog, MessageLog, RetentionReason, StanzaDedupId,
+    AppendOutcome, ArchiveFilter, MemoryMessageLog, MessageLog, MessageStoragePurpose,
+    StanzaDedupId,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::MetricRegistry;
@@ -33,7 +34,12 @@ fn fixture() -> TestHost {
 }
 
 /// Appends a message from romeo to juliet's log.
-fn append(log: &MemoryMessageLog, count: u64, received: u64, purpose: RetentionReason) -> String {
+fn append(
+    log: &MemoryMessageLog,
+    count: u64,
+    received: u64,
+    purpose: MessageStoragePurpose,
+) -> String {
     let body = format!("<body>{count}</body>");
     let message = Draft {
         ingress: StanzaDedupId { session: 1, count },
@@ -65,7 +71,7 @@ fn fill(fixture: &TestHost, messages: u64) -> Vec<String> {
             &fixture.log,
             count,
             START + count * 1000,
-            RetentionReason::Archive,
+            MessageStoragePurpose::Archive,
         )
     };
     (0..messages).map(append).collect()
@@ -320,13 +326,13 @@ async fn retention_trims_old_and_excess_messages_but_not_owed_ones_s3_2() {
         ..ArchiveConfig::default()
     };
     let now = Clock::system().unix_millis();
-    let owed = || RetentionReason::Both(Vec::new());
+    let owed = || MessageStoragePurpose::Both(Vec::new());
     append(&log, 0, now - 31 * DAY, owed());
     for count in 1..=700 {
-        append(&log, count, now - 31 * DAY, RetentionReason::Archive);
+        append(&log, count, now - 31 * DAY, MessageStoragePurpose::Archive);
     }
     for count in 701..=1801 {
-        append(&log, count, now - 29 * DAY, RetentionReason::Archive);
+        append(&log, count, now - 29 * DAY, MessageStoragePurpose::Archive);
     }
     let round = trimmer(&config, &log, &metrics).round().await.unwrap();
     let removed = 701 + 101;
@@ -364,7 +370,7 @@ async fn a_clock_that_is_a_year_ahead_does_not_empty_an_archive() {
             &log,
             count,
             now - (100 - count) * DAY,
-            RetentionReason::Archive,
+            MessageStoragePurpose::Archive,
         );
     }
     let trimmer = trimmer(&ArchiveConfig::default(), &log, &metrics);
@@ -380,7 +386,7 @@ async fn a_clock_that_is_a_year_ahead_does_not_empty_an_archive() {
 async fn each_host_has_its_own_retention_period_s3_2() {
     let log = Arc::new(MemoryMessageLog::new());
     let now = Clock::system().unix_millis();
-    append(&log, 1, now - 8 * DAY, RetentionReason::Archive);
+    append(&log, 1, now - 8 * DAY, MessageStoragePurpose::Archive);
     for (days, host, removed) in [
         (7, "capulet.lit", 0),
         (9, "montague.lit", 0),
@@ -409,7 +415,7 @@ async fn an_expired_offline_message_is_counted_as_lost() {
         &log,
         1,
         now - 8 * DAY,
-        RetentionReason::Delivery(Vec::new()),
+        MessageStoragePurpose::Delivery(Vec::new()),
     );
     let config = ArchiveConfig {
         max_owed_days: 7,
@@ -431,7 +437,7 @@ async fn an_expired_offline_message_is_counted_as_lost() {
 #[tokio::test(start_paused = true)]
 async fn unlimited_retention_trims_nothing() {
     let (log, metrics) = (Arc::new(MemoryMessageLog::new()), MetricRegistry::new());
-    append(&log, 1, 0, RetentionReason::Both(Vec::new()));
+    append(&log, 1, 0, MessageStoragePurpose::Both(Vec::new()));
     let config = ArchiveConfig {
         max_age_days: 0,
         max_messages: 0,

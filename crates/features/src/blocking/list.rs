@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use rookery_extension::AccountData;
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{AccountRecord, RecordWrite, StoreError};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 
 /// The store's record kind for block lists. There is one record per blocked address, named by the address.
 const KIND: &str = "blocking";
@@ -20,8 +20,8 @@ pub(crate) struct BlockList {
 struct BlockedJidRecord;
 
 /// Builds the store write that adds an address to the block list.
-pub(crate) fn put(jid: &Jid) -> RecordWrite {
-    RecordWrite::Put {
+pub(crate) fn put(jid: &Jid) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
         kind: KIND,
         name: jid.to_string(),
         value: BlockedJidRecord.to_record(),
@@ -30,16 +30,16 @@ pub(crate) fn put(jid: &Jid) -> RecordWrite {
 }
 
 /// Builds the store write that removes an address from the block list.
-pub(crate) fn remove(jid: &Jid) -> RecordWrite {
-    RecordWrite::Remove {
+pub(crate) fn remove(jid: &Jid) -> AccountRecordWrite {
+    AccountRecordWrite::Remove {
         kind: KIND,
         name: jid.to_string(),
     }
 }
 
 /// Builds the store write that clears the block list.
-pub(super) fn clear() -> RecordWrite {
-    RecordWrite::Clear { kind: KIND }
+pub(super) fn clear() -> AccountRecordWrite {
+    AccountRecordWrite::Clear { kind: KIND }
 }
 
 /// Whether an address is the account's own or its server's. An account cannot block itself (XEP-0191 §5, note) or its
@@ -127,7 +127,7 @@ impl VersionedRecord for BlockedJidRecord {
         Vec::new()
     }
 
-    fn decode_body(_body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(_body: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self)
     }
 }

@@ -18,7 +18,7 @@ use rookery_extension::{
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
-use rookery_storage::RecordWrite;
+use rookery_storage::AccountRecordWrite;
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -180,7 +180,7 @@ impl IqHandler for BlockHandler {
         let mut after = before.clone();
         let added: Vec<Jid> = items.iter().map(|item| item.jid.clone()).collect();
         let new = added.iter().filter(|jid| after.insert((*jid).clone()));
-        let writes: Vec<RecordWrite> = new.map(put).collect();
+        let writes: Vec<AccountRecordWrite> = new.map(put).collect();
         if after.len() > self.settings.get().blocking.max_items {
             let error = StanzaError::new(Condition::ResourceConstraint);
             return IqAnswer::Now(Err(error.with_text("the block list is full")));

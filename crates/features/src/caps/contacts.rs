@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rookery_extension::{AccountView, SessionData};
 use rookery_stanza::Jid;
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::announcement::CapsAnnouncement;
 
@@ -63,7 +63,7 @@ impl VersionedRecord for RemoteContactClients {
         Vec::new()
     }
 
-    fn decode_body(_: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(_: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self::default())
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prost::Message;
 use rookery_extension::SessionData;
 use rookery_stanza::Jid;
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::announcement::CapsAnnouncement;
 use super::cache::CapsCache;
@@ -47,7 +47,7 @@ impl VersionedRecord for CapsBySession {
         CapsBySessionProto { sessions }.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let sessions = CapsBySessionProto::decode(body)?.sessions.into_iter();
         sessions.map(SessionCaps::try_from).collect()
     }
@@ -99,14 +99,14 @@ impl From<&SessionCaps> for SessionCapsProto {
 }
 
 impl TryFrom<SessionCapsProto> for SessionCaps {
-    type Error = RecordError;
+    type Error = RecordDecodeError;
 
-    fn try_from(message: SessionCapsProto) -> Result<Self, RecordError> {
+    fn try_from(message: SessionCapsProto) -> Result<Self, RecordDecodeError> {
         let features = message.features.iter().map(String::as_str);
         let capabilities = message.is_known.then(|| Arc::new(features.collect()));
         Ok(Self {
             session: Jid::parse(&message.session)
-                .map_err(|_| RecordError::Field("invalid session JID"))?,
+                .map_err(|_| RecordDecodeError::Field("invalid session JID"))?,
             announcement: CapsAnnouncement {
                 hash: message.hash.map(Into::into),
                 node: message.node.into(),

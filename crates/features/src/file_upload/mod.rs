@@ -12,7 +12,7 @@ use rookery_extension::{
     DiscoIdentity, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
     IqHandlerScope, IqMethod, IqRequest, SupportStatus, SupportedStandard, VirtualHost,
 };
-use rookery_files::{SlotRequest, SlotUrls, UploadManager, UploadSlotError};
+use rookery_files::{UploadManager, UploadSlotError, UploadSlotRequest, UploadSlotUrls};
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError, StanzaErrorType, date};
 use rookery_storage::AccountDataStore;
@@ -51,7 +51,7 @@ pub(crate) struct FileUploadFeature {
 }
 
 /// A request for an upload slot ("Requesting a slot").
-pub(crate) struct UploadSlotIq(SlotRequest);
+pub(crate) struct UploadSlotIq(UploadSlotRequest);
 
 // === impl FileUploadFeature ===
 
@@ -127,7 +127,7 @@ async fn slot(
     store: &dyn AccountDataStore,
     account: &BareJid,
     url: &str,
-    wish: SlotRequest,
+    wish: UploadSlotRequest,
 ) -> Result<Option<Element>, StanzaError> {
     let known = store.credentials(account).await;
     if known.map_err(|error| to_stanza_error(&error))?.is_none() {
@@ -139,7 +139,7 @@ async fn slot(
     slot.map(|slot| Some(element(&slot))).map_err(slot_error)
 }
 
-fn element(slot: &SlotUrls) -> Element {
+fn element(slot: &UploadSlotUrls) -> Element {
     let url = |name: &'static str, url: &str| {
         Element::new(name, NAMESPACE).with_attribute("url", url.to_owned())
     };
@@ -202,7 +202,7 @@ impl IqRequest for UploadSlotIq {
                 Some(before.ok_or_else(|| bad("expire-before is not a valid timestamp"))?)
             }
         };
-        Ok(Self(SlotRequest {
+        Ok(Self(UploadSlotRequest {
             name: name
                 .ok_or_else(|| bad("the upload request has no file name"))?
                 .to_owned(),

@@ -5,7 +5,7 @@ use rookery_extension::{FeatureAction, SenderRelation};
 use rookery_stanza::{Condition, Stanza, StoredMessageId, ns};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, MessageLogPaging as _, MessageRow, RetentionReason, StanzaDedupId,
+    AppendOutcome, MessageLogPaging as _, MessageRow, MessageStoragePurpose, StanzaDedupId,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_xml::Element;
@@ -45,8 +45,8 @@ fn fixture(messages: u64) -> (TestHost, Vec<StoredMessageId>) {
             ref other => panic!("{other:?}"),
         }
     };
-    append(0, RetentionReason::Archive);
-    let owed = |count| append(count, RetentionReason::Both(Vec::new()));
+    append(0, MessageStoragePurpose::Archive);
+    let owed = |count| append(count, MessageStoragePurpose::Both(Vec::new()));
     let ids = (1..=messages).map(owed).collect();
     (fixture, ids)
 }

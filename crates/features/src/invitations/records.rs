@@ -6,11 +6,11 @@ use prost::Message;
 use rookery_auth::AccountManager;
 use rookery_extension::AccountData;
 use rookery_stanza::BareJid;
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_storage::records::{AccountRecords, StoredElement};
 use rookery_storage::{
-    AccountDataStore, AccountRecord, RecordWrite, RosterItem, RosterUpdate, RosterWrite,
-    SearchTerm, StoreError, Subscription, WriteFence,
+    AccountDataStore, AccountRecord, AccountRecordWrite, RosterItem, RosterUpdate, RosterWrite,
+    SearchTerm, StoreError, Subscription, WriteFencingToken,
 };
 use rookery_xml::Element;
 
@@ -65,12 +65,12 @@ struct InvitationRecord(InvitationProto);
 
 impl ContactInvitation {
     /// Builds the write that stores the invitation.
-    pub(super) fn write(&self) -> RecordWrite {
+    pub(super) fn write(&self) -> AccountRecordWrite {
         let stored = InvitationRecord(InvitationProto {
             expires: self.expires,
             has_registered: self.has_registered,
         });
-        RecordWrite::Put {
+        AccountRecordWrite::Put {
             kind: INVITATION,
             name: self.token.clone(),
             value: stored.to_record(),
@@ -78,8 +78,8 @@ impl ContactInvitation {
         }
     }
 
-    pub(super) fn removal(&self) -> RecordWrite {
-        RecordWrite::Remove {
+    pub(super) fn removal(&self) -> AccountRecordWrite {
+        AccountRecordWrite::Remove {
             kind: INVITATION,
             name: self.token.clone(),
         }
@@ -121,7 +121,7 @@ impl VersionedRecord for InvitationRecord {
         self.0.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self(InvitationProto::decode(body)?))
     }
 }
@@ -163,8 +163,8 @@ impl AccountData for OpenInvitations {
 // === impl PendingInviterSubscription ===
 
 impl PendingInviterSubscription {
-    pub(super) fn removal() -> RecordWrite {
-        RecordWrite::Clear { kind: INVITED_BY }
+    pub(super) fn removal() -> AccountRecordWrite {
+        AccountRecordWrite::Clear { kind: INVITED_BY }
     }
 }
 
@@ -241,10 +241,10 @@ impl RegistrationInvitation {
         store
             .update_data(
                 records.update(&self.inviter, vec![used.write()]),
-                WriteFence::NONE,
+                WriteFencingToken::NONE,
             )
             .await?;
-        let invited_by = RecordWrite::Put {
+        let invited_by = AccountRecordWrite::Put {
             kind: INVITED_BY,
             name: self.inviter.to_string(),
             value: StoredElement(token).to_record(),
@@ -255,7 +255,7 @@ impl RegistrationInvitation {
             AccountManager::pre_approval_record(&self.inviter),
         ];
         store
-            .update_data(records.update(account, writes), WriteFence::NONE)
+            .update_data(records.update(account, writes), WriteFencingToken::NONE)
             .await?;
         // RFC 6121 §3.4: pre-approve the inviter's subscription request.
         let contact = RosterItem {
@@ -276,7 +276,7 @@ impl RegistrationInvitation {
             writes: vec![RosterWrite::Put(contact)],
         };
         store
-            .update_roster(update, WriteFence::NONE)
+            .update_roster(update, WriteFencingToken::NONE)
             .await
             .map(|_| ())
     }

@@ -30,9 +30,9 @@ struct BookmarkRequest {
 }
 
 /// An empty contact list, because only the account itself is notified of bookmarks.
-struct EmptyPubsubContacts<'a>(&'a BareJid);
+struct OwnerOnlyPubsubRoster<'a>(&'a BareJid);
 
-impl OwnerRoster for EmptyPubsubContacts<'_> {
+impl OwnerRoster for OwnerOnlyPubsubRoster<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {
         jid.bare_str() == self.0.as_str()
     }
@@ -209,7 +209,7 @@ impl BookmarkRequest {
             address: &self.account,
             profile: PubsubServiceKind::Personal,
             nodes: &self.state.nodes,
-            contacts: &EmptyPubsubContacts(&self.account),
+            contacts: &OwnerOnlyPubsubRoster(&self.account),
             limits: &self.eventing.node_limits(),
             now: self.now,
             id_prefix: &random_id(),

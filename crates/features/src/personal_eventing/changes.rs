@@ -4,7 +4,7 @@ use rookery_extension::{AccountView, FeatureAction, FeatureStateUpdate, IqAnswer
 use rookery_pubsub::{PubsubNodeChange, PubsubNodeMap};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaError, ns};
 use rookery_storage::records::AccountRecords;
-use rookery_storage::{RecordWrite, WriteFence};
+use rookery_storage::{AccountRecordWrite, WriteFencingToken};
 
 use super::{PepNodes, nodes, random_id, send};
 use crate::chat_notifications::ChatPushSettings;
@@ -16,7 +16,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct PepSideEffects {
     /// Store writes made in the same transaction as the node change.
-    pub(crate) writes: Vec<RecordWrite>,
+    pub(crate) writes: Vec<AccountRecordWrite>,
     /// Actions that the home performs after the write, before any PEP notification is sent.
     pub(crate) actions: Vec<FeatureAction>,
     /// Skips updating the legacy copies (vcard-temp, XEP-0048 bookmarks), because the change came from one of them.
@@ -27,7 +27,7 @@ pub(crate) struct PepSideEffects {
 #[derive(Debug)]
 pub(super) struct PepState {
     /// The fencing token of the account's home, which store writes must carry.
-    fence: WriteFence,
+    fence: WriteFencingToken,
     pub(super) nodes: PubsubNodeMap,
     pub(super) chats: ChatPushSettings,
     /// The sessions that want notifications of the `storage:bookmarks` node.

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use prost::Message;
 use rookery_extension::{AccountData, AccountView, FeatureStateMap, SessionData, SessionView};
 use rookery_stanza::Jid;
-use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{AccountRecord, RecordWrite, StoreError};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 use rookery_xml::Element;
 
 use super::NAMESPACE;
@@ -63,7 +63,7 @@ impl VersionedRecord for ActivePrivacyList {
         ActivePrivacyListProto { list }.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let ActivePrivacyListProto { list } = ActivePrivacyListProto::decode(body)?;
         Ok(Self(list))
     }
@@ -223,7 +223,7 @@ impl PrivacyRules {
     }
 
     /// Returns the writes that turn `before` into these rules.
-    pub(super) fn writes(&self, before: &Self) -> Vec<RecordWrite> {
+    pub(super) fn writes(&self, before: &Self) -> Vec<AccountRecordWrite> {
         let mut writes = Vec::new();
         for (name, list) in &self.lists.lists {
             if before.lists.get(name) != Some(list) {
@@ -233,7 +233,7 @@ impl PrivacyRules {
         for name in before.lists.lists.keys() {
             if self.lists.get(name).is_none() {
                 let (kind, name) = (KIND, format!("{LIST}{name}"));
-                writes.push(RecordWrite::Remove { kind, name });
+                writes.push(AccountRecordWrite::Remove { kind, name });
             }
         }
         if self.lists.default != before.lists.default {
@@ -245,7 +245,7 @@ impl PrivacyRules {
                         element.with_attribute("name", name.clone()),
                     )
                 }
-                None => RecordWrite::Remove {
+                None => AccountRecordWrite::Remove {
                     kind: KIND,
                     name: DEFAULT.to_owned(),
                 },
@@ -270,8 +270,8 @@ impl PrivacyRules {
     }
 }
 
-fn put(name: String, element: Element) -> RecordWrite {
-    RecordWrite::Put {
+fn put(name: String, element: Element) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
         kind: KIND,
         name,
         value: StoredElement(element).to_record(),

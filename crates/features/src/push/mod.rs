@@ -17,7 +17,7 @@ use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::data_form::{DataForm, FormType};
 use rookery_stanza::{Condition, Jid, MessageType, StanzaError, StanzaErrorType, StanzaType};
 use rookery_storage::record::VersionedRecord;
-use rookery_storage::{RecordUpdate, RecordWrite};
+use rookery_storage::{AccountRecordUpdate, AccountRecordWrite};
 use rookery_telemetry::{CounterFamily, label};
 use rookery_xml::Element;
 use schemars::JsonSchema;
@@ -245,7 +245,7 @@ impl IqHandler for DisablePushHandler {
 fn change(
     records: &AccountRecords,
     context: IqContext<'_>,
-    writes: Vec<RecordWrite>,
+    writes: Vec<AccountRecordWrite>,
     services: PushServices,
 ) -> IqAnswer {
     let (records, account) = (records.clone(), context.account.jid.clone());
@@ -272,9 +272,9 @@ fn enabled(kept: &FeatureStateMap) -> PushServices {
     kept.get().cloned().unwrap_or_default()
 }
 
-fn size(write: &RecordWrite) -> usize {
+fn size(write: &AccountRecordWrite) -> usize {
     match write {
-        RecordWrite::Put { name, value, .. } => name.len() + value.len(),
+        AccountRecordWrite::Put { name, value, .. } => name.len() + value.len(),
         _ => 0,
     }
 }
@@ -439,7 +439,7 @@ impl WaitingMessageHandler for PushNotifier {
         {
             tracing::debug!(account = %account.jid, service = %target.jid, condition = error.condition.as_str(), "push service disabled after an error reply");
             services.disable(&target);
-            orders.push(FeatureAction::Store(RecordUpdate {
+            orders.push(FeatureAction::Store(AccountRecordUpdate {
                 account: account.jid.clone(),
                 writes: vec![target.disable()],
                 limit: self.bytes_per_account,

@@ -7,7 +7,7 @@ use rookery_archive::MessageContentKind;
 use rookery_extension::{SessionData, WaitingMessage};
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza, ns};
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_xml::Element;
 
 use super::services::{PushPublishOptions, PushTarget};
@@ -88,19 +88,19 @@ impl VersionedRecord for PendingPushNotifications {
         PendingPushProto { asked, failing }.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let PendingPushProto { asked, failing } = PendingPushProto::decode(body)?;
         let target = |service: &str, node| match Jid::parse(service) {
             Ok(jid) => Ok(PushTarget { jid, node }),
-            Err(_) => Err(RecordError::Field("invalid push service JID")),
+            Err(_) => Err(RecordDecodeError::Field("invalid push service JID")),
         };
         let asked = asked.into_iter();
         let asked = asked.map(|it| Ok((it.id, target(&it.service, it.node)?)));
         let failing = failing.into_iter();
         let failing = failing.map(|it| Ok((target(&it.service, it.node)?, (it.times, it.since))));
         Ok(Self {
-            awaiting_reply: asked.collect::<Result<_, RecordError>>()?,
-            failing: failing.collect::<Result<_, RecordError>>()?,
+            awaiting_reply: asked.collect::<Result<_, RecordDecodeError>>()?,
+            failing: failing.collect::<Result<_, RecordDecodeError>>()?,
         })
     }
 }

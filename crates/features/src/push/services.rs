@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use prost::Message;
 use rookery_extension::{AccountData, AccountView};
 use rookery_stanza::Jid;
-use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{AccountRecord, RecordWrite, StoreError};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 /// The store's record kind for push services. There is one record per service, named by its address and node.
@@ -63,8 +63,8 @@ impl PushTarget {
     }
 
     /// Builds the write that enables the service.
-    pub(super) fn enable(&self, device: &PushDevice) -> RecordWrite {
-        RecordWrite::Put {
+    pub(super) fn enable(&self, device: &PushDevice) -> AccountRecordWrite {
+        AccountRecordWrite::Put {
             kind: KIND,
             name: self.name(),
             value: device.to_record(),
@@ -73,8 +73,8 @@ impl PushTarget {
     }
 
     /// Builds the write that disables the service.
-    pub(super) fn disable(&self) -> RecordWrite {
-        RecordWrite::Remove {
+    pub(super) fn disable(&self) -> AccountRecordWrite {
+        AccountRecordWrite::Remove {
             kind: KIND,
             name: self.name(),
         }
@@ -164,11 +164,11 @@ impl VersionedRecord for PushDevice {
         PushDeviceProto { options, resource }.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let PushDeviceProto { options, resource } = PushDeviceProto::decode(body)?;
         let parse = |xml: Vec<u8>| {
             Element::parse(&xml, &StreamNamespaces::default(), &XmlLimits::default())
-                .map_err(|_| RecordError::Field("the publish options are not valid XML"))
+                .map_err(|_| RecordDecodeError::Field("the publish options are not valid XML"))
         };
         let options = options.map(parse).transpose()?;
         Ok(Self { options, resource })
@@ -196,7 +196,7 @@ mod tests {
         let options = Some(Element::new("x", "jabber:x:data").with_attribute("type", "submit"));
         for (target, options) in [(target("a b"), options), (target(""), None)] {
             let device = device(options);
-            let RecordWrite::Put {
+            let AccountRecordWrite::Put {
                 kind, name, value, ..
             } = target.enable(&device)
             else {

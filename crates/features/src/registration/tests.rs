@@ -12,7 +12,8 @@ use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Jid, StanzaType};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    AccountStore as _, RosterStore as _, RosterUpdate, RosterWrite, ScramCredentials, WriteFence,
+    AccountStore as _, RosterStore as _, RosterUpdate, RosterWrite, ScramCredentials,
+    WriteFencingToken,
 };
 use rookery_xml::Element;
 
@@ -81,7 +82,7 @@ impl RegistrationHost {
             host: &self.host,
             account: AccountView {
                 jid: &juliet(),
-                fence: WriteFence::NONE,
+                fence: WriteFencingToken::NONE,
                 feature_state: FeatureStateMap::EMPTY,
                 roster: &EmptyRoster,
                 sessions: &EmptySessionsView,
@@ -333,7 +334,7 @@ async fn removal_replies_then_unsubscribes_contacts_then_ends_all_sessions_by_s3
     };
     fixture
         .store
-        .update_roster(update, WriteFence::NONE)
+        .update_roster(update, WriteFencingToken::NONE)
         .await
         .unwrap();
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";

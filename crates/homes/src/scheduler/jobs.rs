@@ -12,8 +12,8 @@ const MAX_JOBS: usize = 4;
 
 /// The running store jobs of one account, room or pubsub service, oldest first.
 #[derive(Debug)]
-pub(super) struct RunningJobs<S, A> {
-    running: VecDeque<RunningJob<S, A>>,
+pub(super) struct RunningStoreJobs<S, A> {
+    running: VecDeque<RunningStoreJob<S, A>>,
     /// Steps of finished jobs that need another store operation. They start once all running jobs are done.
     retries: Vec<S>,
     /// Later steps that do more than append, and so must wait until all running jobs are done.
@@ -21,7 +21,7 @@ pub(super) struct RunningJobs<S, A> {
 }
 
 #[derive(Debug)]
-struct RunningJob<S, A> {
+struct RunningStoreJob<S, A> {
     number: u64,
     steps: Vec<S>,
     /// Whether any of the steps sends a stanza.
@@ -32,7 +32,7 @@ struct RunningJob<S, A> {
     answer: Option<A>,
 }
 
-impl<S: ScheduledStep, A> RunningJobs<S, A> {
+impl<S: ScheduledStep, A> RunningStoreJobs<S, A> {
     pub(super) fn new() -> Self {
         Self {
             // Reserve room for just one job, the usual case. The default of four is too large for the allocator's fast
@@ -52,7 +52,7 @@ impl<S: ScheduledStep, A> RunningJobs<S, A> {
     }
 
     pub(super) fn start(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
-        self.running.push_back(RunningJob {
+        self.running.push_back(RunningStoreJob {
             number,
             sends: steps.iter().any(S::sends),
             is_shared: !is_exclusive && steps.iter().all(S::only_appends),

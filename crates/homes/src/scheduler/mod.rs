@@ -15,7 +15,7 @@ mod jobs;
 #[cfg(test)]
 mod tests;
 
-use jobs::RunningJobs;
+use jobs::RunningStoreJobs;
 
 /// Maximum inputs of one home whose writes are combined into one store job.
 const MAX_BATCH: usize = 256;
@@ -38,7 +38,7 @@ pub trait ScheduledStep {
 /// Tracks the lifecycle and store jobs of one home. `S` is the type of its steps, `A` the store's result for a job.
 #[derive(Debug)]
 pub struct HomeScheduler<S, A> {
-    phase: HomePhase<S, A>,
+    phase: StoreAccessPhase<S, A>,
     /// The account or room must be loaded before the next input: it never was, or memory may differ from the store.
     pub is_stale: bool,
     /// A newer home has opened the account or room in the store, so this home starts no more work.
@@ -48,10 +48,10 @@ pub struct HomeScheduler<S, A> {
 }
 
 #[derive(Debug)]
-enum HomePhase<S, A> {
+enum StoreAccessPhase<S, A> {
     Idle,
     Opening,
-    Writing(RunningJobs<S, A>),
+    Writing(RunningStoreJobs<S, A>),
 }
 
 /// A batch of inputs that are handled together.
@@ -118,7 +118,7 @@ impl<S: ScheduledStep, C> ScheduledStep for (S, C) {
 impl<S: ScheduledStep, A> Default for HomeScheduler<S, A> {
     fn default() -> Self {
         Self {
-            phase: HomePhase::Idle,
+            phase: StoreAccessPhase::Idle,
             is_stale: true,
             is_fenced: false,
             is_leaving: false,
@@ -129,12 +129,12 @@ impl<S: ScheduledStep, A> Default for HomeScheduler<S, A> {
 impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     /// Records that the account or room is being loaded from the store.
     pub fn begin_opening(&mut self) {
-        self.phase = HomePhase::Opening;
+        self.phase = StoreAccessPhase::Opening;
     }
 
     /// Records that loading has succeeded or failed. The caller clears `is_stale` after a success.
     pub fn end_opening(&mut self) {
-        self.phase = HomePhase::Idle;
+        self.phase = StoreAccessPhase::Idle;
     }
 
     /// Begins a batch of inputs. `steps` are the results of earlier inputs that already wait for the store. Returns
@@ -145,17 +145,17 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
         let is_closed = is_paused || self.is_fenced || self.is_leaving;
         let takes_more = steps.is_empty() && !is_paused && self.admits_concurrent_inputs();
         match &mut self.phase {
-            HomePhase::Writing(jobs) if takes_more => Some(HomeInputBatch {
+            StoreAccessPhase::Writing(jobs) if takes_more => Some(HomeInputBatch {
                 steps,
                 is_writing: true,
                 sends: jobs.sends(),
                 is_closed,
             }),
-            HomePhase::Writing(jobs) => {
+            StoreAccessPhase::Writing(jobs) => {
                 jobs.retry_later(steps);
                 None
             }
-            HomePhase::Idle | HomePhase::Opening => Some(HomeInputBatch {
+            StoreAccessPhase::Idle | StoreAccessPhase::Opening => Some(HomeInputBatch {
                 is_closed: is_closed || steps.iter().any(S::ends_batch),
                 ..HomeInputBatch::closed(steps)
             }),
@@ -171,8 +171,8 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     pub fn end(&mut self, turn: HomeInputBatch<S>) -> SchedulerAction<S> {
         if !turn.steps.is_empty() {
             let steps = match &mut self.phase {
-                HomePhase::Writing(jobs) => jobs.join(turn.steps),
-                HomePhase::Idle | HomePhase::Opening => Some(turn.steps),
+                StoreAccessPhase::Writing(jobs) => jobs.join(turn.steps),
+                StoreAccessPhase::Idle | StoreAccessPhase::Opening => Some(turn.steps),
             };
             return steps.map_or(SchedulerAction::Wait, SchedulerAction::Write);
         }
@@ -189,29 +189,29 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
 
     /// Records a new store job for these steps. While an exclusive job runs, no other job starts.
     pub fn start_job(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
-        if !matches!(self.phase, HomePhase::Writing(_)) {
-            self.phase = HomePhase::Writing(RunningJobs::new());
+        if !matches!(self.phase, StoreAccessPhase::Writing(_)) {
+            self.phase = StoreAccessPhase::Writing(RunningStoreJobs::new());
         }
-        if let HomePhase::Writing(jobs) = &mut self.phase {
+        if let StoreAccessPhase::Writing(jobs) = &mut self.phase {
             jobs.start(number, steps, is_exclusive);
         }
     }
 
     /// Records the store's answer to a job.
     pub fn answered(&mut self, number: u64, answer: A) {
-        if let HomePhase::Writing(jobs) = &mut self.phase {
+        if let StoreAccessPhase::Writing(jobs) = &mut self.phase {
             jobs.answered(number, answer);
         }
     }
 
     /// Removes the oldest job if it is done.
     pub fn take_done(&mut self) -> Option<FinishedJob<S, A>> {
-        let HomePhase::Writing(jobs) = &mut self.phase else {
+        let StoreAccessPhase::Writing(jobs) = &mut self.phase else {
             return None;
         };
         let done = jobs.take_done();
         if jobs.is_empty() {
-            self.phase = HomePhase::Idle;
+            self.phase = StoreAccessPhase::Idle;
         }
         done
     }
@@ -219,26 +219,26 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     /// Whether the home may handle more inputs while its store jobs are still running.
     pub fn admits_concurrent_inputs(&self) -> bool {
         let is_serving = !self.is_stale && !self.is_fenced && !self.is_leaving;
-        is_serving && matches!(&self.phase, HomePhase::Writing(jobs) if jobs.has_room())
+        is_serving && matches!(&self.phase, StoreAccessPhase::Writing(jobs) if jobs.has_room())
     }
 
     /// Whether the home is being loaded or has a store job running.
     pub fn is_busy(&self) -> bool {
-        !matches!(self.phase, HomePhase::Idle)
+        !matches!(self.phase, StoreAccessPhase::Idle)
     }
 
     /// Whether the account or room is being loaded from the store.
     pub fn is_opening(&self) -> bool {
-        matches!(self.phase, HomePhase::Opening)
+        matches!(self.phase, StoreAccessPhase::Opening)
     }
 
     /// The steps that wait for the store.
     pub fn steps(&self) -> impl Iterator<Item = &S> {
         let jobs = match &self.phase {
-            HomePhase::Writing(jobs) => Some(jobs),
-            HomePhase::Idle | HomePhase::Opening => None,
+            StoreAccessPhase::Writing(jobs) => Some(jobs),
+            StoreAccessPhase::Idle | StoreAccessPhase::Opening => None,
         };
-        jobs.into_iter().flat_map(RunningJobs::steps)
+        jobs.into_iter().flat_map(RunningStoreJobs::steps)
     }
 }
 

@@ -11,11 +11,11 @@ use actix::{
 use futures_util::FutureExt;
 use rookery_delivery::{InputSource, ServiceStanza, UnreachableReason};
 use rookery_stanza::BareJid;
-use rookery_storage::{FencedEntityWriter, StoreError, WriteFence};
+use rookery_storage::{FencedEntityWriter, StoreError, WriteFencingToken};
 
 use super::{
-    HomeCloseProgress, LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput,
-    ServiceHomeUsage, ServiceHomes,
+    LoadedRoomOrPubsub, RoomOrPubsubActors, RoomOrPubsubCloseProgress, RoomOrPubsubMachine,
+    RoomOrPubsubOutput, RoomOrPubsubUsage,
 };
 use crate::{HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction};
 
@@ -43,7 +43,7 @@ pub(super) struct DeliverStanza(pub(super) ServiceStanza);
 #[rtype(result = "()")]
 pub(super) struct NodesChanged;
 
-enum HomeActorInput<V> {
+enum RoomOrPubsubActorInput<V> {
     Stanza(ServiceStanza),
     Event(V),
     NodesChanged,
@@ -52,13 +52,13 @@ enum HomeActorInput<V> {
 /// A step, with the stanza that caused it.
 type StepWithInputStanza<E> = (<E as RoomOrPubsubMachine>::Step, Option<ServiceStanza>);
 
-pub(super) struct ServiceHomeActor<E: RoomOrPubsubMachine> {
-    homes: Arc<ServiceHomes<E>>,
+pub(super) struct RoomOrPubsubActor<E: RoomOrPubsubMachine> {
+    homes: Arc<RoomOrPubsubActors<E>>,
     service: Arc<E::Service>,
     key: BareJid,
     entity: Option<E>,
     scheduler: HomeScheduler<StepWithInputStanza<E>, Result<E::Written, StoreError>>,
-    queue: VecDeque<HomeActorInput<E::Event>>,
+    queue: VecDeque<RoomOrPubsubActorInput<E::Event>>,
     /// Stanzas that must not be bounced during a store failure, and so wait until the store works again.
     deferred: Vec<ServiceStanza>,
     output: RoomOrPubsubOutput<E>,
@@ -72,8 +72,12 @@ pub(super) struct ServiceHomeActor<E: RoomOrPubsubMachine> {
     timer: Option<SpawnHandle>,
 }
 
-impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
-    pub(super) fn new(homes: Arc<ServiceHomes<E>>, service: Arc<E::Service>, key: BareJid) -> Self {
+impl<E: RoomOrPubsubMachine> RoomOrPubsubActor<E> {
+    pub(super) fn new(
+        homes: Arc<RoomOrPubsubActors<E>>,
+        service: Arc<E::Service>,
+        key: BareJid,
+    ) -> Self {
         Self {
             homes,
             service,
@@ -123,23 +127,23 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
     fn handle_input(
         &mut self,
         turn: &mut HomeInputBatch<StepWithInputStanza<E>>,
-        input: HomeActorInput<E::Event>,
+        input: RoomOrPubsubActorInput<E::Event>,
     ) {
         let Some(entity) = &mut self.entity else {
             return;
         };
         match input {
-            HomeActorInput::Stanza(arrived) => {
+            RoomOrPubsubActorInput::Stanza(arrived) => {
                 let step = entity.handle(&arrived);
                 self.perform_or_hold(turn, (step, Some(arrived)));
             }
-            HomeActorInput::Event(event) => {
+            RoomOrPubsubActorInput::Event(event) => {
                 for step in entity.handle_event(event) {
                     self.perform_or_hold(turn, (step, None));
                 }
             }
-            HomeActorInput::NodesChanged if self.homes.is_stopping() => {}
-            HomeActorInput::NodesChanged => entity.nodes_changed(&mut self.output),
+            RoomOrPubsubActorInput::NodesChanged if self.homes.is_stopping() => {}
+            RoomOrPubsubActorInput::NodesChanged => entity.nodes_changed(&mut self.output),
         }
         self.scheduler.is_stale |= std::mem::take(&mut self.output.is_stale);
     }
@@ -170,7 +174,7 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
         for task in self.output.tasks.drain(..) {
             context.spawn(wrap_future(task).map(|event, actor: &mut Self, context| {
                 if let Some(event) = event.filter(|_| actor.entity.is_some()) {
-                    actor.queue.push_back(HomeActorInput::Event(event));
+                    actor.queue.push_back(RoomOrPubsubActorInput::Event(event));
                     actor.process_queue(Vec::new(), context);
                 }
             }));
@@ -201,7 +205,8 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
 
     fn reopen(&mut self, context: &mut Context<Self>) {
         for stanza in self.deferred.drain(..).rev() {
-            self.queue.push_front(HomeActorInput::Stanza(stanza));
+            self.queue
+                .push_front(RoomOrPubsubActorInput::Stanza(stanza));
         }
         self.scheduler.begin_opening();
         let (service, key) = (Arc::clone(&self.service), self.key.clone());
@@ -211,10 +216,10 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
             E::await_former_home(&service, &key).await?;
             let epoch = environment.nodes.map(|nodes| nodes.epoch(&key));
             let fence = match epoch {
-                None => WriteFence::NONE,
+                None => WriteFencingToken::NONE,
                 // In a cluster, writes need an epoch (fencing number), which only the owner node gets from the routing
                 // table. Without one, another node owns the home.
-                Some(epoch) => WriteFence::at(epoch.ok_or(StoreError::Fenced)?),
+                Some(epoch) => WriteFencingToken::at(epoch.ok_or(StoreError::Fenced)?),
             };
             let (handle, state) =
                 FencedEntityWriter::open(environment.entities, key, E::KIND, fence, E::RECORDS)
@@ -292,7 +297,8 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
         self.scheduler.is_fenced = *error == StoreError::Fenced;
         if self.scheduler.is_fenced || self.homes.is_elsewhere(&self.key) {
             for stanza in stanzas.into_iter().rev() {
-                self.queue.push_front(HomeActorInput::Stanza(stanza));
+                self.queue
+                    .push_front(RoomOrPubsubActorInput::Stanza(stanza));
             }
             return;
         }
@@ -320,8 +326,8 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
         let mut steps = Vec::new();
         for input in std::mem::take(&mut self.queue) {
             match (input, &mut self.entity) {
-                (HomeActorInput::Stanza(stanza), _) => stanzas.push(stanza),
-                (HomeActorInput::Event(event), Some(entity)) => {
+                (RoomOrPubsubActorInput::Stanza(stanza), _) => stanzas.push(stanza),
+                (RoomOrPubsubActorInput::Event(event), Some(entity)) => {
                     steps.extend(entity.handle_event(event));
                 }
                 _ => {}
@@ -345,7 +351,7 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
         if self.homes.is_stopping() {
             return self.close(context);
         }
-        if self.usage() == ServiceHomeUsage::Missing {
+        if self.usage() == RoomOrPubsubUsage::Missing {
             (self.entity, self.scheduler.is_stale) = (None, true);
             self.is_done = true;
         }
@@ -356,11 +362,11 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
         match self
             .entity
             .as_mut()
-            .map_or(HomeCloseProgress::Done, E::close)
+            .map_or(RoomOrPubsubCloseProgress::Done, E::close)
         {
-            HomeCloseProgress::Steps(steps) => return steps,
-            HomeCloseProgress::Wait => self.retry_after(CLOSE_INTERVAL, context),
-            HomeCloseProgress::Done => {
+            RoomOrPubsubCloseProgress::Steps(steps) => return steps,
+            RoomOrPubsubCloseProgress::Wait => self.retry_after(CLOSE_INTERVAL, context),
+            RoomOrPubsubCloseProgress::Done => {
                 if self.scheduler.is_leaving {
                     self.scheduler.is_stale = true;
                     self.entity.take().into_iter().for_each(E::moved);
@@ -389,7 +395,7 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
     fn check_idle(&mut self, context: &mut Context<Self>) {
         let is_quiet =
             std::mem::replace(&mut self.received_at_check, self.received) == self.received;
-        let is_needed = self.scheduler.is_busy() || self.usage() == ServiceHomeUsage::InUse;
+        let is_needed = self.scheduler.is_busy() || self.usage() == RoomOrPubsubUsage::InUse;
         if is_quiet && !is_needed && self.deferred.is_empty() {
             self.end(context);
         }
@@ -405,29 +411,29 @@ impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
         }
     }
 
-    fn usage(&self) -> ServiceHomeUsage {
+    fn usage(&self) -> RoomOrPubsubUsage {
         self.entity
             .as_ref()
-            .map_or(ServiceHomeUsage::Missing, E::usage)
+            .map_or(RoomOrPubsubUsage::Missing, E::usage)
     }
 
     fn has_stanzas(&self) -> bool {
         self.queue
             .iter()
-            .any(|it| matches!(it, HomeActorInput::Stanza(_)))
+            .any(|it| matches!(it, RoomOrPubsubActorInput::Stanza(_)))
     }
 
     /// Empties the queue, and returns its stanzas.
     fn take_stanzas(&mut self) -> Vec<ServiceStanza> {
         let stanzas = self.queue.drain(..).filter_map(|input| match input {
-            HomeActorInput::Stanza(stanza) => Some(stanza),
-            HomeActorInput::Event(_) | HomeActorInput::NodesChanged => None,
+            RoomOrPubsubActorInput::Stanza(stanza) => Some(stanza),
+            RoomOrPubsubActorInput::Event(_) | RoomOrPubsubActorInput::NodesChanged => None,
         });
         stanzas.collect()
     }
 }
 
-impl<E: RoomOrPubsubMachine> Actor for ServiceHomeActor<E> {
+impl<E: RoomOrPubsubMachine> Actor for RoomOrPubsubActor<E> {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
@@ -435,7 +441,7 @@ impl<E: RoomOrPubsubMachine> Actor for ServiceHomeActor<E> {
     }
 }
 
-impl<E: RoomOrPubsubMachine> Handler<DeliverStanza> for ServiceHomeActor<E> {
+impl<E: RoomOrPubsubMachine> Handler<DeliverStanza> for RoomOrPubsubActor<E> {
     type Result = ();
 
     fn handle(&mut self, DeliverStanza(stanza): DeliverStanza, context: &mut Self::Context) {
@@ -447,18 +453,21 @@ impl<E: RoomOrPubsubMachine> Handler<DeliverStanza> for ServiceHomeActor<E> {
             ));
             return;
         }
-        self.queue.push_back(HomeActorInput::Stanza(stanza));
+        self.queue.push_back(RoomOrPubsubActorInput::Stanza(stanza));
         self.process_queue(Vec::new(), context);
     }
 }
 
-impl<E: RoomOrPubsubMachine> Handler<NodesChanged> for ServiceHomeActor<E> {
+impl<E: RoomOrPubsubMachine> Handler<NodesChanged> for RoomOrPubsubActor<E> {
     type Result = ();
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
         self.received += 1;
-        if !matches!(self.queue.back(), Some(HomeActorInput::NodesChanged)) {
-            self.queue.push_back(HomeActorInput::NodesChanged);
+        if !matches!(
+            self.queue.back(),
+            Some(RoomOrPubsubActorInput::NodesChanged)
+        ) {
+            self.queue.push_back(RoomOrPubsubActorInput::NodesChanged);
         }
         self.process_queue(Vec::new(), context);
     }

@@ -1,4 +1,4 @@
-//! The trait that a room or pubsub service implements in order to be run by [`ServiceHomes`](super::ServiceHomes).
+//! The trait that a room or pubsub service implements in order to be run by [`RoomOrPubsubActors`](super::ServiceHomes).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,12 +81,12 @@ pub trait RoomOrPubsubMachine: Sized + Unpin + 'static {
     ) -> Option<ServiceStanza>;
 
     /// Whether the home must stay open while it has no queued input.
-    fn usage(&self) -> ServiceHomeUsage;
+    fn usage(&self) -> RoomOrPubsubUsage;
 
     /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it
-    /// returns [`HomeCloseProgress::Done`].
-    fn close(&mut self) -> HomeCloseProgress<Self::Step> {
-        HomeCloseProgress::Done
+    /// returns [`RoomOrPubsubCloseProgress::Done`].
+    fn close(&mut self) -> RoomOrPubsubCloseProgress<Self::Step> {
+        RoomOrPubsubCloseProgress::Done
     }
 
     /// Called after closing, if the home has moved to another node.
@@ -106,7 +106,7 @@ pub struct LoadedRoomOrPubsub {
 
 /// Whether the home of a room or pubsub service is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServiceHomeUsage {
+pub enum RoomOrPubsubUsage {
     /// The home is in use and stays open.
     InUse,
     /// The home is unused, and closes after a while without input.
@@ -117,7 +117,7 @@ pub enum ServiceHomeUsage {
 
 /// The progress of [`RoomOrPubsubMachine::close`].
 #[derive(Debug)]
-pub enum HomeCloseProgress<S> {
+pub enum RoomOrPubsubCloseProgress<S> {
     /// These steps must run before closing continues.
     Steps(Vec<S>),
     /// Closing is not finished; the home polls again shortly.

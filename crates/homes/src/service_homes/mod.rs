@@ -22,10 +22,10 @@ use rookery_stanza::BareJid;
 use rookery_storage::EntityStorage;
 use tokio::time::sleep;
 
-use actor::{DeliverStanza, NodesChanged, ServiceHomeActor};
+use actor::{DeliverStanza, NodesChanged, RoomOrPubsubActor};
 pub use entity::{
-    HomeCloseProgress, LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput,
-    ServiceHomeUsage, StoreFuture,
+    LoadedRoomOrPubsub, RoomOrPubsubCloseProgress, RoomOrPubsubMachine, RoomOrPubsubOutput,
+    RoomOrPubsubUsage, StoreFuture,
 };
 
 /// How often a stopping node checks whether its homes have closed.
@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The store, threads and routing that a running node provides to the room or pubsub service.
 #[derive(Clone, Debug)]
-pub struct ServiceHomesDeps {
+pub struct RoomOrPubsubActorDeps {
     /// The store and message log of rooms and pubsub services.
     pub entities: EntityStorage,
     /// The worker threads that run the homes' actors. If empty, they run on the caller's thread.
@@ -47,21 +47,21 @@ pub struct ServiceHomesDeps {
 }
 
 /// The homes on this node of either the rooms or the pubsub domains: one actor for each that is in use.
-pub struct ServiceHomes<E: RoomOrPubsubMachine> {
-    environment: ServiceHomesDeps,
-    homes: Mutex<BTreeMap<BareJid, ServiceHomeEntry<E>>>,
+pub struct RoomOrPubsubActors<E: RoomOrPubsubMachine> {
+    environment: RoomOrPubsubActorDeps,
+    homes: Mutex<BTreeMap<BareJid, RoomOrPubsubActorEntry<E>>>,
     is_stopping: AtomicBool,
 }
 
-struct ServiceHomeEntry<E: RoomOrPubsubMachine> {
-    address: Addr<ServiceHomeActor<E>>,
+struct RoomOrPubsubActorEntry<E: RoomOrPubsubMachine> {
+    address: Addr<RoomOrPubsubActor<E>>,
     /// The number of messages sent to the actor, which does not stop before it has received them all.
     sent: u64,
 }
 
-impl<E: RoomOrPubsubMachine> ServiceHomes<E> {
+impl<E: RoomOrPubsubMachine> RoomOrPubsubActors<E> {
     /// Creates an empty set of homes. Each home starts when its first stanza arrives.
-    pub fn new(environment: ServiceHomesDeps) -> Arc<Self> {
+    pub fn new(environment: RoomOrPubsubActorDeps) -> Arc<Self> {
         Arc::new(Self {
             environment,
             homes: Mutex::default(),
@@ -101,7 +101,11 @@ impl<E: RoomOrPubsubMachine> ServiceHomes<E> {
         Ok(())
     }
 
-    fn start(self: &Arc<Self>, service: &Arc<E::Service>, key: &BareJid) -> ServiceHomeEntry<E> {
+    fn start(
+        self: &Arc<Self>,
+        service: &Arc<E::Service>,
+        key: &BareJid,
+    ) -> RoomOrPubsubActorEntry<E> {
         let mut hash = DefaultHasher::new();
         key.hash(&mut hash);
         let arbiters = &self.environment.arbiters;
@@ -111,14 +115,14 @@ impl<E: RoomOrPubsubMachine> ServiceHomes<E> {
         let (address, mailbox) = channel(E::MAX_QUEUED);
         let (homes, service, key) = (Arc::clone(self), Arc::clone(service), key.clone());
         let run = move || {
-            Context::with_receiver(mailbox).run(ServiceHomeActor::new(homes, service, key));
+            Context::with_receiver(mailbox).run(RoomOrPubsubActor::new(homes, service, key));
         };
         match arbiters.get(at) {
             Some(arbiter) => drop(arbiter.spawn_fn(run)),
             None => run(),
         }
         let address = Addr::new(address);
-        ServiceHomeEntry { address, sent: 0 }
+        RoomOrPubsubActorEntry { address, sent: 0 }
     }
 
     /// Whether the room or pubsub domain `key` has a running home on this node.
@@ -168,7 +172,7 @@ impl<E: RoomOrPubsubMachine> ServiceHomes<E> {
     }
 }
 
-impl<E: RoomOrPubsubMachine> fmt::Debug for ServiceHomes<E> {
+impl<E: RoomOrPubsubMachine> fmt::Debug for RoomOrPubsubActors<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.homes.lock().keys()).finish()
     }

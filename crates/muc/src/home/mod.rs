@@ -9,10 +9,10 @@ use rookery_delivery::InFlightCounter;
 use rookery_homes::ScheduledStep as _;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Jid, Stanza, StanzaDedupId, StoredMessageId};
-use rookery_storage::RecordWrite;
+use rookery_storage::AccountRecordWrite;
 
 use crate::progress::RoomDeliveryProgress;
-use crate::room::record::RoomCheckpointRecord;
+use crate::room::record::RoomDeliveryProgressRecord;
 use crate::room::{
     HistoryMessage, MessageErasureRequest, MessageRetraction, ModerationRequest, Room,
     RoomArchiveEntry, RoomEffect, RoomStateTransition,
@@ -26,7 +26,7 @@ const CHECKPOINT_MESSAGES: usize = 100;
 
 /// A loaded room, with the state needed to store its changes and to track which of its stanzas were delivered.
 #[derive(Debug)]
-pub(crate) struct RoomHome {
+pub(crate) struct HostedRoom {
     pub(crate) room: Room,
     /// The room is not in the store yet.
     is_new: bool,
@@ -62,7 +62,7 @@ pub(crate) struct RoomWritesAndActions {
 
 /// A room loaded from the store.
 #[derive(Debug)]
-pub(crate) struct LoadedRoom {
+pub(crate) struct RoomReadFromStore {
     pub(crate) room: Room,
     /// Timestamp up to which delivery is known to be complete. Occupants may have missed the room's later stanzas.
     pub(crate) unsettled_after: u64,
@@ -78,7 +78,7 @@ pub(crate) struct LoadedRoom {
 pub(crate) struct RoomStoreWrite {
     /// Whether this write must first create the room in the store.
     pub(crate) creates: bool,
-    pub(crate) records: Vec<RecordWrite>,
+    pub(crate) records: Vec<AccountRecordWrite>,
     pub(crate) messages: Vec<PendingArchiveMessage>,
     pub(crate) retractions: Vec<MessageRetraction>,
     /// Whether this write deletes the room from the store.
@@ -96,7 +96,7 @@ pub(crate) struct PendingArchiveMessage {
 
 /// A stanza to send, or an archive operation to start, after the room's changes have been stored.
 #[derive(Debug)]
-pub(crate) enum ReadyRoomAction {
+pub(crate) enum RoomActionAfterWrite {
     One(Stanza),
     Many(Stanza, Vec<Jid>),
     /// An archive request, and whether the requester may see real JIDs.
@@ -143,9 +143,9 @@ impl rookery_homes::ScheduledStep for RoomWritesAndActions {
     }
 }
 
-// === impl RoomHome ===
+// === impl HostedRoom ===
 
-impl RoomHome {
+impl HostedRoom {
     /// Wraps a room. `holder` is the non-zero id of this node process, which is stored with the room to show which
     /// node hosts it.
     pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {
@@ -164,11 +164,11 @@ impl RoomHome {
     /// Restores a room that was loaded from the store. Removes the clients in `gone`, whose sessions have ended, and
     /// resends the stanzas that the room's previous node may not have delivered.
     pub(crate) fn reopened(
-        stored: LoadedRoom,
+        stored: RoomReadFromStore,
         gone: &[Jid],
         holder: u64,
     ) -> (Self, Vec<RoomWritesAndActions>) {
-        let LoadedRoom {
+        let RoomReadFromStore {
             room,
             unsettled_after,
             messages_to_resend: repeated,
@@ -240,10 +240,10 @@ impl RoomHome {
         (checkpoint.occupants, checkpoint.holder) = (1, holder);
         let mut step = RoomStateTransition::default();
         step.put_with(
-            RoomCheckpointRecord::KIND,
+            RoomDeliveryProgressRecord::KIND,
             "",
             checkpoint,
-            vec![RoomCheckpointRecord::term()],
+            vec![RoomDeliveryProgressRecord::term()],
         );
         into.write.records.append(&mut step.records);
     }
@@ -362,7 +362,7 @@ impl RoomHome {
         &mut self,
         step: RoomWritesAndActions,
         now: u64,
-    ) -> (Vec<ReadyRoomAction>, &InFlightCounter) {
+    ) -> (Vec<RoomActionAfterWrite>, &InFlightCounter) {
         let mut out = Vec::new();
         for effect in step.effects {
             self.apply_effect(effect, step.row, now, &mut out);
@@ -377,7 +377,7 @@ impl RoomHome {
         mut steps: Vec<RoomWritesAndActions>,
         rows: &[StoredMessageId],
         now: u64,
-    ) -> Vec<ReadyRoomAction> {
+    ) -> Vec<RoomActionAfterWrite> {
         if steps.iter().any(RoomWritesAndActions::has_writes) {
             self.write(steps.iter_mut().collect());
             self.written(steps.iter_mut().collect(), rows);
@@ -391,11 +391,11 @@ impl RoomHome {
         effect: RoomEffect,
         row: Option<StoredMessageId>,
         now: u64,
-        out: &mut Vec<ReadyRoomAction>,
+        out: &mut Vec<RoomActionAfterWrite>,
     ) {
         match effect {
-            RoomEffect::Send(stanza) => out.push(ReadyRoomAction::One(stanza)),
-            RoomEffect::FanOut(stanza, to) => out.push(ReadyRoomAction::Many(stanza, to)),
+            RoomEffect::Send(stanza) => out.push(RoomActionAfterWrite::One(stanza)),
+            RoomEffect::FanOut(stanza, to) => out.push(RoomActionAfterWrite::Many(stanza, to)),
             RoomEffect::Reflect {
                 mut stanza,
                 mut to,
@@ -415,28 +415,30 @@ impl RoomHome {
                 if is_history {
                     self.room.add_to_history(stanza.clone(), now);
                 }
-                out.push(ReadyRoomAction::Many(stanza, to));
+                out.push(RoomActionAfterWrite::Many(stanza, to));
             }
             RoomEffect::NotifyAbsent(mut stanza, to) => {
                 if let Some(row) = row {
                     StanzaId::add(&mut stanza, row, self.room.jid());
                 }
-                out.push(ReadyRoomAction::Many(
+                out.push(RoomActionAfterWrite::Many(
                     self.room.mention_notification(&stanza, now),
                     to,
                 ));
             }
             RoomEffect::History(to, wanted) => {
                 let earlier = self.room.history_for_join(wanted).into_iter();
-                out.extend(earlier.map(|stanza| ReadyRoomAction::One(stanza.with_to(to.clone()))));
+                out.extend(
+                    earlier.map(|stanza| RoomActionAfterWrite::One(stanza.with_to(to.clone()))),
+                );
             }
             RoomEffect::Archive { request, sees_jids } => {
-                out.push(ReadyRoomAction::Archive(request, sees_jids));
+                out.push(RoomActionAfterWrite::Archive(request, sees_jids));
             }
             RoomEffect::Moderate(retraction, moderation) => {
-                out.push(ReadyRoomAction::Moderate(retraction, moderation));
+                out.push(RoomActionAfterWrite::Moderate(retraction, moderation));
             }
-            RoomEffect::Erase(erasure) => out.push(ReadyRoomAction::Erase(erasure)),
+            RoomEffect::Erase(erasure) => out.push(RoomActionAfterWrite::Erase(erasure)),
         }
     }
 }

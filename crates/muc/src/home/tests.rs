@@ -20,7 +20,7 @@ fn stanza(from: &str, xml: &str) -> Stanza {
 
 /// A room with the steps that it has not written yet.
 struct TestRoomHome {
-    home: RoomHome,
+    home: HostedRoom,
     steps: Vec<RoomWritesAndActions>,
 }
 
@@ -51,7 +51,7 @@ fn new_home() -> TestRoomHome {
         secret: vec![7; 32],
     };
     let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
-    let (home, steps) = (RoomHome::new(room, true, 1), Vec::new());
+    let (home, steps) = (HostedRoom::new(room, true, 1), Vec::new());
     TestRoomHome { home, steps }
 }
 
@@ -60,11 +60,11 @@ fn flush(home: &mut TestRoomHome, rows: &[StoredMessageId]) -> Vec<(StanzaType, 
     let mut sent = Vec::new();
     for out in home.home.run(std::mem::take(&mut home.steps), rows, 2_000) {
         match out {
-            ReadyRoomAction::One(stanza) => {
+            RoomActionAfterWrite::One(stanza) => {
                 let to = stanza.to.as_ref().map(ToString::to_string);
                 sent.push((stanza.kind, to.unwrap_or_default()));
             }
-            ReadyRoomAction::Many(stanza, to) => {
+            RoomActionAfterWrite::Many(stanza, to) => {
                 sent.extend(to.iter().map(|to| (stanza.kind, to.to_string())));
             }
             _ => {}
@@ -80,13 +80,13 @@ fn reopened(
     newest: u64,
     after: u64,
 ) -> TestRoomHome {
-    let stored = LoadedRoom {
+    let stored = RoomReadFromStore {
         room: home.home.room,
         unsettled_after: after,
         messages_to_resend: repeated,
         newest: Some(row_at(newest)),
     };
-    let (home, steps) = RoomHome::reopened(stored, &[], 2);
+    let (home, steps) = HostedRoom::reopened(stored, &[], 2);
     TestRoomHome { home, steps }
 }
 

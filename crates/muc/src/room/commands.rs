@@ -8,7 +8,7 @@ use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
 use rookery_xml::Element;
 
 use super::erasure::EraseCommand;
-use super::step::{RoomStateTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 
@@ -120,7 +120,7 @@ impl Room {
                     }
                 }
             } else {
-                let mut split = SplitRoomTransition {
+                let mut split = TwoPhaseRoomEffects {
                     main: step,
                     deferred: &mut after,
                 };

@@ -9,7 +9,7 @@ use super::lists::ActorAndReason;
 use super::presence::{self, MucPresenceAnnotations, status, status_element};
 use super::record::RoomConfigRecord;
 use super::settings::{AdminAndOwnerLists, RoomSettings};
-use super::step::{RoomStateTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -78,7 +78,7 @@ impl Room {
         self.write_settings(step);
         step.send(request.result_reply(None));
         let mut after = RoomStateTransition::default();
-        let mut split = SplitRoomTransition {
+        let mut split = TwoPhaseRoomEffects {
             main: step,
             deferred: &mut after,
         };
@@ -146,7 +146,7 @@ impl Room {
     fn apply_settings_to_occupants(
         &mut self,
         before: &RoomSettings,
-        split: &mut SplitRoomTransition<'_>,
+        split: &mut TwoPhaseRoomEffects<'_>,
     ) {
         let is_moderated = self.settings.messaging.is_moderated;
         let is_closed = self.settings.access.is_members_only && !before.access.is_members_only;

@@ -11,7 +11,7 @@ use sha1::{Digest, Sha1};
 use super::commands::{AdHocCommandStage, RoomCommand, bad_payload};
 use super::presence::{MucPresenceAnnotations, status};
 use super::record::HatRecord;
-use super::step::{RoomStateTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
 use super::{Room, refuse};
 use crate::ns;
 
@@ -127,7 +127,7 @@ impl Room {
         &mut self,
         command: RoomCommand,
         form: Option<&DataForm>,
-        split: &mut SplitRoomTransition<'_>,
+        split: &mut TwoPhaseRoomEffects<'_>,
     ) -> Result<AdHocCommandStage, Box<StanzaError>> {
         let form = match (command, form) {
             (RoomCommand::ListHats, _) => {

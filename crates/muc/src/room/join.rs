@@ -6,8 +6,10 @@ use rookery_xml::Element;
 use super::affiliations::AffiliationEntry;
 use super::history::HistoryLimits;
 use super::occupants::{Occupant, OccupantClient};
-use super::presence::{self, MucPresenceAnnotations, PresenceRecipient, PresenceSource, status};
-use super::record::{OccupantRecord, RoomCheckpointRecord};
+use super::presence::{
+    self, MucPresenceAnnotations, OccupantPresenceSource, PresenceRecipient, status,
+};
+use super::record::{OccupantRecord, RoomDeliveryProgressRecord};
 use super::step::{RoomEffect, RoomStateTransition};
 use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
@@ -122,9 +124,9 @@ impl Room {
         if self.occupants.is_empty() {
             // The room was empty, so no earlier stanza is waiting for delivery. Reset the delivery progress to now;
             // the room's actor writes it to the store.
-            self.checkpoint = RoomCheckpointRecord {
+            self.checkpoint = RoomDeliveryProgressRecord {
                 settled_until: now.saturating_sub(1),
-                ..RoomCheckpointRecord::default()
+                ..RoomDeliveryProgressRecord::default()
             };
         }
         self.occupants.put(occupant, client);
@@ -239,7 +241,7 @@ impl Room {
             {
                 let note = MucPresenceAnnotations::default();
                 let recipient = PresenceRecipient::Other { sees_jids };
-                let source = PresenceSource::present(other, client);
+                let source = OccupantPresenceSource::present(other, client);
                 let presence = self.presence(source, &note, recipient);
                 step.send(presence.with_to(to.clone()));
             }
@@ -257,7 +259,7 @@ impl Room {
             ..MucPresenceAnnotations::default()
         };
         if let Some(client) = own.clients.iter().find(|it| it.jid == *to) {
-            let source = PresenceSource::present(own, client);
+            let source = OccupantPresenceSource::present(own, client);
             let presence = self.presence(source, &note, PresenceRecipient::Own);
             step.send(presence.with_to(to.clone()));
         }

@@ -4,9 +4,11 @@ use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as nam
 
 use super::Room;
 use super::occupants::OccupantClient;
-use super::presence::{self, MucPresenceAnnotations, PresenceRecipient, PresenceSource, status};
-use super::record::{OccupantRecord, RoomCheckpointRecord};
-use super::step::{RoomStateTransition, SplitRoomTransition};
+use super::presence::{
+    self, MucPresenceAnnotations, OccupantPresenceSource, PresenceRecipient, status,
+};
+use super::record::{OccupantRecord, RoomDeliveryProgressRecord};
+use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
 use crate::affiliation::Affiliation;
 
 impl Room {
@@ -82,7 +84,7 @@ impl Room {
             let mut occupant = left;
             occupant.clients.push(last);
             let mut rest = RoomStateTransition::default();
-            let mut split = SplitRoomTransition {
+            let mut split = TwoPhaseRoomEffects {
                 main: step,
                 deferred: &mut rest,
             };
@@ -90,7 +92,7 @@ impl Room {
             step.effects.append(&mut rest.effects);
         } else {
             // The occupant's other clients stay under the same nickname.
-            let source = PresenceSource::leaving(&left, &last);
+            let source = OccupantPresenceSource::leaving(&left, &last);
             let own = self.presence(source, note, PresenceRecipient::Own);
             step.send(own.with_to(from.clone()));
             if let Some(shown) = left.displayed_client()
@@ -107,7 +109,7 @@ impl Room {
         if !self.occupants.is_empty() {
             return;
         }
-        step.remove(RoomCheckpointRecord::KIND, "");
+        step.remove(RoomDeliveryProgressRecord::KIND, "");
         let is_abandoned = self.is_locked && self.affiliation(from) == Affiliation::Owner;
         if self.is_temporary() || is_abandoned {
             step.destroys = true;

@@ -9,7 +9,7 @@ use super::join::write_occupant;
 use super::occupants::Occupant;
 use super::presence::{MucPresenceAnnotations, status};
 use super::record::AffiliationRecord;
-use super::step::{RoomStateTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -29,7 +29,7 @@ pub(super) struct ActorAndReason {
 
 /// The change that one `<item/>` requests.
 #[derive(Clone, Debug)]
-enum AdminItemChange {
+enum RoleOrAffiliationChange {
     Role(String, Role),
     Affiliation(BareJid, Affiliation, Option<String>),
 }
@@ -100,7 +100,7 @@ impl Room {
         let items = query.children().filter(|it| it.is("item", ns::ADMIN));
         let changes = items.map(|item| {
             let decision = ActorAndReason::of(item, actor.clone());
-            Ok::<_, Box<StanzaError>>((AdminItemChange::parse(item, self)?, decision))
+            Ok::<_, Box<StanzaError>>((RoleOrAffiliationChange::parse(item, self)?, decision))
         });
         let changes = changes.collect::<Result<Vec<_>, _>>()?;
         if changes.is_empty() || changes.len() > MAX_ITEMS {
@@ -108,8 +108,10 @@ impl Room {
         }
         for (change, _) in &changes {
             match change {
-                AdminItemChange::Role(nick, role) => self.may_set_role(from, nick, *role)?,
-                AdminItemChange::Affiliation(account, affiliation, nick) => {
+                RoleOrAffiliationChange::Role(nick, role) => {
+                    self.may_set_role(from, nick, *role)?
+                }
+                RoleOrAffiliationChange::Affiliation(account, affiliation, nick) => {
                     self.may_affiliate(&from.bare(), account, *affiliation)?;
                     if let Some(nick) = nick.as_deref().filter(|it| !it.is_empty()) {
                         self.check_nick_available(account, nick)?;
@@ -118,16 +120,16 @@ impl Room {
             }
         }
         let mut after = RoomStateTransition::default();
-        let mut split = SplitRoomTransition {
+        let mut split = TwoPhaseRoomEffects {
             main: step,
             deferred: &mut after,
         };
         for (change, decision) in &changes {
             match change {
-                AdminItemChange::Role(nick, role) => {
+                RoleOrAffiliationChange::Role(nick, role) => {
                     self.apply_role_change(nick, *role, decision, &mut split);
                 }
-                AdminItemChange::Affiliation(account, affiliation, nick) => {
+                RoleOrAffiliationChange::Affiliation(account, affiliation, nick) => {
                     let mut entry = self.affiliations.get(account);
                     if let Some(nick) = nick {
                         entry.nick = Some(nick.clone()).filter(|it| !it.is_empty());
@@ -190,7 +192,7 @@ impl Room {
         account: &BareJid,
         mut entry: AffiliationEntry,
         decision: &ActorAndReason,
-        split: &mut SplitRoomTransition<'_>,
+        split: &mut TwoPhaseRoomEffects<'_>,
     ) {
         let before = self.affiliations.of(account);
         entry.reason = None;
@@ -226,7 +228,7 @@ impl Room {
         nick: &str,
         before: Affiliation,
         decision: &ActorAndReason,
-        split: &mut SplitRoomTransition<'_>,
+        split: &mut TwoPhaseRoomEffects<'_>,
     ) {
         let Some(occupant) = self.occupants.named(nick) else {
             return;
@@ -298,9 +300,9 @@ impl Room {
     }
 }
 
-// === impl AdminItemChange ===
+// === impl RoleOrAffiliationChange ===
 
-impl AdminItemChange {
+impl RoleOrAffiliationChange {
     fn parse(item: &Element, room: &Room) -> Result<Self, Box<StanzaError>> {
         let nick = item.attribute("nick").map(str::to_owned);
         Ok(
@@ -309,7 +311,7 @@ impl AdminItemChange {
                     let (Some(role), Some(nick)) = (Role::from_name(role), nick) else {
                         return refuse(Condition::BadRequest);
                     };
-                    AdminItemChange::Role(nick, role)
+                    RoleOrAffiliationChange::Role(nick, role)
                 }
                 (None, Some(affiliation)) => {
                     let Some(affiliation) = Affiliation::from_name(affiliation) else {
@@ -327,7 +329,7 @@ impl AdminItemChange {
                         },
                     };
                     let nick = nick.filter(|_| item.attribute("jid").is_some());
-                    AdminItemChange::Affiliation(account, affiliation, nick)
+                    RoleOrAffiliationChange::Affiliation(account, affiliation, nick)
                 }
                 // §17.4, rule 4: an item must have either a role or an affiliation, but not both.
                 _ => return refuse(Condition::BadRequest),

@@ -109,7 +109,7 @@ pub struct Room {
     rate_limiter: message::MessageRateLimiter,
     /// How far delivery of the room's stanzas has progressed, and which node sends them. This is the stored record, or
     /// the one that is about to be stored.
-    pub(crate) checkpoint: record::RoomCheckpointRecord,
+    pub(crate) checkpoint: record::RoomDeliveryProgressRecord,
 }
 
 /// A stanza that a room is handling, with its addresses and the circumstances of its arrival.
@@ -145,7 +145,7 @@ impl Room {
             created: 0,
             deleted_accounts: Vec::new(),
             rate_limiter: message::MessageRateLimiter::default(),
-            checkpoint: record::RoomCheckpointRecord::default(),
+            checkpoint: record::RoomDeliveryProgressRecord::default(),
         }
     }
 

@@ -4,7 +4,9 @@ use rookery_stanza::{BareJid, Condition};
 
 use super::join::write_occupant;
 use super::occupants::{Occupant, OccupantClient};
-use super::presence::{self, MucPresenceAnnotations, PresenceRecipient, PresenceSource, status};
+use super::presence::{
+    self, MucPresenceAnnotations, OccupantPresenceSource, PresenceRecipient, status,
+};
 use super::step::RoomStateTransition;
 use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 
@@ -68,7 +70,7 @@ impl Room {
             self.announce_to_others(occupant, client, &note, step);
             let mut own = occupant.jids();
             own.retain(|jid| !is_joining || jid != from);
-            let source = PresenceSource::present(occupant, client);
+            let source = OccupantPresenceSource::present(occupant, client);
             let presence = self.presence(source, &note, PresenceRecipient::Own);
             step.fan_out(presence, own);
         }

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::Room;
 use super::occupants::{Occupant, OccupantClient};
-use super::step::{RoomStateTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -45,7 +45,7 @@ pub(crate) struct MucPresenceAnnotations {
 
 /// The occupant and client that a presence describes, and the role that it shows.
 #[derive(Clone, Copy)]
-pub(crate) struct PresenceSource<'a> {
+pub(crate) struct OccupantPresenceSource<'a> {
     occupant: &'a Occupant,
     client: &'a OccupantClient,
     role: Role,
@@ -60,9 +60,9 @@ pub(crate) enum PresenceRecipient {
     Other { sees_jids: bool },
 }
 
-// === impl PresenceSource ===
+// === impl OccupantPresenceSource ===
 
-impl<'a> PresenceSource<'a> {
+impl<'a> OccupantPresenceSource<'a> {
     /// Describes a client that is in the room, so that its presence shows the occupant's current role.
     pub(crate) fn present(occupant: &'a Occupant, client: &'a OccupantClient) -> Self {
         Self {
@@ -109,11 +109,11 @@ impl Room {
     /// Builds an occupant's presence, with the real JID if the recipient may see it.
     pub(crate) fn presence(
         &self,
-        source: PresenceSource<'_>,
+        source: OccupantPresenceSource<'_>,
         note: &MucPresenceAnnotations,
         recipient: PresenceRecipient,
     ) -> Stanza {
-        let PresenceSource {
+        let OccupantPresenceSource {
             occupant,
             client,
             role,
@@ -175,7 +175,7 @@ impl Room {
         note: &MucPresenceAnnotations,
         step: &mut RoomStateTransition,
     ) {
-        let source = PresenceSource::present(occupant, client);
+        let source = OccupantPresenceSource::present(occupant, client);
         let own = self.presence(source, note, PresenceRecipient::Own);
         step.fan_out(own, occupant.jids());
     }
@@ -190,14 +190,14 @@ impl Room {
         if !self.is_announced(occupant.role) {
             return;
         }
-        let source = PresenceSource::present(occupant, client);
+        let source = OccupantPresenceSource::present(occupant, client);
         self.send_to_others(source, note, step);
     }
 
     /// Sends the presence to all other occupants.
     fn send_to_others(
         &self,
-        source: PresenceSource<'_>,
+        source: OccupantPresenceSource<'_>,
         note: &MucPresenceAnnotations,
         step: &mut RoomStateTransition,
     ) {
@@ -222,14 +222,14 @@ impl Room {
         occupant: &Occupant,
         goodbye: &Stanza,
         note: &MucPresenceAnnotations,
-        split: &mut SplitRoomTransition<'_>,
+        split: &mut TwoPhaseRoomEffects<'_>,
     ) {
         for client in &occupant.clients {
             let last = OccupantClient {
                 presence: goodbye.clone(),
                 ..client.clone()
             };
-            let source = PresenceSource::leaving(occupant, &last);
+            let source = OccupantPresenceSource::leaving(occupant, &last);
             let own = self.presence(source, note, PresenceRecipient::Own);
             split.main.send(own.with_to(client.jid.clone()));
         }
@@ -240,7 +240,7 @@ impl Room {
                 presence: goodbye.clone(),
                 ..client.clone()
             };
-            let source = PresenceSource::leaving(occupant, &last);
+            let source = OccupantPresenceSource::leaving(occupant, &last);
             self.send_to_others(source, note, split.deferred);
         }
     }

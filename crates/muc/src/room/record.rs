@@ -22,7 +22,7 @@ pub(crate) const KINDS: &[&str] = &[
     RoomConfigRecord::KIND,
     AffiliationRecord::KIND,
     OccupantRecord::KIND,
-    RoomCheckpointRecord::KIND,
+    RoomDeliveryProgressRecord::KIND,
     SubjectRecord::KIND,
     RoomVCardRecord::KIND,
     HatRecord::KIND,
@@ -84,7 +84,7 @@ pub(crate) struct OccupantRecord {
 /// Records how far delivery of an occupied room's stanzas has progressed, and which node sends them. If that node
 /// fails, other nodes find the room by this record and load it.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct RoomCheckpointRecord {
+pub(crate) struct RoomDeliveryProgressRecord {
     /// Nominally the number of occupants. It is always written as 1, which only marks the room as occupied.
     #[prost(uint32, tag = "1")]
     pub(crate) occupants: u32,
@@ -125,7 +125,7 @@ pub(crate) struct HatRecord {
 
 record!(AffiliationRecord, "affiliation");
 record!(OccupantRecord, "occupant");
-record!(RoomCheckpointRecord, "mark of an occupied room");
+record!(RoomDeliveryProgressRecord, "mark of an occupied room");
 record!(SubjectRecord, "subject");
 record!(RoomVCardRecord, "vcard of a room");
 record!(HatRecord, "hat");
@@ -174,8 +174,8 @@ impl Room {
                     let record = HatRecord::from_record(&datum.value)?;
                     room.hats.put(&datum.name, record.into_hat());
                 }
-                RoomCheckpointRecord::KIND => {
-                    room.checkpoint = RoomCheckpointRecord::from_record(&datum.value)?;
+                RoomDeliveryProgressRecord::KIND => {
+                    room.checkpoint = RoomDeliveryProgressRecord::from_record(&datum.value)?;
                 }
                 removal::REMOVED_CONTACT_KIND => room
                     .deleted_accounts
@@ -264,9 +264,9 @@ impl OccupantRecord {
     }
 }
 
-// === impl RoomCheckpointRecord ===
+// === impl RoomDeliveryProgressRecord ===
 
-impl RoomCheckpointRecord {
+impl RoomDeliveryProgressRecord {
     pub(crate) const KIND: &'static str = "muc.occupied";
 
     /// The search term by which occupied rooms are found.

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::lists::ActorAndReason;
-use super::step::{RoomStateTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -135,7 +135,7 @@ impl Room {
             ..entry
         };
         let mut after = RoomStateTransition::default();
-        let mut split = SplitRoomTransition {
+        let mut split = TwoPhaseRoomEffects {
             main: step,
             deferred: &mut after,
         };
@@ -170,7 +170,7 @@ impl Room {
             ..entry
         };
         let mut after = RoomStateTransition::default();
-        let mut split = SplitRoomTransition {
+        let mut split = TwoPhaseRoomEffects {
             main: step,
             deferred: &mut after,
         };

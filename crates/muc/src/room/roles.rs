@@ -8,7 +8,7 @@ use super::lists::ActorAndReason;
 use super::occupants::Occupant;
 use super::presence::{self, MucPresenceAnnotations, status};
 use super::record::OccupantRecord;
-use super::step::{RoomStateTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -103,7 +103,7 @@ impl Room {
         &mut self,
         nick: &str,
         note: &MucPresenceAnnotations,
-        split: &mut SplitRoomTransition<'_>,
+        split: &mut TwoPhaseRoomEffects<'_>,
     ) -> Option<Occupant> {
         let occupant = self.occupants.remove_all(nick)?;
         for client in &occupant.clients {
@@ -120,7 +120,7 @@ impl Room {
         nick: &str,
         role: Role,
         decision: &ActorAndReason,
-        split: &mut SplitRoomTransition<'_>,
+        split: &mut TwoPhaseRoomEffects<'_>,
     ) {
         if role == Role::None {
             let note = MucPresenceAnnotations {

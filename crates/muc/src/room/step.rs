@@ -2,7 +2,7 @@
 
 use rookery_stanza::{Jid, Stanza, StoredMessageId};
 use rookery_storage::record::VersionedRecord;
-use rookery_storage::{RecordWrite, SearchTerm};
+use rookery_storage::{AccountRecordWrite, SearchTerm};
 
 use super::history::HistoryLimits;
 
@@ -10,7 +10,7 @@ use super::history::HistoryLimits;
 #[derive(Debug, Default)]
 pub struct RoomStateTransition {
     /// Changes to the room's records.
-    pub records: Vec<RecordWrite>,
+    pub records: Vec<AccountRecordWrite>,
     /// A message to append to the room's archive.
     pub append: Option<RoomArchiveEntry>,
     /// An author's retraction of an archived message.
@@ -105,7 +105,7 @@ pub struct MessageErasureRequest {
 /// A [`RoomStateTransition`] whose effects are collected in two lists, so that the caller can send an IQ result
 /// between them (XEP-0045 §8.2).
 #[derive(Debug)]
-pub(crate) struct SplitRoomTransition<'a> {
+pub(crate) struct TwoPhaseRoomEffects<'a> {
     /// Receives all writes, and the effects that are performed first.
     pub(crate) main: &'a mut RoomStateTransition,
     /// Receives the effects that the caller appends to `main` afterwards.
@@ -137,7 +137,7 @@ impl RoomStateTransition {
         record: &R,
         terms: Vec<SearchTerm>,
     ) {
-        self.records.push(RecordWrite::Put {
+        self.records.push(AccountRecordWrite::Put {
             kind,
             name: name.to_owned(),
             value: record.to_record(),
@@ -147,6 +147,6 @@ impl RoomStateTransition {
 
     pub(crate) fn remove(&mut self, kind: &'static str, name: &str) {
         let name = name.to_owned();
-        self.records.push(RecordWrite::Remove { kind, name });
+        self.records.push(AccountRecordWrite::Remove { kind, name });
     }
 }

@@ -7,7 +7,7 @@ use rookery_xml::{StreamNamespaces, XmlLimits};
 
 use super::join::write_occupant;
 use super::*;
-use crate::home::{ReadyRoomAction, RoomHome};
+use crate::home::{HostedRoom, RoomActionAfterWrite};
 
 const ROOM: &str = "cave@rooms.example";
 
@@ -43,7 +43,7 @@ fn the_id_of_a_relayed_iq_does_not_reveal_a_real_jid_s17_4() {
 
 /// A room, and the state of its occupants' clients.
 pub(super) struct TestRoom {
-    home: RoomHome,
+    home: HostedRoom,
     /// For each client in the room, the nicknames that it has seen present.
     seen: BTreeMap<String, BTreeSet<String>>,
     rows: u64,
@@ -62,7 +62,7 @@ impl TestRoom {
         };
         let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
         Self {
-            home: RoomHome::new(room, true, 1),
+            home: HostedRoom::new(room, true, 1),
             seen: BTreeMap::new(),
             rows: 0,
             is_destroyed: false,
@@ -96,13 +96,13 @@ impl TestRoom {
         let mut sent = Vec::new();
         for out in self.home.run(vec![step], &[row], 1_000) {
             match out {
-                ReadyRoomAction::One(stanza) => sent.push(stanza),
-                ReadyRoomAction::Many(stanza, to) => {
+                RoomActionAfterWrite::One(stanza) => sent.push(stanza),
+                RoomActionAfterWrite::Many(stanza, to) => {
                     sent.extend(to.into_iter().map(|to| stanza.clone().with_to(to)));
                 }
-                ReadyRoomAction::Archive(..)
-                | ReadyRoomAction::Moderate(..)
-                | ReadyRoomAction::Erase(_) => {}
+                RoomActionAfterWrite::Archive(..)
+                | RoomActionAfterWrite::Moderate(..)
+                | RoomActionAfterWrite::Erase(_) => {}
             }
         }
         for stanza in &sent {
@@ -268,7 +268,7 @@ fn a_room_round_trips_through_its_records() {
     let (occupant, client) = room.occupants.clients().next().unwrap();
     write_occupant(occupant, client, &mut step);
     let datum = |write| match write {
-        rookery_storage::RecordWrite::Put {
+        rookery_storage::AccountRecordWrite::Put {
             kind, name, value, ..
         } => rookery_storage::AccountRecord {
             kind: kind.to_owned(),

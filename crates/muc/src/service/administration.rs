@@ -8,8 +8,8 @@ use std::time::Duration;
 use rookery_delivery::{RoutedPayload, RoutedStanzas};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza};
 use rookery_storage::{
-    AccountDataStore, EntityCreateOutcome, RecordUpdate, RecordUpdateOutcome, StoreError,
-    StoredEntityKind, WriteFence,
+    AccountDataStore, AccountRecordUpdate, EntityCreateOutcome, RecordUpdateOutcome, StoreError,
+    StoredEntityKind, WriteFencingToken,
 };
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
@@ -129,12 +129,12 @@ impl MucService {
         if created.await?.first() == Some(&EntityCreateOutcome::Exists) {
             return Err(RoomAdminError::Exists(room.clone()));
         }
-        let update = RecordUpdate {
+        let update = AccountRecordUpdate {
             account: room.clone(),
             writes: step.records,
             limit: u64::MAX,
         };
-        match store.update_data(update, WriteFence::NONE).await? {
+        match store.update_data(update, WriteFencingToken::NONE).await? {
             RecordUpdateOutcome::Done => Ok(()),
             _ => Err(RoomAdminError::NoRoom(room.clone())),
         }

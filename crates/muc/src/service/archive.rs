@@ -10,7 +10,7 @@ use rookery_stanza::payload::archive::{MamQuery, form};
 use rookery_stanza::{BareJid, Condition, IqType, Stanza, StanzaError, StanzaType, ns as names};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchivePageResult, ArchivedMessagePage, MessageLogPaging as _, MessageRow, PageStart,
+    ArchivePageDirection, ArchivePageResult, ArchivedMessagePage, MessageLogPaging as _, MessageRow,
 };
 use rookery_xml::Element;
 
@@ -110,21 +110,21 @@ async fn read_log(
 
 /// Truncates an archive page to the byte limit of a response, but keeps at least one message. Keeps the oldest
 /// messages when paging forwards, and the newest when paging backwards (XEP-0313 §4.3.1).
-fn truncate_to_fit(page: &mut ArchivedMessagePage, end: PageStart) {
+fn truncate_to_fit(page: &mut ArchivedMessagePage, end: ArchivePageDirection) {
     let mut bytes = 0;
     let fits = |row: &&MessageRow| {
         bytes += row.payload.len();
         bytes <= MAX_ANSWER_BYTES
     };
     let fitting = match end {
-        PageStart::Oldest => page.rows.iter().take_while(fits).count(),
-        PageStart::Newest => page.rows.iter().rev().take_while(fits).count(),
+        ArchivePageDirection::Oldest => page.rows.iter().take_while(fits).count(),
+        ArchivePageDirection::Newest => page.rows.iter().rev().take_while(fits).count(),
     };
     let excess = page.rows.len().saturating_sub(fitting.max(1));
     page.complete &= excess == 0;
     match end {
-        PageStart::Oldest => page.rows.truncate(page.rows.len() - excess),
-        PageStart::Newest => drop(page.rows.drain(..excess)),
+        ArchivePageDirection::Oldest => page.rows.truncate(page.rows.len() - excess),
+        ArchivePageDirection::Newest => drop(page.rows.drain(..excess)),
     }
 }
 

@@ -16,7 +16,7 @@ use rookery_xml::Element;
 
 use super::{RoomContext, RunningMucService};
 use crate::ns;
-use crate::room::record::{RoomCheckpointRecord, RoomConfigRecord};
+use crate::room::record::{RoomConfigRecord, RoomDeliveryProgressRecord};
 
 /// Maximum number of rooms listed.
 const MAX_LISTED_ROOMS: usize = 10_000;
@@ -46,7 +46,7 @@ impl RunningMucService {
         let wake = async move {
             let RoomContext { store, nodes, .. } = &*context;
             for domain in &context.shared.domains {
-                let kind = RoomCheckpointRecord::KIND;
+                let kind = RoomDeliveryProgressRecord::KIND;
                 let found = store.store.find_data(domain, kind, Vec::new(), usize::MAX);
                 let found = match found.await {
                     Ok(found) => found,

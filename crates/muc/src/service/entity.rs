@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rookery_delivery::{BindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    HomeCloseProgress, LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput,
-    ServiceHomeUsage, StoreFuture,
+    LoadedRoomOrPubsub, RoomOrPubsubCloseProgress, RoomOrPubsubMachine, RoomOrPubsubOutput,
+    RoomOrPubsubUsage, StoreFuture,
 };
 use rookery_stanza::{
     BareJid, Condition, Jid, MessageType, PresenceType, Stanza, StanzaDedupId, StanzaError,
@@ -20,7 +20,7 @@ use rookery_xml::Element;
 use tokio::time::Instant;
 
 use super::{RoomContext, erasure, opening};
-use crate::home::{ReadyRoomAction, RoomHome, RoomWritesAndActions};
+use crate::home::{HostedRoom, RoomActionAfterWrite, RoomWritesAndActions};
 use crate::metrics::RoomGaugeContribution;
 use crate::ns;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
@@ -38,7 +38,7 @@ pub(super) struct RoomActorState {
     context: Arc<RoomContext>,
     handle: FencedEntityWriter,
     /// The loaded room; `None` while the room does not exist.
-    home: Option<Box<RoomHome>>,
+    home: Option<Box<HostedRoom>>,
     /// When the room, which is being unloaded, began to wait for its stanzas to be delivered.
     closing_since: Option<Instant>,
     has_checkpoint_timer: bool,
@@ -65,7 +65,7 @@ pub(super) enum RoomActorEvent {
 
 impl RoomActorState {
     /// Creates the room if the stanza is a join from a user who may create rooms.
-    fn create(&self, stanza: &Stanza) -> Result<Box<RoomHome>, Condition> {
+    fn create(&self, stanza: &Stanza) -> Result<Box<HostedRoom>, Condition> {
         if !is_join(stanza) {
             return Err(Condition::ItemNotFound);
         }
@@ -78,25 +78,25 @@ impl RoomActorState {
             Arc::clone(&self.context.shared_config),
         );
         room.created = self.context.shared.clock.unix_millis();
-        Ok(Box::new(RoomHome::new(room, true, self.context.holder())))
+        Ok(Box::new(HostedRoom::new(room, true, self.context.holder())))
     }
 
     /// Starts an action of the room. Returns the stanzas to send, or spawns a task if the action needs the archive.
     fn start(
         &self,
-        out: ReadyRoomAction,
+        out: RoomActionAfterWrite,
         output: &mut RoomOrPubsubOutput<Self>,
     ) -> Option<RoutedPayload> {
         let task = || (Arc::clone(&self.context), self.handle.entity().clone());
         match out {
-            ReadyRoomAction::One(stanza) => return Some(RoutedPayload::One(stanza, None)),
-            ReadyRoomAction::Many(stanza, to) => {
+            RoomActionAfterWrite::One(stanza) => return Some(RoutedPayload::One(stanza, None)),
+            RoomActionAfterWrite::Many(stanza, to) => {
                 if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
                     self.context.shared.metrics.recipients.observe(to.len());
                 }
                 return Some(RoutedPayload::Many(stanza, to));
             }
-            ReadyRoomAction::Archive(request, sees_jids) => {
+            RoomActionAfterWrite::Archive(request, sees_jids) => {
                 let (context, room) = task();
                 output.spawn(async move {
                     let batch = context
@@ -106,7 +106,7 @@ impl RoomActorState {
                     None
                 });
             }
-            ReadyRoomAction::Moderate(retraction, moderation) => {
+            RoomActionAfterWrite::Moderate(retraction, moderation) => {
                 let (context, room) = task();
                 output.spawn(async move {
                     let row = retraction.row;
@@ -114,7 +114,7 @@ impl RoomActorState {
                     Some(RoomActorEvent::Moderated(row, found, moderation))
                 });
             }
-            ReadyRoomAction::Erase(erasure) => {
+            RoomActionAfterWrite::Erase(erasure) => {
                 let (context, room) = task();
                 output.spawn(async move {
                     let erased =
@@ -298,30 +298,30 @@ impl RoomOrPubsubMachine for RoomActorState {
         Some(arrived)
     }
 
-    fn usage(&self) -> ServiceHomeUsage {
+    fn usage(&self) -> RoomOrPubsubUsage {
         match &self.home {
-            None => ServiceHomeUsage::Missing,
-            Some(home) if home.room.occupants() == 0 => ServiceHomeUsage::Idle,
-            Some(_) => ServiceHomeUsage::InUse,
+            None => RoomOrPubsubUsage::Missing,
+            Some(home) if home.room.occupants() == 0 => RoomOrPubsubUsage::Idle,
+            Some(_) => RoomOrPubsubUsage::InUse,
         }
     }
 
     /// Waits until the room's stanzas are delivered, and records that in the store. The node that loads the room next
     /// then has nothing to resend.
-    fn close(&mut self) -> HomeCloseProgress<RoomWritesAndActions> {
+    fn close(&mut self) -> RoomOrPubsubCloseProgress<RoomWritesAndActions> {
         let Some(home) = self.home.as_mut().filter(|home| home.holds_checkpoint()) else {
-            return HomeCloseProgress::Done;
+            return RoomOrPubsubCloseProgress::Done;
         };
         let now = self.context.shared.clock.now();
         if home.is_settled() || now - *self.closing_since.get_or_insert(now) >= SETTLE_TIMEOUT {
-            HomeCloseProgress::Steps(vec![home.checkpoint(true)])
+            RoomOrPubsubCloseProgress::Steps(vec![home.checkpoint(true)])
         } else {
-            HomeCloseProgress::Wait
+            RoomOrPubsubCloseProgress::Wait
         }
     }
 
     fn moved(self) {
-        if self.usage() == ServiceHomeUsage::InUse {
+        if self.usage() == RoomOrPubsubUsage::InUse {
             self.context.wake(self.handle.entity());
         }
     }

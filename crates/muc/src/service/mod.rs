@@ -17,7 +17,7 @@ use rookery_delivery::{
     ClusterNodes, DomainService, FlowControlPermit, RejectedStanza, SenderCredit, ServicePlacement,
     ServiceStanza, ServiceStanzaSink, TrafficLoad, UnreachableReason,
 };
-use rookery_homes::{ServiceHomes, ServiceHomesDeps};
+use rookery_homes::{RoomOrPubsubActorDeps, RoomOrPubsubActors};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::Jid;
 use rookery_storage::EntityStorage;
@@ -72,7 +72,7 @@ struct MucSharedState {
 /// The state of the MUC service that exists only once it accepts stanzas.
 struct RunningMucService {
     context: Arc<RoomContext>,
-    homes: Arc<ServiceHomes<RoomActorState>>,
+    homes: Arc<RoomOrPubsubActors<RoomActorState>>,
 }
 
 /// The dependencies that all rooms of a running node share.
@@ -120,7 +120,7 @@ impl MucService {
 
     /// Starts to accept stanzas. `scope` runs the tasks that answer requests to the MUC domain. `secret` is the
     /// cluster-wide key from which occupant ids are derived.
-    pub fn open(&self, environment: ServiceHomesDeps, scope: TaskScope, secret: Vec<u8>) {
+    pub fn open(&self, environment: RoomOrPubsubActorDeps, scope: TaskScope, secret: Vec<u8>) {
         let EntityStorage { store, log } = environment.entities.clone();
         let config = self.shared.config.clone();
         let context = Arc::new(RoomContext {
@@ -131,7 +131,7 @@ impl MucService {
             scope,
             shared_config: Arc::new(SharedRoomConfig { config, secret }),
         });
-        let homes = ServiceHomes::new(environment);
+        let homes = RoomOrPubsubActors::new(environment);
         let running = self
             .running
             .get_or_init(|| RunningMucService { context, homes });

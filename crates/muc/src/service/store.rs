@@ -5,15 +5,15 @@ use std::sync::Arc;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Stanza, StanzaDedupId, StoredMessageId, ns as names};
 use rookery_storage::message_log::{
-    ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _, MessageRow,
-    MessageToStore, PageStart, RetentionReason,
+    ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _,
+    MessageRow, MessageStoragePurpose, MessageToStore,
 };
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{AccountDataStore, FencedEntityWriter, RecordUpdateOutcome, StoreError};
 
-use crate::home::{LoadedRoom, PendingArchiveMessage, RoomStoreWrite};
+use crate::home::{PendingArchiveMessage, RoomReadFromStore, RoomStoreWrite};
 use crate::ns;
-use crate::room::record::RoomCheckpointRecord;
+use crate::room::record::RoomDeliveryProgressRecord;
 use crate::room::{HistoryMessage, Room};
 
 /// Maximum total size of a room's records.
@@ -42,18 +42,18 @@ impl RoomStore {
     pub(super) async fn holder(&self, room: &BareJid) -> Result<u64, StoreError> {
         let found = self
             .store
-            .read_data(room, RoomCheckpointRecord::KIND, Some(""))
+            .read_data(room, RoomDeliveryProgressRecord::KIND, Some(""))
             .await?;
         let record = found
             .first()
-            .map(|it| RoomCheckpointRecord::from_record(&it.value));
+            .map(|it| RoomDeliveryProgressRecord::from_record(&it.value));
         Ok(record.transpose()?.map_or(0, |it| it.holder))
     }
 
     /// Reads the newest archived messages of a room, oldest first.
     async fn newest(&self, room: &BareJid, limit: usize) -> Result<Vec<MessageRow>, StoreError> {
         let query = ArchivePageQuery {
-            end: PageStart::Newest,
+            end: ArchivePageDirection::Newest,
             limit,
             ..ArchivePageQuery::default()
         };
@@ -68,7 +68,7 @@ impl RoomStore {
         &self,
         mut loaded: Room,
         now: u64,
-    ) -> Result<LoadedRoom, StoreError> {
+    ) -> Result<RoomReadFromStore, StoreError> {
         let room = loaded.jid().clone();
         let checkpoint = &loaded.checkpoint;
         let (unsettled_after, max_replay) = if checkpoint.holder == 0 {
@@ -108,7 +108,7 @@ impl RoomStore {
                 repeated.push(HistoryMessage { stanza, received });
             }
         }
-        Ok(LoadedRoom {
+        Ok(RoomReadFromStore {
             room: loaded,
             unsettled_after,
             messages_to_resend: repeated,
@@ -195,7 +195,7 @@ fn new_message(ingress: StanzaDedupId, said: PendingArchiveMessage) -> MessageTo
         origin: None,
         payload: payload.into(),
         with: append.with,
-        purpose: RetentionReason::Archive,
+        purpose: MessageStoragePurpose::Archive,
     }
 }
 

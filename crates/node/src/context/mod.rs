@@ -9,12 +9,12 @@ use rookery_delivery::{DomainService, DomainServices};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_features::archive::retention;
 use rookery_files::UploadManager;
-use rookery_homes::ServiceHomesDeps;
+use rookery_homes::RoomOrPubsubActorDeps;
 use rookery_lifecycle::{Clock, DrainSignal, ListenError, ReloadableSettings};
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_muc::MucService;
 use rookery_pubsub_service::PubsubService;
-use rookery_relay::RelayService;
+use rookery_relay::Socks5ProxyXmppService;
 use rookery_s2s::FederationService;
 use rookery_shards::AccountRouter;
 use rookery_storage::EntityStorage;
@@ -57,7 +57,7 @@ pub(crate) struct NodeContext {
     pub(crate) components: ComponentRegistry,
     pub(crate) rooms: MucService,
     pub(crate) pubsub: PubsubService,
-    pub(crate) relay: RelayService,
+    pub(crate) relay: Socks5ProxyXmppService,
     upload: rookery_features::UploadService,
     /// Federation with remote servers.
     pub(crate) federation: FederationService,
@@ -359,7 +359,7 @@ impl NodeContext {
         cluster: Option<&ClusterMembership>,
     ) -> Result<(), NodeError> {
         federation::open(self, certificates, router, cluster)?;
-        let environment = ServiceHomesDeps {
+        let environment = RoomOrPubsubActorDeps {
             entities: EntityStorage {
                 store: stores.store(),
                 log: stores.log(),

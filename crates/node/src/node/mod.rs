@@ -54,7 +54,7 @@ pub(crate) struct ServerNode {
 }
 
 /// The subsystems that are started before a node joins its cluster.
-struct PreJoinSubsystems {
+struct SubsystemsBeforeJoining {
     context: NodeContext,
     drain: DrainTrigger,
     stopwatch: StartupStopwatch,
@@ -95,7 +95,7 @@ impl ServerNode {
         let joined = ClusterMembership::join(&context, &stores, &certificates).await?;
         let (cluster, events) = joined.unzip();
         watch.lap(StartupPhase::Cluster);
-        let base = PreJoinSubsystems {
+        let base = SubsystemsBeforeJoining {
             context,
             drain,
             stopwatch: watch,
@@ -118,11 +118,11 @@ impl ServerNode {
     /// Starts the account actors, the services such as rooms, and the listeners. The node must have joined its
     /// cluster, unless it is standalone.
     async fn open(
-        mut base: PreJoinSubsystems,
+        mut base: SubsystemsBeforeJoining,
         cluster: Option<ClusterMembership>,
         events: Option<AppliedEntryReceiver>,
     ) -> Result<Self, NodeError> {
-        let PreJoinSubsystems {
+        let SubsystemsBeforeJoining {
             context,
             stopwatch: watch,
             certificates,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid, StanzaError};
-use rookery_storage::RecordWrite;
+use rookery_storage::AccountRecordWrite;
 use rookery_storage::records::{AccountRecords, to_stanza_error};
 use rookery_xml::Element;
 
@@ -83,7 +83,7 @@ impl PubsubNodeChange {
     pub async fn prepare(
         mut self,
         records: &AccountRecords,
-    ) -> Result<(Vec<RecordWrite>, PubsubChangeResult), StanzaError> {
+    ) -> Result<(Vec<AccountRecordWrite>, PubsubChangeResult), StanzaError> {
         let ItemEditOutcome { mut writes, events } = self.change_items(records).await?;
         match &self.node {
             Some(node) if self.is_reconfigured => writes.push(store::put_node(&self.name, node)),

@@ -1,7 +1,7 @@
 //! Adds and removes a pubsub node's items according to its configuration (XEP-0060 §7.1.2, §7.2.2).
 
 use rookery_stanza::{Condition, Jid, StanzaError};
-use rookery_storage::RecordWrite;
+use rookery_storage::AccountRecordWrite;
 use rookery_xml::Element;
 
 use crate::EVENT;
@@ -31,7 +31,7 @@ pub(super) struct PubsubItemEditor<'a> {
 /// The writes and events that an edit produces.
 #[derive(Default)]
 pub(super) struct ItemEditOutcome {
-    pub(super) writes: Vec<RecordWrite>,
+    pub(super) writes: Vec<AccountRecordWrite>,
     pub(super) events: Vec<Element>,
 }
 

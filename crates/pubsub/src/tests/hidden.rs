@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::records::AccountRecords;
-use rookery_storage::{AccountStore as _, ScramCredentials, WriteFence};
+use rookery_storage::{AccountStore as _, ScramCredentials, WriteFencingToken};
 use rookery_xml::Element;
 
 use crate::{
@@ -213,9 +213,9 @@ impl TestNode {
             PubsubAction::Change(change) => {
                 let prepared = change.prepare(&self.records).now_or_never().unwrap();
                 let (writes, changed) = prepared.ok()?;
-                let written = self
-                    .records
-                    .write(self.address.clone(), WriteFence::NONE, writes);
+                let written =
+                    self.records
+                        .write(self.address.clone(), WriteFencingToken::NONE, writes);
                 written.now_or_never().unwrap().unwrap();
                 self.nodes.put(&changed.name, changed.node);
                 Some(changed.notices)

@@ -6,7 +6,7 @@ use rookery_stanza::StreamCondition;
 use tokio::time::Instant;
 
 use super::S2sConnection;
-use crate::metrics::S2sAttemptOutcome;
+use crate::metrics::S2sConnectOutcome;
 use crate::outbound::{OutboundStreamEnd, RESPONSE_TIMEOUT, StreamSendHalf};
 use crate::received::SETTLE_POLL_INTERVAL;
 use crate::stream::S2sStreamEffect;
@@ -165,7 +165,7 @@ impl S2sConnection {
     }
 
     /// Cleans up after the stream has closed or its connection has broken.
-    pub(super) async fn end(mut self) -> S2sAttemptOutcome {
+    pub(super) async fn end(mut self) -> S2sConnectOutcome {
         self.withdraw_offer();
         // Close the channel of send requests. If an outbound queue has just picked this stream, its task then looks
         // for another stream at once.
@@ -184,9 +184,9 @@ impl S2sConnection {
             self.log_failure("the peer disconnected without authenticating");
         }
         let outcome = if self.stream.is_open() {
-            S2sAttemptOutcome::Open
+            S2sConnectOutcome::Open
         } else {
-            S2sAttemptOutcome::Refused
+            S2sConnectOutcome::Refused
         };
         if let Some(last) = self.final_bytes.take() {
             let acknowledgement = self.inbound.finish().await.unwrap_or_default();

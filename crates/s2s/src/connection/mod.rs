@@ -13,15 +13,15 @@ use rookery_xml::Element;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
 
-use crate::admission::ConnectionSlot;
+use crate::admission::InboundConnectionGuard;
 use crate::bidi::BidiStream;
 use crate::connect;
 use crate::context::S2sContext;
 use crate::dialback::DialbackVerdict;
 use crate::failure_log;
 use crate::inbound::StreamReceiveHalf;
-use crate::metrics::S2sAttemptOutcome;
-use crate::outbound::{FlushOutboundQueueRequest, StreamSendHalf};
+use crate::metrics::S2sConnectOutcome;
+use crate::outbound::{SendQueuedStanzasRequest, StreamSendHalf};
 use crate::socket::{BufferedTlsSocket, S2sSocketEvent};
 use crate::stream::{DialbackClaim, S2sStream, S2sStreamEffect, StreamManagementElement};
 
@@ -39,11 +39,11 @@ pub(crate) struct S2sConnection {
     /// A signal that never fires. The I/O loop waits on it while the connection serves no outbound queue.
     idle_signal: Arc<Notify>,
     /// Counts an inbound connection against the connection limits; `None` for an outbound one.
-    slot: Option<ConnectionSlot>,
+    slot: Option<InboundConnectionGuard>,
     /// The certificate of an inbound peer that has not authenticated yet. It is kept to log why authentication failed.
     identity: Option<PeerCertificateChain>,
     /// Requests from outbound queues to send their stanzas on this inbound bidirectional stream (XEP-0288).
-    send_requests: LazyChannel<FlushOutboundQueueRequest>,
+    send_requests: LazyChannel<SendQueuedStanzasRequest>,
     is_offered: bool,
     /// Number of our stanzas that the peer has acknowledged on this stream.
     peer_acked_count: u32,
@@ -71,7 +71,7 @@ impl S2sConnection {
         context: &Arc<S2sContext>,
         socket: BufferedTlsSocket,
         stream: S2sStream,
-        place: ConnectionSlot,
+        place: InboundConnectionGuard,
         identity: PeerCertificateChain,
     ) -> Self {
         let mut connection = Self::new(context, socket, stream);
@@ -87,7 +87,7 @@ impl S2sConnection {
         context: &Arc<S2sContext>,
         socket: BufferedTlsSocket,
         stream: S2sStream,
-        order: FlushOutboundQueueRequest,
+        order: SendQueuedStanzasRequest,
     ) -> Self {
         let mut connection = Self::new(context, socket, stream);
         let mut outbound =
@@ -129,12 +129,12 @@ impl S2sConnection {
     }
 
     /// Runs the connection until it ends, and returns the outcome for the metrics.
-    pub(crate) async fn run(mut self) -> S2sAttemptOutcome {
+    pub(crate) async fn run(mut self) -> S2sConnectOutcome {
         let mut drain = self.context.drain.clone();
         let leave = self
             .slot
             .as_ref()
-            .map(ConnectionSlot::close_signal)
+            .map(InboundConnectionGuard::close_signal)
             .unwrap_or_default();
         let mut effects = Vec::new();
         // Process bytes that arrived together with the end of the negotiation.
@@ -255,7 +255,7 @@ impl S2sConnection {
     fn peer_address(&self) -> Option<SocketAddr> {
         self.slot
             .as_ref()
-            .map(ConnectionSlot::peer)
+            .map(InboundConnectionGuard::peer)
             .or(self.socket.peer)
     }
 
@@ -373,7 +373,7 @@ impl S2sConnection {
         }
     }
 
-    fn start_sending(&mut self, order: FlushOutboundQueueRequest) {
+    fn start_sending(&mut self, order: SendQueuedStanzasRequest) {
         let mut outbound = StreamSendHalf::new(&self.context, order, &self.socket, &self.stream);
         outbound.start_on_inbound_stream(&self.inbound, self.peer_acked_count);
         self.outbound = Some(outbound);

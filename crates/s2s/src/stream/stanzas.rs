@@ -13,7 +13,7 @@ use rookery_stream::stream_error;
 use rookery_xml::XmlError;
 
 use super::{S2sStream, S2sStreamEffect, is_stanza};
-use crate::envelope::{StanzaEnvelope, error_in_place_of};
+use crate::envelope::{RejectedStanzaHeader, error_in_place_of};
 
 // === impl S2sStream ===
 
@@ -90,7 +90,7 @@ impl S2sStream {
         error: StanzaError,
         effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
-        let envelope = StanzaEnvelope::read(head).ok_or(StreamCondition::BadFormat)?;
+        let envelope = RejectedStanzaHeader::read(head).ok_or(StreamCondition::BadFormat)?;
         // Only the start of an oversized stanza is kept, so a huge attribute may have cut off `from` or `to`.
         let is_cut_off = head.len() >= self.framing.limits().max_stanza_bytes
             && (envelope.stanza.from.is_none() || envelope.stanza.to.is_none());

@@ -1,7 +1,7 @@
 //! Handles the messages in a session actor's mailbox.
 
 use super::{
-    CloseSession, DeliverStanzas, HomeDroppedSessionHandle, SessionActor, SessionConnectionState,
+    CloseSession, DeliverStanzas, SessionActor, SessionConnectionState, SessionHandleDropped,
 };
 use crate::link::{
     ClientInputBatch, ConnectionClosed, MessagesWrittenToSocket, NonStanzaInputWithIndex,
@@ -107,10 +107,10 @@ impl Handler<CloseSession> for SessionActor {
     }
 }
 
-impl Handler<HomeDroppedSessionHandle> for SessionActor {
+impl Handler<SessionHandleDropped> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, _: HomeDroppedSessionHandle, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: SessionHandleDropped, ctx: &mut Self::Context) {
         // The account's actor also drops its handle when the session has moved to another node, before this actor
         // learns of the move. So a session that is being transferred must not be ended here.
         if !self.undelivered.is_empty() && !self.is_in_transit() {

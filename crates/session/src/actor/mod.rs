@@ -22,7 +22,8 @@ use crate::config::DEFAULT_RESUME_TIMEOUT;
 use crate::context::SessionContext;
 use crate::ending::InFlightStanzas;
 use crate::link::{
-    ClientInput, ConnectionId, SessionBindRequest, SessionBindSuccess, SessionToConnection,
+    ConnectionId, NonzaOrRejectedStanza, SessionBindRequest, SessionBindSuccess,
+    SessionToConnection,
 };
 use crate::managed::StreamManagementDriver;
 use crate::metrics::SessionLimitLabel;
@@ -99,7 +100,7 @@ pub(crate) struct CloseSession(pub(crate) SessionCloseReason);
 /// Notifies the session that the account's actor has dropped its handle to the session, so no more stanzas follow.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct HomeDroppedSessionHandle;
+pub(crate) struct SessionHandleDropped;
 
 // === impl SessionActor ===
 
@@ -297,9 +298,9 @@ impl SessionActor {
     }
 
     /// Handles a nonza or a rejected stanza.
-    fn handle_input(&mut self, what: ClientInput, ctx: &mut Context<Self>) {
+    fn handle_input(&mut self, what: NonzaOrRejectedStanza, ctx: &mut Context<Self>) {
         match what {
-            ClientInput::Nonza(element) => match ClientState::parse(&element) {
+            NonzaOrRejectedStanza::Nonza(element) => match ClientState::parse(&element) {
                 Some(state) => {
                     // Report `<active/>` to the account's actor even if the state is unchanged: it shows user activity.
                     let is_news = state != self.gate.state() || state == ClientState::Active;
@@ -312,7 +313,7 @@ impl SessionActor {
                 }
                 None => self.nonza(&element, ctx),
             },
-            ClientInput::Fault(reply) => {
+            NonzaOrRejectedStanza::Fault(reply) => {
                 self.count_fault();
                 if let Some(reply) = reply {
                     self.send_own_replies(vec![SessionDelivery::from(*reply)], ctx);

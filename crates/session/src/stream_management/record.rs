@@ -3,7 +3,7 @@
 use prost::Message;
 use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
 use rookery_stanza::{Stanza, StoredMessageId};
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::inbound::SavedInboundCounts;
 use super::outbound::UnacknowledgedQueue;
@@ -13,16 +13,16 @@ use super::{
 };
 
 #[derive(Clone, PartialEq, Message)]
-struct StreamManagementMessage {
+struct StreamManagementProto {
     /// `None` while stream management is off.
     #[prost(message, optional, tag = "1")]
-    managed: Option<EnabledSmStateMessage>,
+    managed: Option<EnabledSmStateProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct EnabledSmStateMessage {
+struct EnabledSmStateProto {
     #[prost(message, optional, tag = "1")]
-    resumption: Option<ResumptionMessage>,
+    resumption: Option<SmResumptionProto>,
     #[prost(uint64, tag = "2")]
     received: u64,
     #[prost(uint64, tag = "3")]
@@ -40,7 +40,7 @@ struct EnabledSmStateMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ResumptionMessage {
+struct SmResumptionProto {
     #[prost(string, tag = "1")]
     id: String,
     #[prost(uint32, tag = "2")]
@@ -74,14 +74,14 @@ impl VersionedRecord for StreamManagement {
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        StreamManagementMessage {
+        StreamManagementProto {
             managed: self.managed.as_ref().map(EnabledSmState::to_message),
         }
         .encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let StreamManagementMessage { managed } = StreamManagementMessage::decode(body)?;
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
+        let StreamManagementProto { managed } = StreamManagementProto::decode(body)?;
         Ok(Self {
             limits: StreamManagementLimits::default(),
             managed: managed.map(EnabledSmState::from_message).transpose()?,
@@ -90,9 +90,9 @@ impl VersionedRecord for StreamManagement {
 }
 
 impl EnabledSmState {
-    fn to_message(&self) -> EnabledSmStateMessage {
+    fn to_message(&self) -> EnabledSmStateProto {
         let inbound = &self.inbound;
-        EnabledSmStateMessage {
+        EnabledSmStateProto {
             resumption: self.resumption.as_ref().map(SmResumptionState::to_message),
             received: inbound.received,
             settled: inbound.settled,
@@ -108,7 +108,7 @@ impl EnabledSmState {
         }
     }
 
-    fn from_message(message: EnabledSmStateMessage) -> Result<Self, RecordError> {
+    fn from_message(message: EnabledSmStateProto) -> Result<Self, RecordDecodeError> {
         let counts = SavedInboundCounts {
             received: message.received,
             settled: message.settled,
@@ -122,7 +122,7 @@ impl EnabledSmState {
             .map(UnacknowledgedStanza::try_from)
             .collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
-            inbound: inbound.ok_or(RecordError::Field("inconsistent stanza counts"))?,
+            inbound: inbound.ok_or(RecordDecodeError::Field("inconsistent stanza counts"))?,
             outbound: UnacknowledgedQueue::restore(message.acknowledged, queue),
             resumption: message.resumption.map(SmResumptionState::from_message),
         })
@@ -130,15 +130,15 @@ impl EnabledSmState {
 }
 
 impl SmResumptionState {
-    fn to_message(&self) -> ResumptionMessage {
-        ResumptionMessage {
+    fn to_message(&self) -> SmResumptionProto {
+        SmResumptionProto {
             id: self.id.as_str().to_owned(),
             max: self.max,
             detached: self.detached,
         }
     }
 
-    fn from_message(message: ResumptionMessage) -> Self {
+    fn from_message(message: SmResumptionProto) -> Self {
         Self {
             id: ResumptionId::new(message.id),
             max: message.max,
@@ -164,11 +164,11 @@ impl UnackedStanzaProto {
 }
 
 impl TryFrom<UnackedStanzaProto> for UnacknowledgedStanza {
-    type Error = RecordError;
+    type Error = RecordDecodeError;
 
-    fn try_from(message: UnackedStanzaProto) -> Result<Self, RecordError> {
+    fn try_from(message: UnackedStanzaProto) -> Result<Self, RecordDecodeError> {
         let stanza = Stanza::parse_trusted(message.xml.into())
-            .map_err(|_| RecordError::Field("cannot parse a queued stanza"))?;
+            .map_err(|_| RecordDecodeError::Field("cannot parse a queued stanza"))?;
         let mut delivery = SessionDelivery::from(stanza);
         delivery.custody = match message.order {
             Some(order) => {

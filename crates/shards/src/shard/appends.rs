@@ -12,8 +12,8 @@ use rookery_storage::message_log::{AppendOutcome, NewMessageRow};
 use rookery_telemetry::TraceSpan;
 use tokio::time::timeout;
 
-use super::message::{JobFinished, JobsFinished};
-use super::slots::HomeSlotIndex;
+use super::message::{StoreJobFinished, StoreJobsFinished};
+use super::slots::LoadedAccountIndex;
 use super::store_jobs::{STORE_TIMEOUT, StoreJobs};
 
 /// The size in bytes at which a batch of message log appends is full. It is small, because all its messages are
@@ -35,7 +35,7 @@ struct AppendBatch {
 /// The share of one account's store job in a batch of appends.
 #[derive(Debug)]
 struct AppendBatchPart {
-    slot_index: HomeSlotIndex,
+    slot_index: LoadedAccountIndex,
     number: u64,
     count: usize,
     /// The tracing span of the job, which ends when its messages are durable.
@@ -47,11 +47,11 @@ impl StoreJobs {
     /// if the task cannot be started.
     pub(super) fn append(
         &self,
-        place: HomeSlotIndex,
+        place: LoadedAccountIndex,
         number: u64,
         messages: Vec<NewMessageRow>,
         span: Option<TraceSpan>,
-    ) -> Option<JobsFinished> {
+    ) -> Option<StoreJobsFinished> {
         let part = AppendBatchPart {
             slot_index: place,
             number,
@@ -128,18 +128,18 @@ fn size(rows: &[NewMessageRow]) -> usize {
 fn split_results(
     parts: Vec<AppendBatchPart>,
     appended: Option<Vec<AppendOutcome>>,
-) -> JobsFinished {
+) -> StoreJobsFinished {
     let mut appended = appended.map(Vec::into_iter);
     let answered = parts.into_iter().map(|part| {
         let answers = match &mut appended {
             Some(rows) => StoreJobResults::appended(rows.take(part.count).collect()),
             None => StoreJobResults::unknown(),
         };
-        JobFinished {
+        StoreJobFinished {
             slot_index: part.slot_index,
             number: part.number,
             answers,
         }
     });
-    JobsFinished(answered.collect())
+    StoreJobsFinished(answered.collect())
 }

@@ -9,7 +9,7 @@ use rookery_delivery::{FlowControlPermit, SessionCloseReason, SessionId};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 
 use super::LocalHomes;
-use super::slots::HomeSlotIndex;
+use super::slots::LoadedAccountIndex;
 use crate::metrics::{RestartCause, StateMachineLabel};
 
 impl LocalHomes {
@@ -17,7 +17,7 @@ impl LocalHomes {
     /// `input`, and the stanzas whose store writes had not started.
     pub(super) fn recover_from_panic(
         &mut self,
-        place: HomeSlotIndex,
+        place: LoadedAccountIndex,
         input: Option<AccountInput>,
         permit: Option<FlowControlPermit>,
         steps: StepsAwaitingStore,

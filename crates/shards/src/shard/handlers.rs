@@ -10,11 +10,11 @@ use rookery_delivery::{ClientStanza, SessionId};
 use rookery_stanza::Condition;
 use tokio::task::yield_now;
 
-use super::message::{AccountLoaded, ConfirmationWriteResult, FeatureReply, JobsFinished};
+use super::message::{AccountLoaded, ConfirmationWriteResult, FeatureReply, StoreJobsFinished};
 use super::sessions::{BindReply, BindingSession};
 use super::{
-    BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions, CountSessions,
-    FindSessionByJid, HomeMoved, HomeShard, MessagesConfirmed, NodeDown, NodesChanged,
+    AccountWorkerActor, BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions,
+    CountSessions, FindSessionByJid, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged,
     PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached,
     SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession,
     TICK_INTERVAL, UnbindSession,
@@ -37,7 +37,7 @@ fn messages_per_turn(waiting: i64) -> usize {
     })
 }
 
-impl Actor for HomeShard {
+impl Actor for AccountWorkerActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
@@ -49,7 +49,7 @@ impl Actor for HomeShard {
     }
 }
 
-impl HomeShard {
+impl AccountWorkerActor {
     /// Counts an actor message as dequeued from the mailbox, and handles it by running `work`.
     pub(super) fn handle_dequeued(
         &mut self,
@@ -103,7 +103,7 @@ impl HomeShard {
     }
 }
 
-impl Handler<SubmitStanzas> for HomeShard {
+impl Handler<SubmitStanzas> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, submit: SubmitStanzas, context: &mut Self::Context) {
@@ -123,7 +123,7 @@ impl Handler<SubmitStanzas> for HomeShard {
     }
 }
 
-impl Handler<ShardStanzaBatch> for HomeShard {
+impl Handler<ShardStanzaBatch> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, hop: ShardStanzaBatch, context: &mut Self::Context) {
@@ -136,7 +136,7 @@ impl Handler<ShardStanzaBatch> for HomeShard {
     }
 }
 
-impl Handler<BindSession> for HomeShard {
+impl Handler<BindSession> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, bind: BindSession, context: &mut Self::Context) {
@@ -170,7 +170,7 @@ impl Handler<BindSession> for HomeShard {
     }
 }
 
-impl Handler<UnbindSession> for HomeShard {
+impl Handler<UnbindSession> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, unbind: UnbindSession, context: &mut Self::Context) {
@@ -192,7 +192,7 @@ impl Handler<UnbindSession> for HomeShard {
     }
 }
 
-impl Handler<SessionDetached> for HomeShard {
+impl Handler<SessionDetached> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, detached: SessionDetached, context: &mut Self::Context) {
@@ -208,7 +208,7 @@ impl Handler<SessionDetached> for HomeShard {
     }
 }
 
-impl Handler<SessionConnected> for HomeShard {
+impl Handler<SessionConnected> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, connected: SessionConnected, context: &mut Self::Context) {
@@ -221,7 +221,7 @@ impl Handler<SessionConnected> for HomeShard {
     }
 }
 
-impl Handler<MessagesConfirmed> for HomeShard {
+impl Handler<MessagesConfirmed> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, confirmed: MessagesConfirmed, context: &mut Self::Context) {
@@ -236,7 +236,7 @@ impl Handler<MessagesConfirmed> for HomeShard {
     }
 }
 
-impl Handler<ConfirmationWriteResult> for HomeShard {
+impl Handler<ConfirmationWriteResult> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, noted: ConfirmationWriteResult, context: &mut Self::Context) {
@@ -246,7 +246,7 @@ impl Handler<ConfirmationWriteResult> for HomeShard {
     }
 }
 
-impl Handler<AccountLoaded> for HomeShard {
+impl Handler<AccountLoaded> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, loaded: AccountLoaded, context: &mut Self::Context) {
@@ -254,15 +254,15 @@ impl Handler<AccountLoaded> for HomeShard {
     }
 }
 
-impl Handler<JobsFinished> for HomeShard {
+impl Handler<StoreJobsFinished> for AccountWorkerActor {
     type Result = ();
 
-    fn handle(&mut self, written: JobsFinished, context: &mut Self::Context) {
+    fn handle(&mut self, written: StoreJobsFinished, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| shard.local.written(written));
     }
 }
 
-impl Handler<FeatureReply> for HomeShard {
+impl Handler<FeatureReply> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, replied: FeatureReply, context: &mut Self::Context) {
@@ -270,7 +270,7 @@ impl Handler<FeatureReply> for HomeShard {
     }
 }
 
-impl Handler<CloseAllSessions> for HomeShard {
+impl Handler<CloseAllSessions> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, close: CloseAllSessions, _: &mut Self::Context) {
@@ -280,7 +280,7 @@ impl Handler<CloseAllSessions> for HomeShard {
     }
 }
 
-impl Handler<CloseAccount> for HomeShard {
+impl Handler<CloseAccount> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, close: CloseAccount, context: &mut Self::Context) {
@@ -293,7 +293,7 @@ impl Handler<CloseAccount> for HomeShard {
     }
 }
 
-impl Handler<PeerMessageBatch> for HomeShard {
+impl Handler<PeerMessageBatch> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, from_node: PeerMessageBatch, context: &mut Self::Context) {
@@ -307,7 +307,7 @@ impl Handler<PeerMessageBatch> for HomeShard {
     }
 }
 
-impl Handler<HomeMoved> for HomeShard {
+impl Handler<HomeMoved> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, moved: HomeMoved, context: &mut Self::Context) {
@@ -317,7 +317,7 @@ impl Handler<HomeMoved> for HomeShard {
     }
 }
 
-impl Handler<NodesChanged> for HomeShard {
+impl Handler<NodesChanged> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
@@ -330,7 +330,7 @@ impl Handler<NodesChanged> for HomeShard {
     }
 }
 
-impl Handler<NodeDown> for HomeShard {
+impl Handler<NodeDown> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, fell: NodeDown, context: &mut Self::Context) {
@@ -341,7 +341,7 @@ impl Handler<NodeDown> for HomeShard {
     }
 }
 
-impl Handler<SuspendSession> for HomeShard {
+impl Handler<SuspendSession> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, suspend: SuspendSession, context: &mut Self::Context) {
@@ -356,7 +356,7 @@ impl Handler<SuspendSession> for HomeShard {
     }
 }
 
-impl Handler<SessionMovedHere> for HomeShard {
+impl Handler<SessionMovedHere> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, arrives: SessionMovedHere, context: &mut Self::Context) {
@@ -370,7 +370,7 @@ impl Handler<SessionMovedHere> for HomeShard {
     }
 }
 
-impl Handler<SessionMovedAway> for HomeShard {
+impl Handler<SessionMovedAway> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, leaves: SessionMovedAway, context: &mut Self::Context) {
@@ -378,7 +378,7 @@ impl Handler<SessionMovedAway> for HomeShard {
     }
 }
 
-impl Handler<RestoreSession> for HomeShard {
+impl Handler<RestoreSession> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, wake: RestoreSession, context: &mut Self::Context) {
@@ -393,7 +393,7 @@ impl Handler<RestoreSession> for HomeShard {
     }
 }
 
-impl Handler<ReportCrashedSession> for HomeShard {
+impl Handler<ReportCrashedSession> for AccountWorkerActor {
     type Result = ();
 
     fn handle(&mut self, departed: ReportCrashedSession, context: &mut Self::Context) {
@@ -403,7 +403,7 @@ impl Handler<ReportCrashedSession> for HomeShard {
     }
 }
 
-impl Handler<CountSessions> for HomeShard {
+impl Handler<CountSessions> for AccountWorkerActor {
     type Result = usize;
 
     fn handle(&mut self, _: CountSessions, _: &mut Self::Context) -> usize {
@@ -417,7 +417,7 @@ impl Handler<CountSessions> for HomeShard {
     }
 }
 
-impl Handler<FindSessionByJid> for HomeShard {
+impl Handler<FindSessionByJid> for AccountWorkerActor {
     type Result = Option<SessionId>;
 
     fn handle(
@@ -435,7 +435,7 @@ impl Handler<FindSessionByJid> for HomeShard {
     }
 }
 
-impl Handler<CheckPendingPeerWork> for HomeShard {
+impl Handler<CheckPendingPeerWork> for AccountWorkerActor {
     type Result = bool;
 
     fn handle(&mut self, _: CheckPendingPeerWork, _: &mut Self::Context) -> bool {

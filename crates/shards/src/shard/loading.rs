@@ -7,7 +7,7 @@ use rookery_storage::EntityOpenOutcome;
 
 use super::LocalHomes;
 use super::message::AccountLoaded;
-use super::slots::HomeSlotIndex;
+use super::slots::LoadedAccountIndex;
 
 impl LocalHomes {
     /// Continues with a loaded account, or handles the failure.
@@ -48,7 +48,7 @@ impl LocalHomes {
 
     /// Handles a failed load of an account. Queued inputs get an error if they allow one; the others are handled with
     /// the state in memory. The next input retries the load.
-    fn load_failed(&mut self, account: &BareJid, place: HomeSlotIndex) {
+    fn load_failed(&mut self, account: &BareJid, place: LoadedAccountIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };

@@ -5,31 +5,31 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use rookery_accounts::{AccountEnv, AccountStep};
+use rookery_accounts::{AccountActionsAndWrites, AccountEnv};
 use rookery_delivery::SessionCloseReason;
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 use tokio::runtime::Handle;
 
-use super::ShardDeps;
+use super::AccountWorkerDeps;
 use super::dispatcher::StanzaDispatcher;
 use super::remote::ShardClusterState;
 use super::revoked::RevokedLogins;
 use super::sessions::ShardSessions;
-use super::slots::HomeSlots;
+use super::slots::LoadedAccountTable;
 use super::store_jobs::StoreJobs;
 use super::tasks::ShardTasks;
-use crate::homes::ShardDirectory;
+use crate::homes::AccountWorkerDirectory;
 use crate::metrics::RouterMetrics;
 
 /// The accounts that one worker thread runs and whose home is on this node, with their dependencies.
 pub(super) struct LocalHomes {
     pub(super) env: Arc<AccountEnv>,
-    pub(super) shards: Arc<ShardDirectory>,
+    pub(super) shards: Arc<AccountWorkerDirectory>,
     pub(super) clock: Clock,
     pub(super) metrics: RouterMetrics,
     pub(super) numbers: UniqueNumberGenerator,
-    pub(super) slots: HomeSlots,
+    pub(super) slots: LoadedAccountTable,
     pub(super) sessions: ShardSessions,
     pub(super) dispatcher: StanzaDispatcher,
     pub(super) store: StoreJobs,
@@ -43,7 +43,7 @@ pub(super) struct LocalHomes {
     /// Wall time at which the current actor message began, in unix milliseconds.
     pub(super) now: u64,
     /// An empty buffer for the actions and writes that an input produces, reused to avoid allocations.
-    pub(super) scratch: AccountStep,
+    pub(super) scratch: AccountActionsAndWrites,
     /// The cluster state; `None` on a single node.
     pub(super) remote: Option<Box<ShardClusterState>>,
 }
@@ -67,8 +67,8 @@ impl UniqueNumberGenerator {
 // === impl LocalHomes ===
 
 impl LocalHomes {
-    pub(super) fn new(parts: ShardDeps) -> Self {
-        let ShardDeps {
+    pub(super) fn new(parts: AccountWorkerDeps) -> Self {
+        let AccountWorkerDeps {
             index,
             env: rules,
             entities,
@@ -97,7 +97,7 @@ impl LocalHomes {
             metrics: metrics.clone(),
         };
         Self {
-            slots: HomeSlots::default(),
+            slots: LoadedAccountTable::default(),
             sessions: ShardSessions::new(metrics.clone()),
             dispatcher: StanzaDispatcher::new(Arc::clone(&rules), tasks.clone(), clock.clone()),
             store: StoreJobs::new(entities, tasks, is_clustered),
@@ -111,7 +111,7 @@ impl LocalHomes {
             unpersisted: BTreeSet::new(),
             failed_loads: BTreeSet::new(),
             now: 0,
-            scratch: AccountStep::default(),
+            scratch: AccountActionsAndWrites::default(),
             remote: remote.map(Box::new),
         }
     }

@@ -12,7 +12,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::{EntityOpenOutcome, StoreError};
 use tokio::sync::oneshot;
 
-use super::slots::HomeSlotIndex;
+use super::slots::LoadedAccountIndex;
 
 /// A batch of stanzas that a client has sent.
 #[derive(Debug, Message)]
@@ -91,13 +91,13 @@ pub(crate) struct AccountLoaded {
 /// The results of finished store jobs.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct JobsFinished(pub(super) Vec<JobFinished>);
+pub(crate) struct StoreJobsFinished(pub(super) Vec<StoreJobFinished>);
 
 /// The result of one store job.
 #[derive(Debug)]
-pub(super) struct JobFinished {
+pub(super) struct StoreJobFinished {
     /// The index of the job's account in the table of loaded accounts.
-    pub(super) slot_index: HomeSlotIndex,
+    pub(super) slot_index: LoadedAccountIndex,
     /// The job's unique number. If the account was unloaded and another has its index now, that one ignores the
     /// result.
     pub(super) number: u64,
@@ -199,10 +199,10 @@ impl ShardStanzaBatch {
     }
 }
 
-impl JobsFinished {
+impl StoreJobsFinished {
     /// The result of a single job.
-    pub(super) fn one(place: HomeSlotIndex, number: u64, answers: StoreJobResults) -> Self {
-        Self(vec![JobFinished {
+    pub(super) fn one(place: LoadedAccountIndex, number: u64, answers: StoreJobResults) -> Self {
+        Self(vec![StoreJobFinished {
             slot_index: place,
             number,
             answers,

@@ -3,10 +3,10 @@
 //! A message is handled completely before anything is sent. Then each session and each other shard gets one batch.
 //! Calls go downwards:
 //!
-//! * [`HomeShard`]: the mailbox, timers and metrics;
+//! * [`AccountWorkerActor`]: the mailbox, timers and metrics;
 //! * `HomeRoutingProtocol`: finds the home of an input, and moves homes between nodes;
 //! * `LocalHomes`: runs the accounts whose home is here, with
-//!   * `HomeSlots`: the accounts in memory;
+//!   * `LoadedAccountTable`: the accounts in memory;
 //!   * `ShardSessions`: the ports and batches of sessions;
 //!   * `StanzaDispatcher`: routing to other accounts, shards and services;
 //!   * `StoreJobs`: reads and writes in the background;
@@ -47,7 +47,7 @@ use rookery_delivery::{ClusterNodes, RoutedStanzas};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_storage::EntityStorage;
 
-use crate::homes::ShardDirectory;
+use crate::homes::AccountWorkerDirectory;
 use crate::metrics::{MeasuredQueue, RouterMetrics, StateMachineLabel};
 
 use local_homes::LocalHomes;
@@ -67,7 +67,7 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The actor that runs the accounts of one worker thread.
-pub(crate) struct HomeShard {
+pub(crate) struct AccountWorkerActor {
     local: LocalHomes,
     /// Whether the retry timer is running. It retries work that waits for another worker thread or node.
     has_timer: bool,
@@ -78,11 +78,11 @@ pub(crate) struct HomeShard {
 }
 
 /// The dependencies of a shard, the actor that runs the accounts of one worker thread.
-pub(crate) struct ShardDeps {
+pub(crate) struct AccountWorkerDeps {
     pub(crate) index: usize,
     pub(crate) env: Arc<AccountEnv>,
     pub(crate) entities: EntityStorage,
-    pub(crate) shards: Arc<ShardDirectory>,
+    pub(crate) shards: Arc<AccountWorkerDirectory>,
     pub(crate) scope: TaskScope,
     pub(crate) clock: Clock,
     pub(crate) metrics: RouterMetrics,
@@ -99,10 +99,10 @@ struct GaugeSample {
     messages: i64,
 }
 
-// === impl HomeShard ===
+// === impl AccountWorkerActor ===
 
-impl HomeShard {
-    pub(crate) fn new(parts: ShardDeps) -> Self {
+impl AccountWorkerActor {
+    pub(crate) fn new(parts: AccountWorkerDeps) -> Self {
         Self {
             local: LocalHomes::new(parts),
             has_timer: false,
@@ -248,9 +248,9 @@ fn shrink_if_sparse<K: Eq + Hash, V, S: BuildHasher>(map: &mut HashMap<K, V, S>)
     }
 }
 
-impl fmt::Debug for HomeShard {
+impl fmt::Debug for AccountWorkerActor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HomeShard")
+        f.debug_struct("AccountWorkerActor")
             .field("index", &self.local.store.tasks.index)
             .field("accounts", &self.local.slots.len())
             .field("sessions", &self.local.sessions.ports.len())

@@ -11,28 +11,28 @@ use super::slot::LoadedAccountHome;
 
 /// The index of an account's slot. Valid while one input is handled; the slot of an unloaded account may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct HomeSlotIndex(u32);
+pub(super) struct LoadedAccountIndex(u32);
 
 /// The accounts that one worker thread has in memory.
 #[derive(Debug, Default)]
-pub(super) struct HomeSlots {
-    indices: HashMap<BareJid, HomeSlotIndex>,
+pub(super) struct LoadedAccountTable {
+    indices: HashMap<BareJid, LoadedAccountIndex>,
     /// The slots by index. Each is boxed, so that empty slots are small.
     list: Vec<Option<Box<LoadedAccountHome>>>,
-    free: Vec<HomeSlotIndex>,
+    free: Vec<LoadedAccountIndex>,
     /// Caches the last two account lookups. A batch of stanzas is mostly for one account, and an IQ exchange
     /// alternates between two.
-    last: [Option<HomeSlotIndex>; 2],
+    last: [Option<LoadedAccountIndex>; 2],
     /// The accounts that the periodic [`sweep`](Self::sweep) checks: those that were recently active, wait for the
     /// store, or have no session.
     ///
     /// The others have no queued messages and cannot be unloaded, so they need no check.
-    watched: Vec<HomeSlotIndex>,
+    watched: Vec<LoadedAccountIndex>,
 }
 
-impl HomeSlots {
+impl LoadedAccountTable {
     /// Looks up the index of an account.
-    pub(super) fn find(&mut self, account: &BareJid) -> Option<HomeSlotIndex> {
+    pub(super) fn find(&mut self, account: &BareJid) -> Option<LoadedAccountIndex> {
         let is_it = |slot: &LoadedAccountHome| slot.home.account.jid() == account;
         for place in self.last.into_iter().flatten() {
             if self.get(place).is_some_and(is_it) {
@@ -47,12 +47,12 @@ impl HomeSlots {
     }
 
     /// The account at an index.
-    pub(super) fn get(&self, place: HomeSlotIndex) -> Option<&LoadedAccountHome> {
+    pub(super) fn get(&self, place: LoadedAccountIndex) -> Option<&LoadedAccountHome> {
         self.list.get(place.0 as usize)?.as_deref()
     }
 
     /// The account at an index.
-    pub(super) fn get_mut(&mut self, place: HomeSlotIndex) -> Option<&mut LoadedAccountHome> {
+    pub(super) fn get_mut(&mut self, place: LoadedAccountIndex) -> Option<&mut LoadedAccountHome> {
         self.list.get_mut(place.0 as usize)?.as_deref_mut()
     }
 
@@ -90,7 +90,7 @@ impl HomeSlots {
     }
 
     /// Marks an account as active.
-    pub(super) fn watch(&mut self, place: HomeSlotIndex) {
+    pub(super) fn watch(&mut self, place: LoadedAccountIndex) {
         let slot = self.list.get_mut(place.0 as usize);
         if let Some(slot) = slot.and_then(Option::as_deref_mut)
             && !std::mem::replace(&mut slot.watched, true)
@@ -121,12 +121,12 @@ impl HomeSlots {
     }
 
     /// Adds an account that is not in memory.
-    pub(super) fn add(&mut self, slot: LoadedAccountHome) -> HomeSlotIndex {
+    pub(super) fn add(&mut self, slot: LoadedAccountHome) -> LoadedAccountIndex {
         let account = slot.home.account.jid().clone();
         let slot = Some(Box::new(slot));
         let place = self.free.pop().unwrap_or_else(|| {
             self.list.push(None);
-            HomeSlotIndex(u32::try_from(self.list.len() - 1).unwrap_or(u32::MAX))
+            LoadedAccountIndex(u32::try_from(self.list.len() - 1).unwrap_or(u32::MAX))
         });
         if let Some(free) = self.list.get_mut(place.0 as usize) {
             *free = slot;
@@ -136,7 +136,7 @@ impl HomeSlots {
     }
 
     /// Unloads an account.
-    pub(super) fn remove(&mut self, place: HomeSlotIndex) {
+    pub(super) fn remove(&mut self, place: LoadedAccountIndex) {
         if let Some(slot) = self.list.get_mut(place.0 as usize).and_then(Option::take) {
             self.indices.remove(slot.home.account.jid());
             // If the index is on the sweep's list, the next sweep frees it for reuse. Otherwise free it now.
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn an_account_keeps_its_slot_until_it_is_removed() {
-        let mut slots = HomeSlots::default();
+        let mut slots = LoadedAccountTable::default();
         let juliet = slots.add(slot("juliet@example.com"));
         let romeo = slots.add(slot("romeo@example.com"));
         for _ in 0..2 {
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn idle_accounts_are_swept_after_their_deadline() {
-        let mut slots = HomeSlots::default();
+        let mut slots = LoadedAccountTable::default();
         let place = slots.add(slot("juliet@example.com"));
         slots.watch(place);
         slots.get_mut(place).unwrap().idle_since = 100;
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_watched_slot_is_not_reused_before_the_sweep() {
-        let mut slots = HomeSlots::default();
+        let mut slots = LoadedAccountTable::default();
         let place = slots.add(slot("juliet@example.com"));
         slots.watch(place);
         slots.remove(place);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rookery_accounts::{AccountStoreJob, StepsAwaitingStore, StoreJobResults, open_account};
 use rookery_extension::InstalledFeatures;
-use rookery_storage::{EntityStorage, StoreError, WriteFence};
+use rookery_storage::{EntityStorage, StoreError, WriteFencingToken};
 use rookery_telemetry::TraceSpan;
 use tokio::sync::RwLock;
 use tokio::time::timeout;
@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use super::absent::ExistenceChecks;
 use super::appends::PendingAppendBatches;
 use super::confirmations::ConfirmationBatch;
-use super::message::{AccountLoaded, JobsFinished};
+use super::message::{AccountLoaded, StoreJobsFinished};
 use super::slot::LoadedAccountHome;
-use super::slots::HomeSlotIndex;
+use super::slots::LoadedAccountIndex;
 use super::tasks::ShardTasks;
 use super::todo::{FollowUpQueue, ShardFollowUp};
 
@@ -65,7 +65,7 @@ impl StoreJobs {
         let span = slot.home.queue.span();
         let span = span.map(|span| span.child("store.read"));
         let epoch = self.is_clustered.then(|| slot.home.account.epoch());
-        let fence = epoch.map_or(WriteFence::NONE, WriteFence::at);
+        let fence = epoch.map_or(WriteFencingToken::NONE, WriteFencingToken::at);
         let unavailable = |why: &str| Err(StoreError::Unavailable(why.to_owned()));
         let task = async move {
             let read = open_account(&entities, &asked, fence, features.data_kinds());
@@ -89,7 +89,7 @@ impl StoreJobs {
     /// Starts the writes of these steps.
     pub(super) fn write(
         &mut self,
-        place: HomeSlotIndex,
+        place: LoadedAccountIndex,
         slot: &mut LoadedAccountHome,
         mut steps: StepsAwaitingStore,
         todo: &mut FollowUpQueue,
@@ -127,21 +127,21 @@ impl StoreJobs {
     /// Starts a store job as a task. Returns failed results if the task cannot be started.
     fn run(
         &self,
-        place: HomeSlotIndex,
+        place: LoadedAccountIndex,
         number: u64,
         job: AccountStoreJob,
         span: Option<TraceSpan>,
         confirming: Option<Arc<RwLock<()>>>,
-    ) -> Option<JobsFinished> {
+    ) -> Option<StoreJobsFinished> {
         let (entities, (shards, index)) = (self.entities.clone(), self.tasks.address());
         let task = async move {
             let answers = timeout(STORE_TIMEOUT, job.run(&entities, confirming.as_deref())).await;
             let answers = answers.unwrap_or_else(|_| StoreJobResults::unknown());
             drop(span);
-            let written = JobsFinished::one(place, number, answers);
+            let written = StoreJobsFinished::one(place, number, answers);
             shards.send_to_shard(index, written).await;
         };
         let is_started = self.tasks.spawn_here("account-write", task);
-        (!is_started).then(|| JobsFinished::one(place, number, StoreJobResults::unknown()))
+        (!is_started).then(|| StoreJobsFinished::one(place, number, StoreJobResults::unknown()))
     }
 }

@@ -8,7 +8,7 @@ use rookery_delivery::{
 };
 use rookery_stanza::BareJid;
 
-use super::message::{AccountLoaded, ConfirmationWriteResult, FeatureReply, JobsFinished};
+use super::message::{AccountLoaded, ConfirmationWriteResult, FeatureReply, StoreJobsFinished};
 
 /// An item of follow-up work. Rare variants are boxed, because every locally routed stanza is moved through this
 /// type.
@@ -23,7 +23,7 @@ pub(super) enum ShardFollowUp {
     /// Report the failure of an account load that could not be started.
     Loaded(Box<AccountLoaded>),
     /// Report the failure of store jobs that could not be started.
-    Written(JobsFinished),
+    Written(StoreJobsFinished),
     /// Report the failure of a confirmation write that could not be started.
     ConfirmationFailed(Box<ConfirmationWriteResult>),
     /// Route a feature's answer to an IQ request.

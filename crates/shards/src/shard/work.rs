@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use rookery_accounts::{
-    AccountContext, AccountEffect, AccountInput, AccountInputBatch, AccountNextAction,
-    AccountPanic, AccountStep, FinishedAccountJob, InputOrigin, QueuedInput, StepsAwaitingStore,
-    StoreJobContinuation,
+    AccountActionsAndWrites, AccountContext, AccountEffect, AccountInput, AccountInputBatch,
+    AccountNextAction, AccountPanic, AccountWorkAfterStoreJob, FinishedAccountJob, InputOrigin,
+    QueuedInput, StepsAwaitingStore,
 };
 use rookery_delivery::{ExceededLimit, FlowControlPermit, InputSource};
 use rookery_stanza::{BareJid, Condition, StanzaType};
 
 use super::LocalHomes;
-use super::message::{JobFinished, JobsFinished};
+use super::message::{StoreJobFinished, StoreJobsFinished};
 use super::slot::LoadedAccountHome;
-use super::slots::HomeSlotIndex;
+use super::slots::LoadedAccountIndex;
 use crate::metrics::{FullQueueLabel, RoutingOutcome};
 
 /// How long a stanza may be queued before it bounces. Together with the store's timeout, this means that a home
@@ -97,7 +97,7 @@ impl LocalHomes {
     }
 
     /// Creates the home of an account on this node.
-    pub(super) fn open(&mut self, account: &BareJid) -> HomeSlotIndex {
+    pub(super) fn open(&mut self, account: &BareJid) -> LoadedAccountIndex {
         let mut slot = LoadedAccountHome::new(account.clone(), self.numbers.next());
         if let Some(remote) = &mut self.remote {
             slot.home.account.begin_epoch(remote.epoch(account));
@@ -125,7 +125,7 @@ impl LocalHomes {
     /// steps that already wait for the store.
     pub(super) fn process_queue(
         &mut self,
-        place: HomeSlotIndex,
+        place: LoadedAccountIndex,
         mut first: Option<QueuedInput>,
         steps: StepsAwaitingStore,
     ) {
@@ -192,7 +192,7 @@ impl LocalHomes {
     /// Ends the account's turn, and starts its next action. `first` is an input that the turn did not handle.
     fn end_turn(
         &mut self,
-        place: HomeSlotIndex,
+        place: LoadedAccountIndex,
         turn: AccountInputBatch,
         first: Option<QueuedInput>,
     ) {
@@ -221,14 +221,19 @@ impl LocalHomes {
     }
 
     /// Performs the actions of a step that do not wait for the store.
-    fn perform_all(&mut self, account: &BareJid, step: &mut AccountStep, cause: &InputOrigin) {
+    fn perform_all(
+        &mut self,
+        account: &BareJid,
+        step: &mut AccountActionsAndWrites,
+        cause: &InputOrigin,
+    ) {
         for effect in step.effects.0.drain(..) {
             self.perform(account, effect, cause.permit.as_ref());
         }
     }
 
     /// Handles an account that has run out of work.
-    fn handle_idle(&mut self, place: HomeSlotIndex) {
+    fn handle_idle(&mut self, place: LoadedAccountIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
@@ -247,15 +252,15 @@ impl LocalHomes {
     }
 
     /// Handles the results of store jobs.
-    pub(super) fn written(&mut self, written: JobsFinished) {
+    pub(super) fn written(&mut self, written: StoreJobsFinished) {
         for done in written.0 {
             self.answered(done);
         }
     }
 
     /// Handles the result of one store job.
-    fn answered(&mut self, answered: JobFinished) {
-        let JobFinished {
+    fn answered(&mut self, answered: StoreJobFinished) {
+        let StoreJobFinished {
             slot_index: place,
             number,
             answers,
@@ -272,7 +277,7 @@ impl LocalHomes {
     }
 
     /// Continues the steps of a finished store job.
-    fn finish_job(&mut self, place: HomeSlotIndex, done: FinishedAccountJob) {
+    fn finish_job(&mut self, place: LoadedAccountIndex, done: FinishedAccountJob) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
@@ -284,7 +289,7 @@ impl LocalHomes {
             must_be_durable: true,
             is_only_home: self.remote.is_none(),
         };
-        let StoreJobContinuation {
+        let AccountWorkAfterStoreJob {
             steps,
             mut turn,
             has_panicked: is_broken,

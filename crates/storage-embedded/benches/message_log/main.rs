@@ -22,7 +22,8 @@ use std::time::Duration;
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchivePageQuery, MessageLog, MessageLogPaging as _, PageStart, StoredMessageId,
+    AppendOutcome, ArchivePageDirection, ArchivePageQuery, MessageLog, MessageLogPaging as _,
+    StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};
 use rookery_telemetry::MetricRegistry;
@@ -201,7 +202,7 @@ async fn reading(time: Duration) {
         });
         print("log: read_owed, at 5000 messages/s", "1", &run.await);
         let page = ArchivePageQuery {
-            end: PageStart::Newest,
+            end: ArchivePageDirection::Newest,
             limit: 50,
             ..ArchivePageQuery::default()
         };

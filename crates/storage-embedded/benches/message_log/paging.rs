@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog,
-    MessageLogPaging as _, PageStart, RetentionReason, StanzaDedupId, StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
+    MessageLog, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::EmbeddedMessageLog;
 use rookery_storage_suite::{AppendDrafts as _, Draft};
@@ -35,7 +35,7 @@ async fn fill(log: &EmbeddedMessageLog, rows: u64) -> Vec<StoredMessageId> {
             account: account(0),
             epoch: 0,
             with: Jid::parse(&with).expect("a valid address"),
-            purpose: RetentionReason::Archive,
+            purpose: MessageStoragePurpose::Archive,
         }
     };
     let mut ids = Vec::new();
@@ -81,37 +81,41 @@ fn queries(rows: u64, middle: Option<StoredMessageId>) -> [(&'static str, Archiv
         end,
         limit: 50,
     };
-    let mut by_time = page("", None, PageStart::Oldest);
+    let mut by_time = page("", None, ArchivePageDirection::Oldest);
     by_time.filter.start = Some(START + rows * 500);
     let rare = format!("{RARE_CONTACT}/balcony");
     let friend = "friend7@capulet.example";
     [
-        ("the last", page("", None, PageStart::Newest)),
-        ("the first", page("", None, PageStart::Oldest)),
+        ("the last", page("", None, ArchivePageDirection::Newest)),
+        ("the first", page("", None, ArchivePageDirection::Oldest)),
         (
             "in the middle, after an id",
-            page("", middle, PageStart::Oldest),
+            page("", middle, ArchivePageDirection::Oldest),
         ),
         ("from a time on", by_time),
         (
             "with somebody rare",
-            page(RARE_CONTACT, None, PageStart::Oldest),
+            page(RARE_CONTACT, None, ArchivePageDirection::Oldest),
         ),
         (
             "with somebody rare, full address",
-            page(&rare, None, PageStart::Newest),
+            page(&rare, None, ArchivePageDirection::Newest),
         ),
         (
             "with a friend, the last",
-            page(friend, None, PageStart::Newest),
+            page(friend, None, ArchivePageDirection::Newest),
         ),
         (
             "with a friend, full address, after an id",
-            page(&format!("{friend}/1"), middle, PageStart::Oldest),
+            page(&format!("{friend}/1"), middle, ArchivePageDirection::Oldest),
         ),
         (
             "with a stranger",
-            page("stranger@capulet.example", None, PageStart::Oldest),
+            page(
+                "stranger@capulet.example",
+                None,
+                ArchivePageDirection::Oldest,
+            ),
         ),
     ]
 }

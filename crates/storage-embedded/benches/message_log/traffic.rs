@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    MessageIdAssigner, MessageToStore, NewMessageRow, RetentionReason, StanzaDedupId,
+    MessageIdAssigner, MessageStoragePurpose, MessageToStore, NewMessageRow, StanzaDedupId,
 };
 use tokio::time::Instant;
 
@@ -72,8 +72,12 @@ impl MessageGenerator {
             self.writer.borrow_mut().next_row(account, message)
         };
         let rows = vec![
-            row(from, to, RetentionReason::Archive),
-            row(to, from, RetentionReason::Both(vec!["phone".to_owned()])),
+            row(from, to, MessageStoragePurpose::Archive),
+            row(
+                to,
+                from,
+                MessageStoragePurpose::Both(vec!["phone".to_owned()]),
+            ),
         ];
         (self.accounts.get(to).expect("an account").clone(), rows)
     }

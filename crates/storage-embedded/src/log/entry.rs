@@ -5,8 +5,8 @@ use prost::{Message, Oneof};
 use rookery_stanza::Jid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageIdDigest, MessageRow, MessageToStore, NewMessageRow, RetentionReason, StanzaDedupId,
-    StoredMessageId,
+    MessageIdDigest, MessageRow, MessageStoragePurpose, MessageToStore, NewMessageRow,
+    StanzaDedupId, StoredMessageId,
 };
 
 use super::frame::RecordPosition;
@@ -225,7 +225,7 @@ impl MessageEntry {
         let row = rows.find(|row| row.is(account, id));
         let row = row.ok_or_else(|| corrupt("its indexed record does not contain it"))?;
         let with = Jid::parse(&row.with).map_err(|error| corrupt(&error.to_string()))?;
-        let purpose = RetentionReason::of(archived, owed.then_some(row.routed));
+        let purpose = MessageStoragePurpose::of(archived, owed.then_some(row.routed));
         Ok(MessageRow {
             id,
             ingress: StanzaDedupId {

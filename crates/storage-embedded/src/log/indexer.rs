@@ -13,11 +13,11 @@ use super::compaction::{self, CompactionReplyReceiver};
 use super::erasing;
 use super::failure;
 use super::frame::RecordPosition;
-use super::index::{self, IndexFileState, IndexThrottle, IndexUpdater};
+use super::index::{self, IndexFileOrigin, IndexThrottle, IndexUpdater};
 use super::journal::{JournalPosition, PendingSegmentSync, SegmentFiles};
 use super::metrics::{MessageLogMetrics, MessageLogPartLabel};
 use super::pace::IndexerPacer;
-use super::tail::{IndexBatch, UnindexedChanges};
+use super::tail::{IndexerWorkBatch, UnindexedChanges};
 use super::write_queue::LogWriteQueue;
 use crate::lock::StoreLock;
 
@@ -92,7 +92,7 @@ impl MessageLogIndexer {
         let Self {
             connection, lock, ..
         } = self;
-        let ended = IndexFileState::mark_closed(&connection);
+        let ended = IndexFileOrigin::mark_closed(&connection);
         let closed = connection.close().map_err(|(_, error)| error);
         if let Err(error) = ended.and(closed) {
             tracing::warn!(%error, "cannot close the message log index cleanly; it will be recovered at the next start");
@@ -101,7 +101,7 @@ impl MessageLogIndexer {
     }
 
     /// Applies a batch to the index, retrying until it succeeds. Returns false if the message log is closed first.
-    fn apply_batch(&mut self, applier: &mut IndexUpdater, load: &IndexBatch) -> bool {
+    fn apply_batch(&mut self, applier: &mut IndexUpdater, load: &IndexerWorkBatch) -> bool {
         let Some(end) = &load.end else { return true };
         let up = self.metrics.up.of(MessageLogPartLabel::Index);
         loop {

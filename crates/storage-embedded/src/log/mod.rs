@@ -51,7 +51,9 @@ use tokio::sync::oneshot;
 
 pub(crate) use backup::MessageLogExporter;
 pub use config::{MessageLogConfig, MessageLogConfigError};
-pub use repair::{MessageLogReport, UnreadableLogRange, UnreadableMessage, check_log, repair_log};
+pub use repair::{
+    MessageLogCheckReport, UnreadableLogRange, UnreadableMessage, check_log, repair_log,
+};
 
 use crate::failure::EmbeddedStoreError;
 use crate::lock::StoreLock;

@@ -8,7 +8,7 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivedOrUndelivered,
     MessageLogEndSummary as LogTail, MessageLogScan, MessageLogScanResult, MessageRow,
-    RetentionReason, StanzaDedupId, StoredMessageId,
+    MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rusqlite::Connection;
 
@@ -194,7 +194,7 @@ impl AccountLogReader<'_> {
         );
         let account = BareJid::parse(self.account).map_err(|_| JournalError::Damaged(place))?;
         let routed = found.owed.then(Vec::new);
-        let purpose = RetentionReason::of(found.archived, routed);
+        let purpose = MessageStoragePurpose::of(found.archived, routed);
         Ok(MessageRow {
             id: found.id,
             ingress: StanzaDedupId {

@@ -11,7 +11,7 @@ use super::disk;
 use super::entry::MessageLogEntry;
 use super::failure;
 use super::frame::{self, RecordPosition};
-use super::index::{self, IndexFileState, IndexUpdater, JournalChange};
+use super::index::{self, IndexFileOrigin, IndexUpdater, JournalChange};
 use super::journal::{
     JournalError, JournalPosition, JournalPositionCheck, JournalWriter, SegmentFiles,
 };
@@ -62,7 +62,7 @@ pub(crate) fn recover(
         }
         other => other?,
     };
-    IndexFileState::mark_in_use(&connection, file)?;
+    IndexFileOrigin::mark_in_use(&connection, file)?;
     Ok((connection, journal))
 }
 
@@ -75,10 +75,10 @@ fn check(
     let Some(position) = index::position(connection)? else {
         return Ok(());
     };
-    let (list, found) = (segments.list()?, IndexFileState::detect(connection, file)?);
+    let (list, found) = (segments.list()?, IndexFileOrigin::detect(connection, file)?);
     // Only the segments that the index refers to must exist: compaction may have removed the others.
     if let Some(missing) = index::missing_segments(connection, &list)?.first() {
-        if found == IndexFileState::Original || list.is_empty() {
+        if found == IndexFileOrigin::Original || list.is_empty() {
             return Err(LogRecoveryError::MissingSegment(*missing));
         }
         let begin = RecordPosition {
@@ -109,7 +109,7 @@ fn check(
             ));
         }
     }
-    if found == IndexFileState::Copied {
+    if found == IndexFileOrigin::Copied {
         // The index was copied from a running server, and so were the segment files, one at a time. Any segment may
         // therefore be truncated, not only the last.
         for last in index::last_record_positions(connection)? {

@@ -68,7 +68,7 @@ pub(crate) struct CommittedLogEnd {
 
 /// A batch of work for the indexer.
 #[derive(Default)]
-pub(crate) struct IndexBatch {
+pub(crate) struct IndexerWorkBatch {
     pub(crate) changes: Vec<Arc<JournalChange>>,
     pub(crate) end: Option<CommittedLogEnd>,
     pub(crate) tasks: Vec<IndexerTask>,
@@ -196,7 +196,7 @@ impl UnindexedChanges {
     }
 
     /// Waits for the next batch of changes to index. Returns an empty batch if none is due within `IDLE_INTERVAL`.
-    pub(crate) fn take(&self) -> IndexBatch {
+    pub(crate) fn take(&self) -> IndexerWorkBatch {
         let mut state = self.state.lock();
         let idle = Instant::now() + IDLE_INTERVAL;
         while !self.is_due(&state) && state.tasks.is_empty() {
@@ -209,10 +209,10 @@ impl UnindexedChanges {
             }
             self.work_available.wait_for(&mut state, until);
         }
-        let mut load = IndexBatch {
+        let mut load = IndexerWorkBatch {
             tasks: std::mem::take(&mut state.tasks),
             is_last: state.closed,
-            ..IndexBatch::default()
+            ..IndexerWorkBatch::default()
         };
         if self.is_due(&state) {
             state.is_urgent = false;

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, DEDUP_WINDOW_MS, MessageIdDigest,
-    MessageLogEndSummary as LogTail, PageStart, StanzaDedupId, StoredMessageId,
+    ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, DEDUP_WINDOW_MS,
+    MessageIdDigest, MessageLogEndSummary as LogTail, StanzaDedupId, StoredMessageId,
 };
 use rusqlite::{Connection, Result};
 
@@ -155,7 +155,7 @@ impl AccountLogSnapshot<'_> {
         let fresh = self.matching(&query.filter).filter(between);
         found.extend(fresh.map(|row| row.location));
         found.sort_unstable_by_key(|found| found.id);
-        if query.end == PageStart::Newest {
+        if query.end == ArchivePageDirection::Newest {
             found.reverse();
         }
         found.truncate(limit);
@@ -202,7 +202,7 @@ impl AccountLogSnapshot<'_> {
             };
             Ok(self.page(&query)?.first().map(|found| found.id))
         };
-        let ends = end(PageStart::Oldest)?.zip(end(PageStart::Newest)?);
+        let ends = end(ArchivePageDirection::Oldest)?.zip(end(ArchivePageDirection::Newest)?);
         Ok(ends.map(|(first, last)| ArchiveIdRange { first, last }))
     }
 

@@ -11,7 +11,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    ArchivePageQuery, ArchivePageResult, MessageLogPaging as _, RetentionReason, StanzaDedupId,
+    ArchivePageQuery, ArchivePageResult, MessageLogPaging as _, MessageStoragePurpose,
+    StanzaDedupId,
 };
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_embedded::{
@@ -230,7 +231,7 @@ fn archived(mark: u64) -> Draft {
         account: romeo(),
         epoch: 0,
         with: romeo().to_jid(),
-        purpose: RetentionReason::Archive,
+        purpose: MessageStoragePurpose::Archive,
     }
 }
 

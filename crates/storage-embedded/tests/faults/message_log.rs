@@ -14,9 +14,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    AppendOutcome, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
-    MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, MessageRow, PageStart,
-    RetentionReason, StanzaDedupId, StoredMessageId,
+    AppendOutcome, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
+    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, MessageRow,
+    MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
@@ -84,9 +84,9 @@ fn message(sender: u64, mark: u64, epochs: &[u64]) -> [Draft; 2] {
         with: full_jid(with),
         purpose,
     };
-    let owed = RetentionReason::Both(vec!["orchard".to_owned()]);
+    let owed = MessageStoragePurpose::Both(vec!["orchard".to_owned()]);
     [
-        row(sender, sender + 1, RetentionReason::Archive),
+        row(sender, sender + 1, MessageStoragePurpose::Archive),
         row(sender + 1, sender, owed),
     ]
 }
@@ -147,7 +147,7 @@ async fn run_account(log: &EmbeddedMessageLog, number: u64, epochs: &[u64]) {
     // The previous child may have died before the last stored message was acknowledged, or while appending the
     // next one.
     let query = ArchivePageQuery {
-        end: PageStart::Newest,
+        end: ArchivePageDirection::Newest,
         limit: RETAINED_ROWS,
         ..ArchivePageQuery::default()
     };

@@ -6,9 +6,9 @@ use std::path::Path;
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, EntityCreateOutcome, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite,
-    RosterItem, RosterStore, RosterUpdate, RosterWrite, ScramCredentials, ScramKeys, StoreError,
-    Subscription, WriteFence,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, EntityCreateOutcome,
+    RecordUpdateOutcome, RosterItem, RosterStore, RosterUpdate, RosterWrite, ScramCredentials,
+    ScramKeys, StoreError, Subscription, WriteFencingToken,
 };
 use rookery_storage_embedded::EmbeddedStore;
 use rookery_telemetry::MetricRegistry;
@@ -70,14 +70,14 @@ fn name(mark: u64) -> String {
 async fn change(
     store: &EmbeddedStore,
     account: &BareJid,
-    writes: Vec<RecordWrite>,
+    writes: Vec<AccountRecordWrite>,
 ) -> Result<(), StoreError> {
-    let update = RecordUpdate {
+    let update = AccountRecordUpdate {
         account: account.clone(),
         writes,
         limit: u64::MAX,
     };
-    let written = store.update_data(update, WriteFence::NONE).await?;
+    let written = store.update_data(update, WriteFencingToken::NONE).await?;
     assert_eq!(written, RecordUpdateOutcome::Done);
     Ok(())
 }
@@ -88,7 +88,7 @@ pub(crate) async fn write(
     account: &BareJid,
     mark: u64,
 ) -> Result<(), StoreError> {
-    let note = RecordWrite::Put {
+    let note = AccountRecordWrite::Put {
         kind: NOTE,
         name: name(mark),
         value: text(mark),
@@ -138,7 +138,7 @@ async fn run_account(store: &EmbeddedStore, number: usize) {
         if mark.is_multiple_of(20) {
             let up_to = mark - 10;
             println!("removing {account} {up_to}");
-            let remove = |mark| RecordWrite::Remove {
+            let remove = |mark| AccountRecordWrite::Remove {
                 kind: NOTE,
                 name: name(mark),
             };
@@ -180,7 +180,12 @@ async fn update_roster(store: &EmbeddedStore, account: &BareJid) {
         floor: 0,
         writes,
     };
-    assert!(store.update_roster(update, WriteFence::NONE).await.unwrap());
+    assert!(
+        store
+            .update_roster(update, WriteFencingToken::NONE)
+            .await
+            .unwrap()
+    );
     println!("roster {account} {version}");
 }
 

@@ -5,8 +5,8 @@ use redis::{Cmd, Value, cmd};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, MAX_ORIGIN_SCAN, MessageIdDigest,
-    MessageLogScanResult, MessageRow, PAGE_BYTES, PageStart, StoredMessageId,
+    ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, MAX_ORIGIN_SCAN,
+    MessageIdDigest, MessageLogScanResult, MessageRow, PAGE_BYTES, StoredMessageId,
 };
 
 use super::place::{self, CorrespondentIndexEntry};
@@ -77,15 +77,15 @@ impl MessageSortKeyRange {
         }
     }
 
-    /// The part of the range that is still unread after the message with sort key `order`. The `PageStart` argument
+    /// The part of the range that is still unread after the message with sort key `order`. The `ArchivePageDirection` argument
     /// gives the reading direction.
-    pub(super) fn beyond(self, order: u64, end: PageStart) -> Self {
+    pub(super) fn beyond(self, order: u64, end: ArchivePageDirection) -> Self {
         match end {
-            PageStart::Oldest => Self {
+            ArchivePageDirection::Oldest => Self {
                 from: self.from.max(order.saturating_add(1)),
                 ..self
             },
-            PageStart::Newest => match order.checked_sub(1) {
+            ArchivePageDirection::Newest => match order.checked_sub(1) {
                 Some(to) => Self {
                     to: self.to.min(to),
                     ..self
@@ -100,7 +100,7 @@ impl MessageSortKeyRange {
     }
 
     /// Builds the command that reads only the oldest or the newest message in the range.
-    fn end_of_stream(self, keys: &RedisKeyBuilder, end: PageStart) -> Cmd {
+    fn end_of_stream(self, keys: &RedisKeyBuilder, end: ArchivePageDirection) -> Cmd {
         let (command, from, to) = self.of_stream(end);
         let mut command = cmd(command);
         command.arg(keys.key("rows")).arg(from).arg(to);
@@ -110,11 +110,11 @@ impl MessageSortKeyRange {
 
     /// Returns the command and the two stream ids that read this range: `XRANGE` for oldest first, or `XREVRANGE` for
     /// newest first.
-    fn of_stream(self, end: PageStart) -> (&'static str, String, String) {
+    fn of_stream(self, end: ArchivePageDirection) -> (&'static str, String, String) {
         let (from, to) = (place::stream_id(self.from), place::stream_id(self.to));
         match end {
-            PageStart::Oldest => ("XRANGE", from, to),
-            PageStart::Newest => ("XREVRANGE", to, from),
+            ArchivePageDirection::Oldest => ("XRANGE", from, to),
+            ArchivePageDirection::Newest => ("XREVRANGE", to, from),
         }
     }
 
@@ -140,10 +140,10 @@ impl RedisStore {
         let ahead = self.max_id_lead(&keys, &query.filter).await?;
         let mut range = MessageSortKeyRange::with_lead(&query.filter, ahead);
         if let Some(after) = query.after {
-            range = range.beyond(after.order(), PageStart::Oldest);
+            range = range.beyond(after.order(), ArchivePageDirection::Oldest);
         }
         if let Some(before) = query.before {
-            range = range.beyond(before.order(), PageStart::Newest);
+            range = range.beyond(before.order(), ArchivePageDirection::Newest);
         }
         if range.is_empty() {
             let rows = Vec::new();
@@ -173,7 +173,7 @@ impl RedisStore {
         keys: &RedisKeyBuilder,
         with: Option<&Jid>,
         range: MessageSortKeyRange,
-        end: PageStart,
+        end: ArchivePageDirection,
         limit: usize,
     ) -> Result<(Vec<ArchiveStreamEntry>, bool), StoreError> {
         if let Some(with) = with {
@@ -191,7 +191,7 @@ impl RedisStore {
         keys: &RedisKeyBuilder,
         with: &Jid,
         range: MessageSortKeyRange,
-        end: PageStart,
+        end: ArchivePageDirection,
         limit: usize,
     ) -> Result<(Vec<ArchiveStreamEntry>, bool), StoreError> {
         let mut orders = Vec::new();
@@ -218,7 +218,7 @@ impl RedisStore {
         &self,
         keys: &RedisKeyBuilder,
         range: MessageSortKeyRange,
-        end: PageStart,
+        end: ArchivePageDirection,
         limit: usize,
     ) -> Cmd {
         let (name, from, to) = range.of_stream(end);
@@ -255,20 +255,20 @@ impl RedisStore {
         keys: &RedisKeyBuilder,
         with: &Jid,
         mut range: MessageSortKeyRange,
-        end: PageStart,
+        end: ArchivePageDirection,
         mut look: impl FnMut(CorrespondentIndexEntry<'_>) -> bool,
     ) -> Result<(), StoreError> {
         let resource = with.is_full().then(|| place::full_jid_digest(with));
         while !range.is_empty() {
             let (from, to) = range.of_index(&with.bare());
             let mut command = match end {
-                PageStart::Oldest => cmd("ZRANGEBYLEX"),
-                PageStart::Newest => cmd("ZREVRANGEBYLEX"),
+                ArchivePageDirection::Oldest => cmd("ZRANGEBYLEX"),
+                ArchivePageDirection::Newest => cmd("ZREVRANGEBYLEX"),
             };
             command.arg(keys.key("index"));
             match end {
-                PageStart::Oldest => command.arg(from).arg(to),
-                PageStart::Newest => command.arg(to).arg(from),
+                ArchivePageDirection::Oldest => command.arg(from).arg(to),
+                ArchivePageDirection::Newest => command.arg(to).arg(from),
             };
             command.arg("LIMIT").arg(0).arg(INDEX_PAGE_SIZE);
             let entries = reply::list(self.query_index(keys, command).await?)?;
@@ -347,7 +347,7 @@ impl RedisStore {
                 from: id.order(),
                 to: id.order(),
             };
-            only.end_of_stream(keys, PageStart::Oldest)
+            only.end_of_stream(keys, ArchivePageDirection::Oldest)
         };
         let answers = self
             .dispatcher
@@ -406,13 +406,19 @@ impl RedisStore {
         );
         let (mut orders, mut looked) = (Vec::new(), 0);
         let with = Jid::from(with.clone());
-        self.visit_index(&keys, &with, everything, PageStart::Newest, |entry| {
-            looked += 1;
-            if entry.origin == Some(origin) {
-                orders.push(entry.order);
-            }
-            orders.len() < limit && looked < MAX_ORIGIN_SCAN
-        })
+        self.visit_index(
+            &keys,
+            &with,
+            everything,
+            ArchivePageDirection::Newest,
+            |entry| {
+                looked += 1;
+                if entry.origin == Some(origin) {
+                    orders.push(entry.order);
+                }
+                orders.len() < limit && looked < MAX_ORIGIN_SCAN
+            },
+        )
         .await?;
         orders.truncate(limit);
         let mut found = Vec::new();
@@ -438,8 +444,8 @@ impl RedisStore {
             self.dispatcher.keys(account),
             MessageSortKeyRange::of(&ArchiveFilter::default()),
         );
-        let ends =
-            [PageStart::Oldest, PageStart::Newest].map(|end| everything.end_of_stream(&keys, end));
+        let ends = [ArchivePageDirection::Oldest, ArchivePageDirection::Newest]
+            .map(|end| everything.end_of_stream(&keys, end));
         let [first, last] = reply::exactly(self.dispatcher.read(&keys, ends.into()).await?)?;
         let id = |answer| {
             Ok::<_, StoreError>(

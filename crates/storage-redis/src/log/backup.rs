@@ -8,7 +8,8 @@ use rookery_storage::backup::{
     ExportMessageLogs, ImportMessageLogs, MessageLogExportPage, MessageRowBackup,
 };
 use rookery_storage::message_log::{
-    ArchiveFilter, MessageLogPaging as _, MessageRow, PAGE_BYTES, PageStart, StoredMessageId,
+    ArchiveFilter, ArchivePageDirection, MessageLogPaging as _, MessageRow, PAGE_BYTES,
+    StoredMessageId,
 };
 use rookery_storage::record::VersionedRecord;
 
@@ -40,7 +41,8 @@ impl ExportMessageLogs for RedisStore {
             from: after.map_or(0, |after| after.order().saturating_add(1)),
             ..MessageSortKeyRange::of(&ArchiveFilter::default())
         };
-        let archived = self.range_command(&keys, range, PageStart::Oldest, ROWS_PER_READ);
+        let archived =
+            self.range_command(&keys, range, ArchivePageDirection::Oldest, ROWS_PER_READ);
         let answer = reply::one(self.dispatcher.read(&keys, vec![archived]).await?)?;
         let (archived, more) = parse_rows(answer)?;
         let archived_to = archived

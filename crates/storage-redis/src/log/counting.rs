@@ -3,7 +3,7 @@
 use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{ArchiveFilter, PageStart};
+use rookery_storage::message_log::{ArchiveFilter, ArchivePageDirection};
 
 use super::archive::{INDEX_PAGE_SIZE, MessageSortKeyRange};
 use super::place;
@@ -37,8 +37,8 @@ impl RedisStore {
         }
         let mut count = self.count_in(&keys, filter, sure, limit).await?;
         let beside = [
-            range.beyond(sure.from, PageStart::Newest),
-            range.beyond(sure.to, PageStart::Oldest),
+            range.beyond(sure.from, ArchivePageDirection::Newest),
+            range.beyond(sure.to, ArchivePageDirection::Oldest),
         ];
         for range in beside {
             let left = limit - count;
@@ -62,7 +62,7 @@ impl RedisStore {
         let command = match &filter.with {
             Some(with) if with.is_full() => {
                 let mut count = 0;
-                self.visit_index(keys, with, range, PageStart::Oldest, |_| {
+                self.visit_index(keys, with, range, ArchivePageDirection::Oldest, |_| {
                     count += 1;
                     count < limit
                 })

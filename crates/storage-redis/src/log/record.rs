@@ -5,9 +5,10 @@ use prost::Message;
 use rookery_stanza::Jid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageIdDigest, MessageRow, NewMessageRow, RetentionReason, StanzaDedupId, StoredMessageId,
+    MessageIdDigest, MessageRow, MessageStoragePurpose, NewMessageRow, StanzaDedupId,
+    StoredMessageId,
 };
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 /// Stored form of a message. It has no flags for "archived" and "awaiting delivery", because the Redis keys that hold
 /// the message show both.
@@ -76,7 +77,7 @@ impl RedisMessageRow {
             ingress: self.ingress,
             received: self.received,
             with: self.with,
-            purpose: RetentionReason::of(archived, routed)?,
+            purpose: MessageStoragePurpose::of(archived, routed)?,
             payload: instead.map_or(self.payload, Bytes::from),
         })
     }
@@ -106,7 +107,7 @@ impl VersionedRecord for RedisMessageRow {
         message.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let message = MessageRowProto::decode(body)?;
         Ok(Self {
             salt: message.salt,
@@ -116,7 +117,7 @@ impl VersionedRecord for RedisMessageRow {
             },
             received: message.received,
             with: Jid::parse(&message.with)
-                .map_err(|_| RecordError::Field("the correspondent is not a JID"))?,
+                .map_err(|_| RecordDecodeError::Field("the correspondent is not a JID"))?,
             origin: message.origin.map(MessageIdDigest::from_bits),
             routed: message.owed.then_some(message.routed),
             payload: message.payload,

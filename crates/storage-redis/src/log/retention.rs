@@ -6,7 +6,7 @@ use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, MessageRetention, PageStart, RetentionOutcome, StoredMessageId,
+    ArchiveFilter, ArchivePageDirection, MessageRetention, RetentionOutcome, StoredMessageId,
 };
 
 use super::archive::{MessageSortKeyRange, parse_rows};
@@ -120,7 +120,7 @@ impl RedisStore {
             from: u64::from(oldest == 0),
             to: oldest.saturating_sub(1),
         };
-        let old = self.range_command(&keys, old, PageStart::Oldest, some);
+        let old = self.range_command(&keys, old, ArchivePageDirection::Oldest, some);
         let mut ahead = cmd("HGET");
         ahead.arg(keys.key("home")).arg("ahead");
         let asked = vec![length, owed, old, ahead];
@@ -145,7 +145,8 @@ impl RedisStore {
         }
         if surplus > gone.len() {
             let all = MessageSortKeyRange::of(&ArchiveFilter::default());
-            let oldest = self.range_command(&keys, all, PageStart::Oldest, surplus.min(some));
+            let oldest =
+                self.range_command(&keys, all, ArchivePageDirection::Oldest, surplus.min(some));
             let oldest = reply::one(self.dispatcher.read(&keys, vec![oldest]).await?)?;
             let (oldest, _) = parse_rows(oldest)?;
             more |= surplus > oldest.len();

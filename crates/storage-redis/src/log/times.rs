@@ -8,7 +8,7 @@ use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, MessageRetention, PAGE_BYTES, PageStart, StoredMessageId,
+    ArchiveFilter, ArchivePageDirection, MessageRetention, PAGE_BYTES, StoredMessageId,
 };
 
 use super::archive::{ArchiveStreamEntry, MessageSortKeyRange};
@@ -41,7 +41,7 @@ impl RedisStore {
         keys: &RedisKeyBuilder,
         filter: &ArchiveFilter,
         mut range: MessageSortKeyRange,
-        end: PageStart,
+        end: ArchivePageDirection,
         limit: usize,
     ) -> Result<(Vec<ArchiveStreamEntry>, bool), StoreError> {
         let (mut page, mut bytes) = (Vec::new(), 0);
@@ -81,11 +81,19 @@ impl RedisStore {
     ) -> Result<usize, StoreError> {
         let mut count = 0;
         while count < limit {
-            let some = self.read_matching(keys, filter, range, PageStart::Oldest, limit - count);
+            let some = self.read_matching(
+                keys,
+                filter,
+                range,
+                ArchivePageDirection::Oldest,
+                limit - count,
+            );
             let (some, complete) = some.await?;
             count += some.len();
             match some.last() {
-                Some(last) if !complete => range = range.beyond(last.order, PageStart::Oldest),
+                Some(last) if !complete => {
+                    range = range.beyond(last.order, ArchivePageDirection::Oldest)
+                }
                 _ => break,
             }
         }
@@ -108,7 +116,7 @@ impl RedisStore {
             ..ArchiveFilter::default()
         };
         let range = MessageSortKeyRange::with_lead(&filter, ahead);
-        let old = self.read_matching(keys, &filter, range, PageStart::Oldest, limit);
+        let old = self.read_matching(keys, &filter, range, ArchivePageDirection::Oldest, limit);
         let (old, complete) = old.await?;
         Ok((old, !complete))
     }

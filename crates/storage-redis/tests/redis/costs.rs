@@ -2,7 +2,8 @@
 
 use redis::Value;
 use rookery_storage::{
-    AccountStore, RecordStore, RecordUpdate, RecordWrite, SearchTerm, WriteFence,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, SearchTerm,
+    WriteFencingToken,
 };
 
 use crate::messages::{account, credentials};
@@ -15,8 +16,8 @@ fn term(text: &str) -> SearchTerm {
     SearchTerm { field: "jid", text }
 }
 
-fn put(name: &str, text: &str) -> RecordWrite {
-    RecordWrite::Put {
+fn put(name: &str, text: &str) -> AccountRecordWrite {
+    AccountRecordWrite::Put {
         kind: "note",
         name: name.to_owned(),
         value: vec![0; 100],
@@ -44,12 +45,12 @@ async fn cost(records: usize) -> [u64; 2] {
         .unwrap();
     let update = |writes| {
         fixture.update_data(
-            RecordUpdate {
+            AccountRecordUpdate {
                 account: room.clone(),
                 writes,
                 limit: u64::MAX,
             },
-            WriteFence::NONE,
+            WriteFencingToken::NONE,
         )
     };
     let names = (0..records).map(|number| number.to_string());
@@ -70,7 +71,7 @@ async fn cost(records: usize) -> [u64; 2] {
         );
         let found = fixture.find_data("rooms.example", "note", vec![term("changed")], 9);
         assert_eq!(found.await.unwrap().len(), 1);
-        update(vec![RecordWrite::Remove { kind: "note", name }])
+        update(vec![AccountRecordWrite::Remove { kind: "note", name }])
             .await
             .unwrap();
     }

@@ -3,17 +3,17 @@
 use redis::Value;
 use rookery_storage::message_log::MessageLog;
 use rookery_storage::{
-    AccountStore, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
-    WriteFence,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, RecordUpdateOutcome,
+    SearchTerm, WriteFencingToken,
 };
 
 use crate::messages::{account, append, credentials, message};
 use crate::servers::{RedisFixture, RedisProcess};
 
-fn update(text: &str, limit: u64) -> RecordUpdate {
-    RecordUpdate {
+fn update(text: &str, limit: u64) -> AccountRecordUpdate {
+    AccountRecordUpdate {
         account: account("romeo@montague.example"),
-        writes: vec![RecordWrite::Put {
+        writes: vec![AccountRecordWrite::Put {
             kind: "card",
             name: String::new(),
             value: text.as_bytes().to_vec(),
@@ -59,12 +59,12 @@ async fn a_deleted_account_leaves_no_data_in_any_key() {
     fixture.create_accounts(new(romeo.clone())).await.unwrap();
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
     let written = fixture
-        .update_data(update("montecchi", u64::MAX), WriteFence::NONE)
+        .update_data(update("montecchi", u64::MAX), WriteFencingToken::NONE)
         .await;
     assert_eq!(written, Ok(RecordUpdateOutcome::Done));
     // An update over the quota must not leave its search terms behind.
     let refused = fixture
-        .update_data(update("montecchi-verona", 1), WriteFence::NONE)
+        .update_data(update("montecchi-verona", 1), WriteFencingToken::NONE)
         .await;
     assert_eq!(refused, Ok(RecordUpdateOutcome::QuotaExceeded));
     let server = &fixture.servers[0];
@@ -87,7 +87,7 @@ async fn an_interrupted_deletion_is_finished_by_a_retry() {
     let new = vec![(romeo.clone(), credentials())];
     fixture.create_accounts(new).await.unwrap();
     let written = fixture
-        .update_data(update("montecchi", u64::MAX), WriteFence::NONE)
+        .update_data(update("montecchi", u64::MAX), WriteFencingToken::NONE)
         .await;
     assert_eq!(written, Ok(RecordUpdateOutcome::Done));
     // Simulate a deletion that stopped after its first step.

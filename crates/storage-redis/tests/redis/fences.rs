@@ -5,8 +5,8 @@ use std::sync::Arc;
 use rookery_storage::message_log::{MessageLog, MessageLogOpenOutcome};
 use rookery_storage::records::AccountRecords;
 use rookery_storage::{
-    AccountStore, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, RosterStore,
-    RosterUpdate, StoreError, WriteFence,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, RecordUpdateOutcome,
+    RosterStore, RosterUpdate, StoreError, WriteFencingToken,
 };
 
 use rookery_storage_redis::RedisStore;
@@ -26,9 +26,9 @@ async fn a_fenced_home_changes_neither_records_nor_the_roster() {
         store.open(&romeo, 20).await.unwrap(),
         MessageLogOpenOutcome::Home(_)
     ));
-    let records = || RecordUpdate {
+    let records = || AccountRecordUpdate {
         account: romeo.clone(),
-        writes: vec![RecordWrite::Clear { kind: "card" }],
+        writes: vec![AccountRecordWrite::Clear { kind: "card" }],
         limit: 1000,
     };
     let roster = || RosterUpdate {
@@ -37,20 +37,24 @@ async fn a_fenced_home_changes_neither_records_nor_the_roster() {
         floor: 0,
         writes: Vec::new(),
     };
-    for fence in [WriteFence::NONE, WriteFence::at(20), WriteFence::at(21)] {
+    for fence in [
+        WriteFencingToken::NONE,
+        WriteFencingToken::at(20),
+        WriteFencingToken::at(21),
+    ] {
         assert_eq!(
             store.update_data(records(), fence).await,
             Ok(RecordUpdateOutcome::Done)
         );
         assert_eq!(store.update_roster(roster(), fence).await, Ok(true));
     }
-    let earlier = WriteFence::at(19);
+    let earlier = WriteFencingToken::at(19);
     let refused = store.update_data(records(), earlier).await;
     assert_eq!(refused, Err(StoreError::Fenced));
     let refused = store.update_roster(roster(), earlier).await;
     assert_eq!(refused, Err(StoreError::Fenced));
     let kept = AccountRecords::new(Arc::<RedisStore>::clone(&store.store), 1000);
     let clear = |fence| kept.write(romeo.clone(), fence, records().writes);
-    assert_eq!(clear(WriteFence::at(20)).await, Ok(()));
+    assert_eq!(clear(WriteFencingToken::at(20)).await, Ok(()));
     assert!(clear(earlier).await.is_err(), "a feature's write");
 }

@@ -2,8 +2,8 @@
 
 use redis::Value;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _,
-    MessageRetention, MessageRow, PageStart, RetentionOutcome,
+    ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageLog,
+    MessageLogPaging as _, MessageRetention, MessageRow, RetentionOutcome,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 
@@ -37,7 +37,7 @@ fn filter(count: u64) -> ArchiveFilter {
 async fn newest(fixture: &RedisFixture, count: u64) -> Vec<MessageRow> {
     let query = ArchivePageQuery {
         filter: filter(count),
-        end: PageStart::Newest,
+        end: ArchivePageDirection::Newest,
         limit: 3,
         ..ArchivePageQuery::default()
     };

@@ -2,7 +2,7 @@
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    AppendOutcome, MessageLog, MessageLogPaging as _, RetentionReason, StanzaDedupId,
+    AppendOutcome, MessageLog, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId,
     StoredMessageId,
 };
 use rookery_storage::{ScramCredentials, ScramKeys, StoreError};
@@ -25,7 +25,7 @@ pub(crate) fn message(account: &BareJid, count: u64) -> Draft {
         account: account.clone(),
         epoch: 0,
         with: account.clone().into(),
-        purpose: RetentionReason::Both(Vec::new()),
+        purpose: MessageStoragePurpose::Both(Vec::new()),
     }
 }
 

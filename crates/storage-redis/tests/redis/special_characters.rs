@@ -3,11 +3,11 @@
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _,
-    RetentionReason,
+    MessageStoragePurpose,
 };
 use rookery_storage::{
-    AccountRecord, AccountStore, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite,
-    SearchTerm, WriteFence,
+    AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore,
+    RecordUpdateOutcome, SearchTerm, WriteFencingToken,
 };
 
 use crate::messages::{account, append, credentials, message};
@@ -81,7 +81,8 @@ async fn every_byte_of_a_row_survives() {
         let mut message = message(&romeo, nth);
         message.payload = payload.to_vec().into();
         message.with = Jid::parse("juliet@capulet.example/}{ \u{1F409} *").unwrap();
-        message.purpose = RetentionReason::Both(vec!["}{ \u{1F409}".to_owned(), String::new()]);
+        message.purpose =
+            MessageStoragePurpose::Both(vec!["}{ \u{1F409}".to_owned(), String::new()]);
         append(&*fixture.store, message.clone()).await.unwrap();
         let with = Some(message.with.clone());
         let query = ArchivePageQuery {
@@ -114,9 +115,9 @@ async fn record_names_and_terms_may_contain_special_characters() {
     let odd = ["", "1 2", "\0", "a\0b\0c\0d", "\u{ffff}"];
     for name in odd.into_iter().chain(["(", "[", "-", "+"]) {
         let text = format!("{name}text");
-        let update = RecordUpdate {
+        let update = AccountRecordUpdate {
             account: romeo.clone(),
-            writes: vec![RecordWrite::Put {
+            writes: vec![AccountRecordWrite::Put {
                 kind: "note",
                 name: name.to_owned(),
                 value: name.as_bytes().to_vec(),
@@ -128,7 +129,7 @@ async fn record_names_and_terms_may_contain_special_characters() {
             limit: u64::MAX,
         };
         assert_eq!(
-            fixture.update_data(update, WriteFence::NONE).await,
+            fixture.update_data(update, WriteFencingToken::NONE).await,
             Ok(RecordUpdateOutcome::Done)
         );
         let datum = AccountRecord {

@@ -2,8 +2,8 @@
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
-    MessageLogPaging as _, MessageRetention, MessageRow, PageStart,
+    ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
+    MessageLog, MessageLogPaging as _, MessageRetention, MessageRow,
 };
 
 use crate::messages::{START, account, append, message, owed};
@@ -39,15 +39,20 @@ async fn fill(fixture: &RedisFixture) -> Vec<MessageRow> {
         message.with = Jid::parse(with).unwrap();
         append(&*fixture.store, message).await.unwrap();
     }
-    page(fixture, ArchiveFilter::default(), PageStart::Oldest, 100)
-        .await
-        .rows
+    page(
+        fixture,
+        ArchiveFilter::default(),
+        ArchivePageDirection::Oldest,
+        100,
+    )
+    .await
+    .rows
 }
 
 async fn page(
     fixture: &RedisFixture,
     filter: ArchiveFilter,
-    end: PageStart,
+    end: ArchivePageDirection,
     limit: usize,
 ) -> ArchivedMessagePage {
     let query = ArchivePageQuery {
@@ -106,9 +111,21 @@ async fn pages_and_counts_filter_by_receive_time() {
             .collect();
         for limit in [0, 1, 3, expected.len(), 100] {
             let some = limit.min(expected.len());
-            let oldest = page(&fixture, filter.clone(), PageStart::Oldest, limit).await;
+            let oldest = page(
+                &fixture,
+                filter.clone(),
+                ArchivePageDirection::Oldest,
+                limit,
+            )
+            .await;
             assert_eq!(oldest.rows, expected[..some], "{filter:?}");
-            let newest = page(&fixture, filter.clone(), PageStart::Newest, limit).await;
+            let newest = page(
+                &fixture,
+                filter.clone(),
+                ArchivePageDirection::Newest,
+                limit,
+            )
+            .await;
             assert_eq!(newest.rows, expected[expected.len() - some..], "{filter:?}");
             let complete = some == expected.len();
             assert_eq!(
@@ -141,9 +158,14 @@ async fn retention_uses_the_receive_time() {
         let stay = all.iter().filter(move |row| row.received >= START + after);
         stay.map(|row| row.id).collect::<Vec<_>>()
     };
-    let left = page(&fixture, ArchiveFilter::default(), PageStart::Oldest, 100)
-        .await
-        .rows;
+    let left = page(
+        &fixture,
+        ArchiveFilter::default(),
+        ArchivePageDirection::Oldest,
+        100,
+    )
+    .await
+    .rows;
     let left: Vec<_> = left.iter().map(|row| row.id).collect();
     assert_eq!((left, removed), (stay(HOUR), all.len() - stay(HOUR).len()));
     assert_eq!(owed(&*fixture.store, &romeo).await, stay(HOUR / 2).len());

@@ -10,8 +10,8 @@ use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchivePageQuery, MessageIdAssigner, MessageLog, MessageLogEndSummary,
-    MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, NewMessageRow, RetentionReason,
-    StoredMessageId,
+    MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, MessageStoragePurpose,
+    NewMessageRow, StoredMessageId,
 };
 
 /// Every field and every payload byte is read back unchanged.
@@ -23,8 +23,8 @@ pub async fn appended_rows_are_read_back_unchanged(
     let mut expected = Vec::new();
     for (mark, bytes) in (0..).zip([Vec::new(), vec![0], all]) {
         for (nth, purpose) in (0..).zip([
-            RetentionReason::Archive,
-            RetentionReason::Both(routed.clone()),
+            MessageStoragePurpose::Archive,
+            MessageStoragePurpose::Both(routed.clone()),
         ]) {
             let mut message = with_purpose(message(2 * mark + nth), &purpose);
             message.payload = Bytes::from(bytes.clone());

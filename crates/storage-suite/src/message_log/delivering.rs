@@ -5,7 +5,8 @@ use super::{
 };
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageLog, MessageLogPaging as _, MessageRow, PAGE_BYTES, RetentionReason, StoredMessageId,
+    MessageLog, MessageLogPaging as _, MessageRow, MessageStoragePurpose, PAGE_BYTES,
+    StoredMessageId,
 };
 
 /// Owed rows are read oldest first, in pages.
@@ -14,7 +15,7 @@ pub async fn owed_rows_are_read_in_order_and_in_pages(
 ) -> Result<(), StoreError> {
     let mut expected = Vec::new();
     for mark in 0..5 {
-        let routed = RetentionReason::Both(vec![format!("resource {mark}")]);
+        let routed = MessageStoragePurpose::Both(vec![format!("resource {mark}")]);
         let waiting = with_purpose(message(2 * mark), &routed);
         let id = add(log, waiting.clone()).await?;
         expected.extend(row(&waiting, id));
@@ -72,7 +73,7 @@ pub async fn a_confirmed_row_is_not_owed(log: &impl MessageLog) -> Result<(), St
 
 /// A confirmed row stays in the archive, with its new purpose.
 pub async fn a_confirmed_row_stays_in_the_archive(log: &impl MessageLog) -> Result<(), StoreError> {
-    let purpose = RetentionReason::Both(vec!["orchard".to_owned()]);
+    let purpose = MessageStoragePurpose::Both(vec!["orchard".to_owned()]);
     let id = add(log, with_purpose(message(0), &purpose)).await?;
     log.confirm(&romeo(), vec![id]).await?;
     assert_eq!(log.rows(&romeo(), vec![id]).await?, [row(&message(0), id)]);
@@ -110,7 +111,7 @@ pub async fn the_size_of_owed_rows_is_reported(log: &impl MessageLog) -> Result<
     let first = add(log, large).await?;
     add(
         log,
-        with_purpose(message(1), &RetentionReason::Both(Vec::new())),
+        with_purpose(message(1), &MessageStoragePurpose::Both(Vec::new())),
     )
     .await?;
     add(log, message(2)).await?;
@@ -153,7 +154,7 @@ pub async fn owed_rows_are_listed_without_their_payloads(
 pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), StoreError> {
     let (waiting, both) = (
         with_purpose(message(0), &owed()),
-        with_purpose(message(1), &RetentionReason::Both(Vec::new())),
+        with_purpose(message(1), &MessageStoragePurpose::Both(Vec::new())),
     );
     let first = add(log, waiting.clone()).await?;
     let second = add(log, both.clone()).await?;

@@ -8,7 +8,7 @@ use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, MessageLog, MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _,
-    MessageRetention, RetentionOutcome, RetentionReason, StoredMessageId,
+    MessageRetention, MessageStoragePurpose, RetentionOutcome, StoredMessageId,
 };
 
 /// A retraction (XEP-0424 §5) replaces only the payload, and only in one log.
@@ -17,7 +17,7 @@ pub async fn a_tombstone_replaces_only_the_payload(
 ) -> Result<(), StoreError> {
     let mut original = with_purpose(
         message(0),
-        &RetentionReason::Both(vec!["orchard".to_owned()]),
+        &MessageStoragePurpose::Both(vec!["orchard".to_owned()]),
     );
     let juliets = Draft {
         account: juliet(),
@@ -90,7 +90,7 @@ pub async fn retention_removes_rows_over_the_row_limit(
 pub async fn a_row_trimmed_from_the_archive_stays_owed(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let both = RetentionReason::Both(vec!["orchard".to_owned()]);
+    let both = MessageStoragePurpose::Both(vec!["orchard".to_owned()]);
     let id = add(log, with_purpose(message(0), &both)).await?;
     let retention = MessageRetention {
         max_archived_age: HOUR,
@@ -105,7 +105,7 @@ pub async fn a_row_trimmed_from_the_archive_stays_owed(
     assert_eq!(archive(log).await?, []);
     let still = with_purpose(
         message(0),
-        &RetentionReason::Delivery(vec!["orchard".to_owned()]),
+        &MessageStoragePurpose::Delivery(vec!["orchard".to_owned()]),
     );
     let read = log.read_owed(&romeo(), None, 10).await?;
     assert_eq!(read.first(), row(&still, id).as_ref());
@@ -119,7 +119,7 @@ pub async fn an_expired_owed_row_is_counted_as_lost(
     add(log, with_purpose(message(0), &owed())).await?;
     let both = add(
         log,
-        with_purpose(message(1), &RetentionReason::Both(Vec::new())),
+        with_purpose(message(1), &MessageStoragePurpose::Both(Vec::new())),
     )
     .await?;
     let young = add(log, with_purpose(message(10), &owed())).await?;
@@ -142,7 +142,7 @@ pub async fn an_expired_owed_row_is_counted_as_lost(
 pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let both = RetentionReason::Both(Vec::new());
+    let both = MessageStoragePurpose::Both(Vec::new());
     add(log, with_purpose(message(0), &both)).await?;
     let mut retention = MessageRetention {
         max_owed_age: HOUR,

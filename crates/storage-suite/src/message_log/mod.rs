@@ -18,7 +18,7 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
     MessageIdDigest, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageRow,
-    RetentionReason, StanzaDedupId, StoredMessageId,
+    MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 
 /// Generates one `#[tokio::test]` for each message log test case.
@@ -118,7 +118,7 @@ fn message(mark: u64) -> Draft {
         account: romeo(),
         epoch: 0,
         with: jid("juliet@capulet.example/balcony"),
-        purpose: RetentionReason::Archive,
+        purpose: MessageStoragePurpose::Archive,
     }
 }
 
@@ -127,7 +127,7 @@ fn payload(mark: u64) -> Bytes {
 }
 
 /// Sets the purpose of a draft.
-fn with_purpose(mut message: Draft, purpose: &RetentionReason) -> Draft {
+fn with_purpose(mut message: Draft, purpose: &MessageStoragePurpose) -> Draft {
     message.purpose = purpose.clone();
     message
 }
@@ -139,8 +139,8 @@ fn with_correspondent(mut message: Draft, with: &str) -> Draft {
 }
 
 /// Owed, but not routed to any resource.
-fn owed() -> RetentionReason {
-    RetentionReason::Delivery(Vec::new())
+fn owed() -> MessageStoragePurpose {
+    MessageStoragePurpose::Delivery(Vec::new())
 }
 
 /// The row that a message becomes, as a lookup by id returns it.

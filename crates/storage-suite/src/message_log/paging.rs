@@ -9,8 +9,9 @@ use super::{
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivePageResult, MessageIdDigest,
-    MessageLog, MessageLogPaging as _, PAGE_BYTES, PageStart, RetentionReason, StoredMessageId,
+    ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
+    MessageIdDigest, MessageLog, MessageLogPaging as _, MessageStoragePurpose, PAGE_BYTES,
+    StoredMessageId,
 };
 
 /// Paging from either end returns every row exactly once.
@@ -35,7 +36,7 @@ pub async fn paging_covers_the_archive_in_both_directions(
     for (size, complete) in [(3, false), (3, false), (1, true)] {
         let query = ArchivePageQuery {
             before: backward.first().copied(),
-            end: PageStart::Newest,
+            end: ArchivePageDirection::Newest,
             limit: 3,
             ..ArchivePageQuery::default()
         };
@@ -55,13 +56,13 @@ pub async fn a_page_of_large_messages_has_fewer_rows(
         .map(|mark| {
             let mut message = message(mark);
             message.payload = vec![b'x'; PAGE_BYTES / 16 + 1].into();
-            message.purpose = RetentionReason::Both(Vec::new());
+            message.purpose = MessageStoragePurpose::Both(Vec::new());
             message
         })
         .collect();
     log.append_drafts(all).await?;
     let mut seen = 0;
-    for end in [PageStart::Oldest, PageStart::Newest] {
+    for end in [ArchivePageDirection::Oldest, ArchivePageDirection::Newest] {
         let (mut after, mut before) = (None, None);
         for (size, complete) in [(16, false), (16, false), (8, true)] {
             let query = ArchivePageQuery {
@@ -75,8 +76,8 @@ pub async fn a_page_of_large_messages_has_fewer_rows(
             assert_eq!((page.rows.len(), page.complete), (size, complete));
             seen += page.rows.len();
             match end {
-                PageStart::Oldest => after = page.rows.last().map(|row| row.id),
-                PageStart::Newest => before = page.rows.first().map(|row| row.id),
+                ArchivePageDirection::Oldest => after = page.rows.last().map(|row| row.id),
+                ArchivePageDirection::Newest => before = page.rows.first().map(|row| row.id),
             }
         }
     }
@@ -101,7 +102,7 @@ pub async fn a_page_stays_between_its_cursors(log: &impl MessageLog) -> Result<(
     let [first, second, third, fourth, .., last] = all.as_slice() else {
         return Err(StoreError::Corrupt("not six".to_owned()));
     };
-    for end in [PageStart::Oldest, PageStart::Newest] {
+    for end in [ArchivePageDirection::Oldest, ArchivePageDirection::Newest] {
         let between = |after: &StoredMessageId, before: &StoredMessageId, limit| ArchivePageQuery {
             after: Some(*after),
             before: Some(*before),
@@ -205,7 +206,7 @@ pub async fn rows_are_found_by_correspondent(log: &impl MessageLog) -> Result<()
         assert_eq!(&matching(log, filter.clone()).await?, expected, "{with}");
         let query = ArchivePageQuery {
             filter,
-            end: PageStart::Newest,
+            end: ArchivePageDirection::Newest,
             limit: 3,
             ..ArchivePageQuery::default()
         };
@@ -292,7 +293,7 @@ pub async fn time_filters_use_the_receive_time(log: &impl MessageLog) -> Result<
             assert_eq!(count, expected.len(), "{filter:?}");
             let query = ArchivePageQuery {
                 filter,
-                end: PageStart::Newest,
+                end: ArchivePageDirection::Newest,
                 limit: 2,
                 ..ArchivePageQuery::default()
             };

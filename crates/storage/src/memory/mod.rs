@@ -10,13 +10,13 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 use tokio::time::Instant;
 
-use crate::WriteFence;
+use crate::WriteFencingToken;
 use crate::account::{AccountStore, EntityCreateOutcome};
 use crate::claims::ClusterBootstrapStore;
 use crate::credentials::ScramCredentials;
 use crate::data::{
-    AccountRecord, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
-    StoredAccountState,
+    AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountRecordWrite,
+    RecordUpdateOutcome, SearchTerm, StoredAccountState,
 };
 use crate::entity::StoredEntityKind;
 use crate::error::StoreError;
@@ -218,7 +218,11 @@ impl AccountStore for MemoryStore {
 
 #[async_trait]
 impl RosterStore for MemoryStore {
-    async fn update_roster(&self, update: RosterUpdate, _: WriteFence) -> Result<bool, StoreError> {
+    async fn update_roster(
+        &self,
+        update: RosterUpdate,
+        _: WriteFencingToken,
+    ) -> Result<bool, StoreError> {
         let mut state = self.state()?;
         let account = state.accounts.get_mut(&AccountSortKey::of(&update.account));
         Ok(account
@@ -228,7 +232,7 @@ impl RosterStore for MemoryStore {
 }
 
 #[async_trait]
-impl RecordStore for MemoryStore {
+impl AccountRecordStore for MemoryStore {
     async fn load_account(
         &self,
         account: &BareJid,
@@ -265,8 +269,8 @@ impl RecordStore for MemoryStore {
 
     async fn update_data(
         &self,
-        update: RecordUpdate,
-        _: WriteFence,
+        update: AccountRecordUpdate,
+        _: WriteFencingToken,
     ) -> Result<RecordUpdateOutcome, StoreError> {
         let mut state = self.state()?;
         let Some(account) = state.accounts.get_mut(&AccountSortKey::of(&update.account)) else {
@@ -377,12 +381,12 @@ impl MemoryAccount {
             .retain(|_, removed| *removed >= update.floor);
     }
 
-    fn update_data(&mut self, update: RecordUpdate) -> RecordUpdateOutcome {
+    fn update_data(&mut self, update: AccountRecordUpdate) -> RecordUpdateOutcome {
         let before = size(&self.data);
         let mut data = self.data.clone();
         for write in update.writes {
             match write {
-                RecordWrite::Put {
+                AccountRecordWrite::Put {
                     kind,
                     name,
                     value,
@@ -390,10 +394,10 @@ impl MemoryAccount {
                 } => {
                     data.insert((kind, name), StoredRecord { value, terms });
                 }
-                RecordWrite::Remove { kind, name } => {
+                AccountRecordWrite::Remove { kind, name } => {
                     data.remove(&(kind, name));
                 }
-                RecordWrite::Clear { kind } => data.retain(|(of, _), _| *of != kind),
+                AccountRecordWrite::Clear { kind } => data.retain(|(of, _), _| *of != kind),
             }
         }
         let after = size(&data);

@@ -13,15 +13,15 @@ mod writer;
 
 pub use memory::MemoryMessageLog;
 pub use query::{
-    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
-    ArchivedOrUndelivered, MessageLogScan, MessageLogScanResult, MessageRetention, PageStart,
-    RetentionOutcome,
+    ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
+    ArchivedMessagePage, ArchivedOrUndelivered, MessageLogScan, MessageLogScanResult,
+    MessageRetention, RetentionOutcome,
 };
 pub use reads::MessageLogPaging;
 pub use rookery_stanza::{InvalidStoredMessageId, StanzaDedupId, StoredMessageId};
 pub use row::{
-    AppendOutcome, MessageIdDigest, MessageRow, MessageRowHeader, MessageToStore, NewMessageRow,
-    RetentionReason,
+    AppendOutcome, MessageIdDigest, MessageRow, MessageRowHeader, MessageStoragePurpose,
+    MessageToStore, NewMessageRow,
 };
 pub use writer::MessageIdAssigner;
 

@@ -20,7 +20,7 @@ pub struct ArchiveFilter {
 
 /// Whether a page starts at the oldest or at the newest matching message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PageStart {
+pub enum ArchivePageDirection {
     /// Start at the oldest message and page forwards.
     #[default]
     Oldest,
@@ -55,7 +55,7 @@ pub enum MessageLogScan {
         /// Only messages with a lower id than this.
         before: Option<StoredMessageId>,
         /// Whether the scan starts at the oldest or at the newest message.
-        end: PageStart,
+        end: ArchivePageDirection,
     },
     /// Archived messages whose `id` attribute has the given digest, newest first.
     ///
@@ -88,7 +88,7 @@ pub struct ArchivePageQuery {
     /// Only messages before the one with this id, which must be in the archive.
     pub before: Option<StoredMessageId>,
     /// Whether the page starts at the oldest or at the newest matching message.
-    pub end: PageStart,
+    pub end: ArchivePageDirection,
     /// Maximum number of messages in the page.
     pub limit: usize,
 }

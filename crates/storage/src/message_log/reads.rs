@@ -6,9 +6,9 @@ use futures_util::future::try_join;
 use rookery_stanza::BareJid;
 
 use super::{
-    ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, ArchivedOrUndelivered,
-    MessageIdDigest, MessageLog, MessageLogScan, MessageLogScanResult, MessageRow,
-    MessageRowHeader, PAGE_BYTES, PageStart, StoredMessageId,
+    ArchivePageDirection, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
+    ArchivedOrUndelivered, MessageIdDigest, MessageLog, MessageLogScan, MessageLogScanResult,
+    MessageRow, MessageRowHeader, PAGE_BYTES, StoredMessageId,
 };
 use crate::error::StoreError;
 
@@ -43,7 +43,7 @@ pub trait MessageLogPaging: MessageLog {
             return Ok(ArchivePageResult::NoSuchRow(cursor));
         }
         let (mut rows, complete) = (page.rows, page.is_last);
-        if end == PageStart::Newest {
+        if end == ArchivePageDirection::Newest {
             rows.reverse();
         }
         Ok(ArchivePageResult::Page(ArchivedMessagePage {
@@ -160,7 +160,7 @@ async fn scan_page<L: MessageLog + ?Sized>(
         match &mut scan {
             MessageLogScan::Archive {
                 before,
-                end: PageStart::Newest,
+                end: ArchivePageDirection::Newest,
                 ..
             } => *before = last,
             MessageLogScan::Archive { after, .. } | MessageLogScan::Owed { after } => *after = last,

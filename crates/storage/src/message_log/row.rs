@@ -12,7 +12,7 @@ pub struct MessageIdDigest(u32);
 
 /// Why a stored message is retained: for the archive, for delivery, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RetentionReason {
+pub enum MessageStoragePurpose {
     /// The message is archived, and not awaiting delivery.
     Archive,
     /// The message awaits delivery: one of these resources (the recipient's sessions) must confirm receipt. The list is
@@ -34,7 +34,7 @@ pub struct MessageToStore {
     /// The correspondent; a full JID if the resource is known.
     pub with: Jid,
     /// Whether the message is stored for the archive, for delivery, or both.
-    pub purpose: RetentionReason,
+    pub purpose: MessageStoragePurpose,
     /// The serialised stanza. The message log does not parse it.
     pub payload: Bytes,
 }
@@ -97,7 +97,7 @@ pub struct MessageRowHeader {
     /// The JID with which the message was exchanged.
     pub with: Jid,
     /// Whether the message is stored for the archive, for delivery, or both.
-    pub purpose: RetentionReason,
+    pub purpose: MessageStoragePurpose,
     /// Size of the payload in bytes.
     pub bytes: usize,
 }
@@ -114,7 +114,7 @@ pub struct MessageRow {
     /// The JID with which the message was exchanged.
     pub with: Jid,
     /// Whether the message is stored for the archive, for delivery, or both.
-    pub purpose: RetentionReason,
+    pub purpose: MessageStoragePurpose,
     /// The stanza, or the tombstone that replaced it.
     pub payload: Bytes,
 }
@@ -156,9 +156,9 @@ impl MessageRow {
     }
 }
 
-// === impl RetentionReason ===
+// === impl MessageStoragePurpose ===
 
-impl RetentionReason {
+impl MessageStoragePurpose {
     /// Builds the reason for retaining a message. `routed` lists the target resources if the message awaits delivery.
     /// Returns `None` if the message is neither archived nor awaiting delivery.
     pub fn of(archived: bool, routed: Option<Vec<String>>) -> Option<Self> {

@@ -3,7 +3,7 @@
 use rookery_stanza::BareJid;
 
 use super::{MessageToStore, NewMessageRow, StoredMessageId};
-use crate::WriteFence;
+use crate::WriteFencingToken;
 
 /// Assigns ascending ids to the messages that are appended to one message log. Each log has only one writing actor, so
 /// that actor can generate the ids without asking the store.
@@ -17,7 +17,7 @@ pub struct MessageIdAssigner {
 
 impl MessageIdAssigner {
     /// Starts assigning ids for a message log that was opened with `fence` and whose last id is `last`.
-    pub fn new(fence: WriteFence, last: Option<StoredMessageId>) -> Self {
+    pub fn new(fence: WriteFencingToken, last: Option<StoredMessageId>) -> Self {
         let epoch = fence.epoch().unwrap_or_default();
         Self { epoch, last }
     }
@@ -54,7 +54,7 @@ impl MessageIdAssigner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message_log::{RetentionReason, StanzaDedupId};
+    use crate::message_log::{MessageStoragePurpose, StanzaDedupId};
 
     fn id_at(writer: &mut MessageIdAssigner, received: u64) -> StoredMessageId {
         let account = BareJid::parse("romeo@montague.example").unwrap();
@@ -66,7 +66,7 @@ mod tests {
             received,
             origin: None,
             with: account.to_jid(),
-            purpose: RetentionReason::Archive,
+            purpose: MessageStoragePurpose::Archive,
             payload: "<message/>".into(),
         };
         writer.next_row(account, message).id
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn ids_rise_above_the_log_and_above_rows_that_were_not_stored() {
         let stored = StoredMessageId::next(None, 5000, 0);
-        let mut writer = MessageIdAssigner::new(WriteFence::NONE, Some(stored));
+        let mut writer = MessageIdAssigner::new(WriteFencingToken::NONE, Some(stored));
         let first = id_at(&mut writer, 1000);
         writer.continue_after(Some(stored));
         let second = id_at(&mut writer, 1000);

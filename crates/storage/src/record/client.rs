@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::{RecordError, VersionedRecord};
+use super::{RecordDecodeError, VersionedRecord};
 use crate::client::{StoredClient, StoredFastToken};
 
 #[derive(Clone, PartialEq, Message)]
@@ -59,7 +59,7 @@ impl VersionedRecord for StoredClient {
         message.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let message = StoredClientProto::decode(body)?;
         Ok(Self {
             salt: message.salt,

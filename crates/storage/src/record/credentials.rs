@@ -4,7 +4,7 @@
 use prost::{Enumeration, Message};
 use rookery_stanza::BareJid;
 
-use super::{RecordError, VersionedRecord};
+use super::{RecordDecodeError, VersionedRecord};
 use crate::credentials::{ScramCredentials, ScramKeys};
 use crate::{StoreError, StoredEntityKind};
 
@@ -51,7 +51,7 @@ impl VersionedRecord for CredentialsProto {
         self.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self::decode(body)?)
     }
 }
@@ -61,11 +61,11 @@ impl CredentialsProto {
         self.sha1.is_some() || self.sha256.is_some() || self.sha512.is_some()
     }
 
-    fn into_credentials(self) -> Result<ScramCredentials, RecordError> {
+    fn into_credentials(self) -> Result<ScramCredentials, RecordDecodeError> {
         // A hash function without keys is stored as an absent field. A field that is present but empty is corrupt.
         let read = |keys: Option<ScramKeysProto>| match keys.map(ScramKeys::from) {
             Some(keys) if keys.is_missing() => {
-                Err(RecordError::Field("the SCRAM keys are incomplete"))
+                Err(RecordDecodeError::Field("the SCRAM keys are incomplete"))
             }
             keys => Ok(keys.unwrap_or_default()),
         };
@@ -97,7 +97,7 @@ impl VersionedRecord for ScramCredentials {
         message.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         CredentialsProto::decode(body)?.into_credentials()
     }
 }
@@ -134,7 +134,7 @@ impl StoredEntityKind {
             }
             Ok(EntityKindProto::Room) => Ok(Self::Room),
             Ok(EntityKindProto::PubSub) => Ok(Self::PubSub),
-            Err(_) => Err(RecordError::Field("the entity kind is unknown")),
+            Err(_) => Err(RecordDecodeError::Field("the entity kind is unknown")),
         };
         entity.map_err(|error| StoreError::Corrupt(format!("{}: {error}", ScramCredentials::NAME)))
     }

@@ -24,7 +24,7 @@ pub trait VersionedRecord: Sized {
     fn encode_body(&self) -> Vec<u8>;
 
     /// Reads the value from its protobuf message.
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError>;
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError>;
 
     /// Encodes the value with its envelope.
     fn to_record(&self) -> Vec<u8> {
@@ -43,7 +43,7 @@ pub trait VersionedRecord: Sized {
 
 /// Why a record cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RecordError {
+pub enum RecordDecodeError {
     /// The bytes are not a valid protobuf message of this type.
     #[error("the stored record is damaged: {0}")]
     Damaged(#[from] DecodeError),
@@ -71,13 +71,13 @@ struct RecordEnvelope {
     body: Vec<u8>,
 }
 
-fn read<R: VersionedRecord>(record: &[u8]) -> Result<R, RecordError> {
+fn read<R: VersionedRecord>(record: &[u8]) -> Result<R, RecordDecodeError> {
     let RecordEnvelope { version, body } = RecordEnvelope::decode(record)?;
     if version == 0 {
-        return Err(RecordError::Field("it has no version"));
+        return Err(RecordDecodeError::Field("it has no version"));
     }
     if version > R::VERSION {
-        return Err(RecordError::Newer {
+        return Err(RecordDecodeError::Newer {
             found: version,
             known: R::VERSION,
         });

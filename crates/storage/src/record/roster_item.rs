@@ -3,7 +3,7 @@
 use prost::Message;
 use rookery_stanza::BareJid;
 
-use super::{RecordError, VersionedRecord};
+use super::{RecordDecodeError, VersionedRecord};
 use crate::roster::{RosterItem, Subscription};
 
 #[derive(Clone, PartialEq, Message)]
@@ -58,13 +58,13 @@ impl VersionedRecord for RosterItem {
         message.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let message = RosterItemProto::decode(body)?;
         let subscription = SubscriptionProto::try_from(message.subscription)
-            .map_err(|_| RecordError::Field("the state of the subscription is unknown"))?;
+            .map_err(|_| RecordDecodeError::Field("the state of the subscription is unknown"))?;
         Ok(Self {
             jid: BareJid::parse(&message.jid)
-                .map_err(|_| RecordError::Field("the contact is not a bare JID"))?,
+                .map_err(|_| RecordDecodeError::Field("the contact is not a bare JID"))?,
             name: message.name,
             groups: message.groups,
             subscription: subscription.into(),

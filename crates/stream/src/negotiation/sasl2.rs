@@ -8,7 +8,7 @@ use rookery_xml::Element;
 use super::{StreamNegotiation, StreamNegotiationState};
 use crate::effect::{BindOptions, SaslRequest, StreamEffect};
 use crate::failure::StreamFailure;
-use crate::input::LoginGrants;
+use crate::input::Sasl2SuccessDetails;
 use crate::limit::StreamLimitKind;
 use crate::sasl::SaslCondition;
 use crate::sasl2::{self, Bind2Request, Sasl2Authenticate, Sasl2ClientElement};
@@ -27,7 +27,7 @@ pub(super) struct Sasl2State {
     /// The SASL mechanism's final data, to be sent to the client in `<success/>`.
     data: Option<Vec<u8>>,
     /// Client id, resource and token from the authenticator.
-    pub(super) grants: LoginGrants,
+    pub(super) grants: Sasl2SuccessDetails,
 }
 
 impl StreamNegotiation {
@@ -141,7 +141,7 @@ impl StreamNegotiation {
         &mut self,
         data: Option<Vec<u8>>,
         account: BareJid,
-        grants: LoginGrants,
+        grants: Sasl2SuccessDetails,
         effects: &mut Vec<StreamEffect>,
     ) {
         if let Some(extended) = &mut self.sasl2_state {

@@ -67,7 +67,7 @@ pub(super) struct HttpLimitCounterGuard {
 
 /// Counts one connection against the HTTP listener's capacity, until it is dropped.
 #[derive(Debug)]
-pub(super) struct HttpConnectionPermit {
+pub(super) struct ListenerConnectionSlot {
     _total: HttpLimitCounterGuard,
     gauge: Gauge,
 }
@@ -103,7 +103,7 @@ impl HttpConnectionLimiter {
         self.metrics.rejected.of(reason).increment();
     }
 
-    pub(super) fn connection(&self) -> Option<HttpConnectionPermit> {
+    pub(super) fn connection(&self) -> Option<ListenerConnectionSlot> {
         let total = self.acquire(
             HttpLimitCounterKey::Connections,
             self.capacity,
@@ -111,7 +111,7 @@ impl HttpConnectionLimiter {
         )?;
         let gauge = self.metrics.connections.clone();
         gauge.add(1);
-        Some(HttpConnectionPermit {
+        Some(ListenerConnectionSlot {
             _total: total,
             gauge,
         })
@@ -183,7 +183,7 @@ impl Drop for HttpLimitCounterGuard {
     }
 }
 
-impl Drop for HttpConnectionPermit {
+impl Drop for ListenerConnectionSlot {
     fn drop(&mut self) {
         self.gauge.add(-1);
     }

@@ -15,7 +15,7 @@ use futures_util::SinkExt;
 use super::connection::{HttpConnection, HttpsMarker};
 use super::websocket::WebSocketFraming;
 use super::{
-    HttpBinding, HttpError, HttpHandlerContext, HttpStreamPermit, UpgradedConnection,
+    AdmittedHttpClient, HttpBinding, HttpError, HttpHandlerContext, UpgradedConnection,
     WEBSOCKET_PATH,
 };
 
@@ -51,7 +51,7 @@ pub(super) async fn upgrade(
 async fn validate_and_admit(
     clients: &HttpHandlerContext,
     request: &Request,
-) -> Result<(Response<()>, Box<dyn HttpStreamPermit>), HttpError> {
+) -> Result<(Response<()>, Box<dyn AdmittedHttpClient>), HttpError> {
     let head = request.head();
     let path = head.uri.path();
     if path.strip_suffix('/').unwrap_or(path) != WEBSOCKET_PATH
@@ -96,7 +96,7 @@ async fn open(
     clients: &HttpHandlerContext,
     mut framed: Framed<HttpConnection, Codec>,
     response: Response<()>,
-    place: Box<dyn HttpStreamPermit>,
+    place: Box<dyn AdmittedHttpClient>,
 ) -> Result<(), DispatchError> {
     framed
         .send(Message::Item((response, BodySize::None)))

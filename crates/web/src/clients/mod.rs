@@ -41,7 +41,7 @@ use connection::HttpsMarker;
 use forwarded::{ForwardingHeaders, RequestOrigin};
 pub use metrics::WebMetrics;
 pub use streams::{
-    ClientNotAdmitted, HttpBinding, HttpStreamAcceptor, HttpStreamPermit, UpgradedConnection,
+    AdmittedHttpClient, ClientNotAdmitted, HttpBinding, HttpStreamAcceptor, UpgradedConnection,
 };
 
 use crate::listening;
@@ -375,7 +375,7 @@ impl HttpHandlerContext {
         binding: HttpBinding,
         head: &RequestHead,
         is_https: bool,
-    ) -> Result<Box<dyn HttpStreamPermit>, HttpError> {
+    ) -> Result<Box<dyn AdmittedHttpClient>, HttpError> {
         let RequestOrigin { client, is_https } = self.origin(head, is_https);
         if !is_https && !client.is_loopback() {
             let text = "HTTPS is required; add a proxy that terminates TLS to listener.http.trusted_proxies";

@@ -25,14 +25,14 @@ pub trait HttpStreamAcceptor: Send + Sync {
         binding: HttpBinding,
         client: SocketAddr,
         is_https: bool,
-    ) -> Result<Box<dyn HttpStreamPermit>, ClientNotAdmitted>;
+    ) -> Result<Box<dyn AdmittedHttpClient>, ClientNotAdmitted>;
 
     /// Whether the node has reached `limits.memory_bytes`.
     fn is_short_of_memory(&self) -> bool;
 }
 
 /// The connection slot of an admitted client, which lets it open one XMPP stream.
-pub trait HttpStreamPermit: Send {
+pub trait AdmittedHttpClient: Send {
     /// Opens an in-memory pipe that carries a TCP-style stream.
     fn pipe(self: Box<Self>) -> Result<DuplexStream, ClientNotAdmitted>;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
-use rookery_storage::message_log::RetentionReason;
+use rookery_storage::message_log::MessageStoragePurpose;
 
 use super::{Checker, StreamId};
 use crate::hazard::Hazard;
@@ -290,7 +290,7 @@ impl Checker {
     pub(super) fn routed(
         &self,
         account: &BareJid,
-        purpose: &RetentionReason,
+        purpose: &MessageStoragePurpose,
     ) -> Option<Vec<(StreamId, bool)>> {
         let routed = purpose.routed().filter(|routed| !routed.is_empty())?;
         let is_addressee = |session: &TrackedSession| {

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, FlowControlPermit, HomeOverloaded, SenderCredit,
+    AccountMailboxFull, BindRefused, BindRequest, BoundResource, FlowControlPermit, SenderCredit,
     SessionDelivery, SessionId, SessionKey, TrafficLoad,
 };
 use rookery_stanza::payload::client_state::ClientState;
@@ -179,12 +179,12 @@ impl rookery_delivery::AccountHomes for InstrumentedHomes {
         &self,
         session: &SessionKey,
         mut undelivered: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>> {
         if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
-            return Err(HomeOverloaded(undelivered));
+            return Err(AccountMailboxFull(undelivered));
         }
         let rows = undelivered.iter().filter_map(|one| one.custody.row());
         let rows: Vec<StoredMessageId> = rows.collect();
@@ -203,14 +203,14 @@ impl rookery_delivery::AccountHomes for InstrumentedHomes {
         session: &SessionKey,
         mut batch: Vec<Stanza>,
         mut permit: FlowControlPermit,
-    ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<Stanza>>> {
         if self.process.is_dead() {
             return Ok(());
         }
         let is_busy = self.is_busy(session);
         self.context.checker().submitted(&batch, is_busy);
         if is_busy {
-            return Err(HomeOverloaded(batch));
+            return Err(AccountMailboxFull(batch));
         }
         self.mutate(session, &mut batch, &mut permit);
         self.overtake(session, &mut batch, &permit);
@@ -221,18 +221,18 @@ impl rookery_delivery::AccountHomes for InstrumentedHomes {
         &self,
         session: &SessionKey,
         rows: Vec<StoredMessageId>,
-    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<StoredMessageId>>> {
         if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
-            return Err(HomeOverloaded(rows));
+            return Err(AccountMailboxFull(rows));
         }
         self.context.checker().client_confirms(&session.jid, &rows);
         self.inner.confirmed(session, rows)
     }
 
-    fn suspend(&self, session: &SessionKey) -> Result<(), HomeOverloaded<()>> {
+    fn suspend(&self, session: &SessionKey) -> Result<(), AccountMailboxFull<()>> {
         if self.process.is_dead() {
             return Ok(());
         }
@@ -244,12 +244,12 @@ impl rookery_delivery::AccountHomes for InstrumentedHomes {
         &self,
         session: &SessionKey,
         mut waiting: Vec<SessionDelivery>,
-    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+    ) -> Result<(), AccountMailboxFull<Vec<SessionDelivery>>> {
         if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
-            return Err(HomeOverloaded(waiting));
+            return Err(AccountMailboxFull(waiting));
         }
         if !waiting.is_empty() {
             self.context.record(Hazard::QueuedForDetachedClient);
@@ -269,12 +269,12 @@ impl rookery_delivery::AccountHomes for InstrumentedHomes {
         &self,
         session: &SessionKey,
         state: ClientState,
-    ) -> Result<(), HomeOverloaded<()>> {
+    ) -> Result<(), AccountMailboxFull<()>> {
         if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
-            return Err(HomeOverloaded(()));
+            return Err(AccountMailboxFull(()));
         }
         let stream = StreamId(session.id.0);
         self.context.checker().is_away((stream, self.node), false);

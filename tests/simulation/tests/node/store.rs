@@ -7,9 +7,9 @@ use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MessageLog as _, MessageLogOpenOutcome};
 use rookery_storage::{
-    AccountRecord, AccountStore, EntityCreateOutcome, RecordStore, RecordUpdate,
+    AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountStore, EntityCreateOutcome,
     RecordUpdateOutcome, RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError,
-    StoredAccountState, StoredEntityKind, WriteFence,
+    StoredAccountState, StoredEntityKind, WriteFencingToken,
 };
 
 use super::log::{StoreFault, pause};
@@ -44,7 +44,7 @@ impl FaultyStore {
     }
 
     /// Rejects a write whose epoch is older than the account's current one.
-    async fn pass_fence(&self, account: &BareJid, fence: WriteFence) -> StoreReturn<()> {
+    async fn pass_fence(&self, account: &BareJid, fence: WriteFencingToken) -> StoreReturn<()> {
         let Some(epoch) = fence.epoch() else {
             return Ok(());
         };
@@ -59,7 +59,7 @@ impl FaultyStore {
 }
 
 #[async_trait]
-impl RecordStore for FaultyStore {
+impl AccountRecordStore for FaultyStore {
     /// Called whenever a home starts.
     async fn load_account(
         &self,
@@ -96,12 +96,14 @@ impl RecordStore for FaultyStore {
 
     async fn update_data(
         &self,
-        update: RecordUpdate,
-        fence: WriteFence,
+        update: AccountRecordUpdate,
+        fence: WriteFencingToken,
     ) -> StoreReturn<RecordUpdateOutcome> {
         self.process.until_running().await;
         self.pass_fence(&update.account, fence).await?;
-        self.memory.update_data(update, WriteFence::NONE).await
+        self.memory
+            .update_data(update, WriteFencingToken::NONE)
+            .await
     }
 
     async fn find_data(
@@ -117,10 +119,16 @@ impl RecordStore for FaultyStore {
 
 #[async_trait]
 impl RosterStore for FaultyStore {
-    async fn update_roster(&self, update: RosterUpdate, fence: WriteFence) -> StoreReturn<bool> {
+    async fn update_roster(
+        &self,
+        update: RosterUpdate,
+        fence: WriteFencingToken,
+    ) -> StoreReturn<bool> {
         self.process.until_running().await;
         self.pass_fence(&update.account, fence).await?;
-        self.memory.update_roster(update, WriteFence::NONE).await
+        self.memory
+            .update_roster(update, WriteFencingToken::NONE)
+            .await
     }
 }
 

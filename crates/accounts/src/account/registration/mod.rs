@@ -15,16 +15,16 @@ use rookery_delivery::{
 };
 use rookery_stanza::StoredMessageId;
 use rookery_storage::StoreError;
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
-use super::effect::{AccountEffect, AccountStep};
+use super::effect::{AccountActionsAndWrites, AccountEffect};
 use super::{Account, AccountContext, AccountExistence};
-use record::{FeatureStateRecord, HomeSessionRecord, LegacyAccountRecord};
+use record::{AccountSessionRecord, FeatureStateRecord, LegacyAccountRecord};
 
 /// Decodes the legacy record in which earlier versions saved all sessions of an account.
 pub fn decode_legacy_sessions(known: &[u8]) -> Result<Vec<SessionRegistration>, StoreError> {
     let LegacyAccountRecord { sessions, kept } = LegacyAccountRecord::from_record(known)?;
-    let read = |mut message: HomeSessionRecord| {
+    let read = |mut message: AccountSessionRecord| {
         let jid = session::address(&std::mem::take(&mut message.jid))?;
         let id = SessionId(std::mem::take(&mut message.id));
         let unconfirmed = std::mem::take(&mut message.unconfirmed);
@@ -38,7 +38,7 @@ pub fn decode_legacy_sessions(known: &[u8]) -> Result<Vec<SessionRegistration>, 
         })
     };
     let read = sessions.into_iter().map(read);
-    let read: Result<_, RecordError> = read.collect();
+    let read: Result<_, RecordDecodeError> = read.collect();
     read.map_err(|error| StoreError::Corrupt(format!("{}: {error}", LegacyAccountRecord::NAME)))
 }
 
@@ -78,7 +78,7 @@ impl Account {
         &mut self,
         sessions: Vec<SessionRegistration>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let was_online = !self.sessions.is_empty();
         let (mut confirmed, mut registered) = (Vec::new(), Vec::new());
@@ -127,7 +127,7 @@ impl Account {
         key: SessionKey,
         state: &[u8],
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if !self.exists() && self.host(cx).is_some_and(|host| host.anonymous) {
             self.existence = AccountExistence::Anonymous;
@@ -164,8 +164,9 @@ impl Account {
             self.sessions.add(key);
             return Ok(());
         }
-        let (id, mut message) = (key.id, HomeSessionRecord::from_record(state)?);
-        let corrupt = |error| StoreError::Corrupt(format!("{}: {error}", HomeSessionRecord::NAME));
+        let (id, mut message) = (key.id, AccountSessionRecord::from_record(state)?);
+        let corrupt =
+            |error| StoreError::Corrupt(format!("{}: {error}", AccountSessionRecord::NAME));
         self.pushes = self.pushes.max(message.pushes);
         self.last_unavailable = self.last_unavailable.max(message.last_unavailable);
         let of_account = std::mem::take(&mut message.of_account);

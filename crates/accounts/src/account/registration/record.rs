@@ -3,7 +3,7 @@
 use prost::Message;
 use rookery_extension::{FeatureStateMap, SerializedSessionData};
 use rookery_stanza::StoredMessageId;
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 /// All sessions of an account in one record, as earlier server versions saved them when a single node stopped.
 ///
@@ -12,14 +12,14 @@ use rookery_storage::record::{RecordError, VersionedRecord};
 pub(super) struct LegacyAccountRecord {
     /// The account's sessions, in the order in which they were bound.
     #[prost(message, repeated, tag = "2")]
-    pub(super) sessions: Vec<HomeSessionRecord>,
+    pub(super) sessions: Vec<AccountSessionRecord>,
     #[prost(message, repeated, tag = "7")]
     pub(super) kept: Vec<FeatureStateRecord>,
 }
 
 /// The serialised state that an account keeps for one session, such as its presence. Survives a change of node.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct HomeSessionRecord {
+pub(super) struct AccountSessionRecord {
     /// The session's full JID. Set only inside an [`LegacyAccountRecord`].
     #[prost(string, tag = "1")]
     pub(super) jid: String,
@@ -41,7 +41,7 @@ pub(super) struct HomeSessionRecord {
     #[prost(string, repeated, tag = "11")]
     pub(super) topics: Vec<String>,
     #[prost(message, repeated, tag = "12")]
-    pub(super) questions: Vec<PendingQueryRecord>,
+    pub(super) questions: Vec<PendingIqQueryRecord>,
     #[prost(message, repeated, tag = "13")]
     pub(super) kept: Vec<FeatureStateRecord>,
     /// The messages that the client has not confirmed. Set only inside an [`LegacyAccountRecord`].
@@ -76,7 +76,7 @@ pub(super) struct PresenceRecord {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct PendingQueryRecord {
+pub(super) struct PendingIqQueryRecord {
     #[prost(string, tag = "1")]
     pub(super) id: String,
     #[prost(string, tag = "2")]
@@ -126,9 +126,9 @@ pub(super) struct FeatureStateRecord {
     pub(super) record: Vec<u8>,
 }
 
-// === impl HomeSessionRecord ===
+// === impl AccountSessionRecord ===
 
-impl VersionedRecord for HomeSessionRecord {
+impl VersionedRecord for AccountSessionRecord {
     const NAME: &'static str = "session state at the account's home";
     const VERSION: u32 = 1;
 
@@ -136,7 +136,7 @@ impl VersionedRecord for HomeSessionRecord {
         self.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self::decode(body)?)
     }
 }
@@ -151,7 +151,7 @@ impl VersionedRecord for LegacyAccountRecord {
         self.encode_to_vec()
     }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self::decode(body)?)
     }
 }
@@ -230,8 +230,8 @@ mod tests {
         }
     }
 
-    fn session() -> HomeSessionRecord {
-        HomeSessionRecord {
+    fn session() -> AccountSessionRecord {
+        AccountSessionRecord {
             jid: "a@b/c".to_owned(),
             id: 2,
             client: Some(vec![3; 16]),
@@ -245,7 +245,7 @@ mod tests {
             detached: true,
             inactive: true,
             topics: vec!["t".to_owned()],
-            questions: vec![PendingQueryRecord {
+            questions: vec![PendingIqQueryRecord {
                 id: "q".to_owned(),
                 tag: "g".to_owned(),
             }],
@@ -277,12 +277,15 @@ mod tests {
 
     #[test]
     fn golden_bytes_are_written_and_read() {
-        let session = HomeSessionRecord {
+        let session = AccountSessionRecord {
             of_account: vec![kept()],
             ..session()
         };
         let written = session.to_record();
         assert_eq!(written, GOLDEN_SESSION, "{}", written.escape_ascii());
-        assert_eq!(HomeSessionRecord::from_record(GOLDEN_SESSION), Ok(session));
+        assert_eq!(
+            AccountSessionRecord::from_record(GOLDEN_SESSION),
+            Ok(session)
+        );
     }
 }

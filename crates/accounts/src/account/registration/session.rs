@@ -6,11 +6,11 @@ use rookery_delivery::SessionKey;
 use rookery_extension::FeatureStateMap;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{ClientId, Jid, Stanza, StoredMessageId};
-use rookery_storage::record::RecordError;
+use rookery_storage::record::RecordDecodeError;
 
 use super::record::{
-    BacklogRecord, FeatureStateRecord, HomeSessionRecord, MessageLogIdRecord, PendingQueryRecord,
-    PresenceRecord, UnstoredMessageRecord,
+    AccountSessionRecord, BacklogRecord, FeatureStateRecord, MessageLogIdRecord,
+    PendingIqQueryRecord, PresenceRecord, UnstoredMessageRecord,
 };
 use crate::account::backlog::SessionBacklog;
 use crate::account::durable;
@@ -23,14 +23,14 @@ pub(super) fn write(
     session: &AccountSession,
     of_account: &FeatureStateMap,
     pushes: u64,
-) -> HomeSessionRecord {
+) -> AccountSessionRecord {
     let dialogue = session.features.as_deref();
     let questions = dialogue.iter().flat_map(|it| &it.pending_queries);
-    let question = |(id, tag): &(std::sync::Arc<str>, String)| PendingQueryRecord {
+    let question = |(id, tag): &(std::sync::Arc<str>, String)| PendingIqQueryRecord {
         id: id.to_string(),
         tag: tag.clone(),
     };
-    HomeSessionRecord {
+    AccountSessionRecord {
         jid: String::new(),
         id: 0,
         client: session.client.map(|client| client.bytes().to_vec()),
@@ -66,8 +66,8 @@ pub(super) fn write(
 /// Restores a session, and returns it with its still serialised feature state.
 pub(super) fn read(
     key: SessionKey,
-    message: HomeSessionRecord,
-) -> Result<(AccountSession, Vec<FeatureStateRecord>), RecordError> {
+    message: AccountSessionRecord,
+) -> Result<(AccountSession, Vec<FeatureStateRecord>), RecordDecodeError> {
     let mut session = AccountSession::new(key);
     session.client = client(message.client)?;
     session.interested = message.interested;
@@ -94,7 +94,7 @@ pub(super) fn read(
 }
 
 /// Decodes a session's last broadcast presence and its priority.
-pub(super) fn presence(message: &PresenceRecord) -> Result<(Stanza, i8), RecordError> {
+pub(super) fn presence(message: &PresenceRecord) -> Result<(Stanza, i8), RecordDecodeError> {
     Ok((stanza(message.xml.clone())?, priority(message.priority)?))
 }
 
@@ -121,7 +121,7 @@ fn write_unlogged((before, message): &(Option<StoredMessageId>, Stanza)) -> Unst
 }
 
 /// Restores a session's backlog, which then rereads the message log from the start.
-fn read_backlog(message: BacklogRecord) -> Result<SessionBacklog, RecordError> {
+fn read_backlog(message: BacklogRecord) -> Result<SessionBacklog, RecordDecodeError> {
     let own = message.own.into_iter().map(|row| (row.into(), false));
     let had = message.had.into_iter().map(|row| (row.into(), true));
     let unlogged = message.unlogged.into_iter().map(read_unlogged);
@@ -135,28 +135,28 @@ fn read_backlog(message: BacklogRecord) -> Result<SessionBacklog, RecordError> {
 
 fn read_unlogged(
     message: UnstoredMessageRecord,
-) -> Result<(Option<StoredMessageId>, Stanza), RecordError> {
+) -> Result<(Option<StoredMessageId>, Stanza), RecordDecodeError> {
     Ok((
         message.before.map(StoredMessageId::from),
         stanza(message.xml)?,
     ))
 }
 
-pub(super) fn address(jid: &str) -> Result<Jid, RecordError> {
-    Jid::parse(jid).map_err(|_| RecordError::Field("invalid JID"))
+pub(super) fn address(jid: &str) -> Result<Jid, RecordDecodeError> {
+    Jid::parse(jid).map_err(|_| RecordDecodeError::Field("invalid JID"))
 }
 
-fn stanza(xml: Vec<u8>) -> Result<Stanza, RecordError> {
-    durable::read(xml).map_err(|_| RecordError::Field("invalid stanza"))
+fn stanza(xml: Vec<u8>) -> Result<Stanza, RecordDecodeError> {
+    durable::read(xml).map_err(|_| RecordDecodeError::Field("invalid stanza"))
 }
 
-fn priority(priority: i32) -> Result<i8, RecordError> {
-    i8::try_from(priority).map_err(|_| RecordError::Field("presence priority out of range"))
+fn priority(priority: i32) -> Result<i8, RecordDecodeError> {
+    i8::try_from(priority).map_err(|_| RecordDecodeError::Field("presence priority out of range"))
 }
 
-fn client(client: Option<Vec<u8>>) -> Result<Option<ClientId>, RecordError> {
+fn client(client: Option<Vec<u8>>) -> Result<Option<ClientId>, RecordDecodeError> {
     let bytes = client.map(<[u8; 16]>::try_from).transpose();
-    let bytes = bytes.map_err(|_| RecordError::Field("invalid client id"))?;
+    let bytes = bytes.map_err(|_| RecordDecodeError::Field("invalid client id"))?;
     Ok(bytes.map(ClientId::new))
 }
 

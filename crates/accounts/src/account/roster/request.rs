@@ -7,7 +7,9 @@ use rookery_xml::Element;
 
 use super::item::{self, RequestedContact, RosterSet};
 use super::{RosterChange, blank, has_from, has_to};
-use crate::account::effect::{AccountEffects, AccountStep, AccountStoreOperation, AccountWrite};
+use crate::account::effect::{
+    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWrite,
+};
 use crate::account::{Account, AccountContext};
 use crate::decide::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
@@ -18,7 +20,7 @@ impl Account {
         &mut self,
         request: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let may = |from: &Jid| self.is_own(from) || self.is_privileged(from, request.kind, cx);
         if !request.from.as_ref().is_some_and(may) {
@@ -90,7 +92,7 @@ impl Account {
         contact: RequestedContact,
         state: Option<Subscription>,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let RequestedContact { jid, name, groups } = contact;
         if jid == self.jid {
@@ -139,7 +141,7 @@ impl Account {
         request: Stanza,
         jid: &BareJid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let Some(item) = self.roster.listed(jid) else {
             return step.next_effects().bounce(request, Condition::ItemNotFound); // §2.5.3

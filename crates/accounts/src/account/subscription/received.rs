@@ -8,7 +8,7 @@ use super::state::RosterSubscriptionState;
 use super::{SubscriptionAction, is_visible, table, with_state};
 use crate::account::durable;
 use crate::account::effect::{
-    AccountEffect, AccountEffects, AccountStep, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation, AccountWrite,
 };
 use crate::account::roster::blank;
 use crate::account::{Account, AccountContext};
@@ -31,7 +31,7 @@ impl Account {
         stanza: Stanza,
         kind: PresenceType,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let (Some(action), Some(from), true) =
             (SubscriptionAction::of(kind), &stanza.from, self.exists())
@@ -123,7 +123,7 @@ impl Account {
         stanza: &Stanza,
         contact: &BareJid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let state = RosterSubscriptionState::of(before.as_ref()).with_from();
         let item = with_state(before.unwrap_or_else(|| blank(contact.clone())), state);
@@ -138,7 +138,7 @@ impl Account {
         stanza: &Stanza,
         contact: &BareJid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let state = RosterSubscriptionState::of(before.as_ref()).with_from();
         let asks = state == RosterSubscriptionState::From;

@@ -7,13 +7,13 @@
 use rookery_auth::AccountManager;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType, ns};
 use rookery_storage::{
-    AccountRecord, RecordUpdate, RecordWrite, RosterItem, Subscription, removal,
+    AccountRecord, AccountRecordUpdate, AccountRecordWrite, RosterItem, Subscription, removal,
 };
 
 use super::is_visible;
 use super::state::RosterSubscriptionState;
 use crate::account::effect::{
-    AccountEffect, AccountEffects, AccountStep, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation, AccountWrite,
 };
 use crate::account::roster::{has_from, has_to, removal};
 use crate::account::{Account, AccountContext, AccountInput};
@@ -65,7 +65,7 @@ impl Account {
         contact: &BareJid,
         notice: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if *contact == self.jid {
             // A notice of this account's own removal only serves to reload it from the store, which is already done.
@@ -87,7 +87,7 @@ impl Account {
         before: &RosterItem,
         notice: Stanza,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let after = RosterItem {
             subscription: Subscription::None,
@@ -123,14 +123,14 @@ impl Account {
     }
 
     /// Deletes the removal and pre-approval records of a contact.
-    fn forget_removed(&self, contact: &BareJid, step: &mut AccountStep) {
+    fn forget_removed(&self, contact: &BareJid, step: &mut AccountActionsAndWrites) {
         let name = contact.to_string();
-        let remove = |kind| RecordWrite::Remove {
+        let remove = |kind| AccountRecordWrite::Remove {
             kind,
             name: name.clone(),
         };
         step.write(AccountWrite::new(AccountStoreOperation::Data(
-            RecordUpdate {
+            AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes: [
                     removal::REMOVED_CONTACT_KIND,
@@ -149,7 +149,7 @@ impl Account {
         &self,
         before: Option<&RosterItem>,
         after: &RosterItem,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         if before.is_some_and(|item| item.approved) == after.approved {
             return;
@@ -157,13 +157,13 @@ impl Account {
         let write = if after.approved {
             AccountManager::pre_approval_record(&after.jid)
         } else {
-            RecordWrite::Remove {
+            AccountRecordWrite::Remove {
                 kind: AccountManager::PRE_APPROVAL_KIND,
                 name: after.jid.to_string(),
             }
         };
         step.write(AccountWrite::new(AccountStoreOperation::Data(
-            RecordUpdate {
+            AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes: vec![write],
                 limit: u64::MAX,

@@ -6,7 +6,9 @@ use rookery_storage::RosterItem;
 
 use super::state::RosterSubscriptionState;
 use super::{SubscriptionAction, is_visible, table, with_state};
-use crate::account::effect::{AccountEffects, AccountStep, AccountStoreOperation, AccountWrite};
+use crate::account::effect::{
+    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWrite,
+};
 use crate::account::roster::blank;
 use crate::account::{Account, AccountContext};
 use crate::decide::{StanzaDestination, destination_of};
@@ -20,7 +22,7 @@ impl Account {
         kind: PresenceType,
         to: &Jid,
         cx: &AccountContext<'_>,
-        step: &mut AccountStep,
+        step: &mut AccountActionsAndWrites,
     ) {
         let Some(action) = SubscriptionAction::of(kind) else {
             return step.next_effects().ignore(&stanza);

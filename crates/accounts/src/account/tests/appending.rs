@@ -6,7 +6,7 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{StanzaDedupId, ns};
 use rookery_storage::message_log::{
     ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _, MessageRow,
-    RetentionReason,
+    MessageStoragePurpose,
 };
 
 use super::super::AccountInput;
@@ -71,10 +71,10 @@ fn both_archives_get_a_row_with_the_same_ingress_id_and_the_peer_jid_by_xep0313_
     assert_eq!(sent.ingress, received.ingress);
     assert_eq!(sent.with.as_str(), "juliet@example.com");
     assert_eq!(received.with.as_str(), ROMEO);
-    assert_eq!(sent.purpose, RetentionReason::Archive);
+    assert_eq!(sent.purpose, MessageStoragePurpose::Archive);
     assert_eq!(
         received.purpose,
-        RetentionReason::Both(vec!["balcony".to_owned()])
+        MessageStoragePurpose::Both(vec!["balcony".to_owned()])
     );
 }
 

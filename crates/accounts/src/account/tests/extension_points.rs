@@ -10,8 +10,10 @@ use rookery_extension::{
     SessionData, SessionEventHandler, StanzaFilter, VirtualHost,
 };
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError};
-use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{AccountRecord, RecordStore, RecordUpdate, RecordWrite, StoreError};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::{
+    AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, StoreError,
+};
 use rookery_xml::Element;
 
 use super::server::{TestServer, bare, jid};
@@ -87,9 +89,9 @@ impl IqHandler for LocalpartBlocker {
     fn handle(&self, BlockRequest(name): BlockRequest, context: IqContext<'_>) -> IqAnswer {
         let (local, resource) = name.split_once('/').unwrap_or((&name, ""));
         let contact = jid(format!("{local}@example.com/{resource}").trim_end_matches('/'));
-        let update = RecordUpdate {
+        let update = AccountRecordUpdate {
             account: context.account.jid.clone(),
-            writes: vec![RecordWrite::Put {
+            writes: vec![AccountRecordWrite::Put {
                 kind: BlockedLocalpart::KIND,
                 name: String::new(),
                 value: name.clone().into_bytes(),
@@ -371,7 +373,7 @@ impl VersionedRecord for SessionMarker {
         Vec::new()
     }
 
-    fn decode_body(_: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(_: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self)
     }
 }

@@ -321,7 +321,7 @@ fn run_actions(server: TestServer, actions: Vec<ClientAction>) -> TestServer {
 /// Asserts that each pair of rosters agrees on subscriptions and pending requests.
 fn assert_rosters_agree(server: &mut TestServer) {
     use futures_util::FutureExt;
-    use rookery_storage::RecordStore;
+    use rookery_storage::AccountRecordStore;
     let roster = |name: &str| {
         let jid = bare(&format!("{name}@example.com"));
         server

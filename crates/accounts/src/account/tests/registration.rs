@@ -6,7 +6,7 @@ use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, FeatureStateUpdate, InstalledFeatures, SessionData,
 };
 use rookery_stanza::{PresenceType, Stanza};
-use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::super::AccountInput;
 use super::server::{TestServer, bare, jid};
@@ -27,7 +27,7 @@ impl VersionedRecord for RequiredData {
         Vec::new()
     }
 
-    fn decode_body(_: &[u8]) -> Result<Self, RecordError> {
+    fn decode_body(_: &[u8]) -> Result<Self, RecordDecodeError> {
         Ok(Self)
     }
 }

@@ -3,8 +3,8 @@
 use futures_util::FutureExt;
 use rookery_auth::AccountManager;
 use rookery_storage::{
-    AccountStore, RecordStore, RecordUpdate, RecordWrite, RosterItem, StoredAccountState,
-    Subscription, WriteFence, removal,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, RosterItem,
+    StoredAccountState, Subscription, WriteFencingToken, removal,
 };
 
 use super::super::{AccountInput, removal_notice};
@@ -23,9 +23,9 @@ fn server() -> TestServer {
 /// Removes romeo's account: stores juliet's removal record and notifies her home.
 fn remove_romeo(server: &mut TestServer) {
     let (romeo, juliet) = (bare("romeo@example.com"), bare("juliet@example.com"));
-    let note = RecordUpdate {
+    let note = AccountRecordUpdate {
         account: juliet.clone(),
-        writes: vec![RecordWrite::Put {
+        writes: vec![AccountRecordWrite::Put {
             kind: removal::REMOVED_CONTACT_KIND,
             name: romeo.to_string(),
             value: Vec::new(),
@@ -35,7 +35,7 @@ fn remove_romeo(server: &mut TestServer) {
     };
     server
         .store
-        .update_data(note, WriteFence::NONE)
+        .update_data(note, WriteFencingToken::NONE)
         .now_or_never()
         .unwrap()
         .unwrap();

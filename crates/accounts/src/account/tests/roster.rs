@@ -279,7 +279,7 @@ fn an_unknown_version_gets_the_whole_roster_by_s2_6_3() {
 #[test]
 fn a_roster_with_a_legacy_counter_version_is_sent_in_full_once() {
     use futures_util::FutureExt;
-    use rookery_storage::{RosterStore, RosterUpdate, RosterWrite, WriteFence};
+    use rookery_storage::{RosterStore, RosterUpdate, RosterWrite, WriteFencingToken};
     let mut server = TestServer::new(&["juliet", "romeo"]);
     for (account, name) in [("juliet", "nurse"), ("romeo", "tybalt")] {
         let item = rookery_storage::RosterItem {
@@ -295,7 +295,7 @@ fn a_roster_with_a_legacy_counter_version_is_sent_in_full_once() {
         };
         let updated = server
             .store
-            .update_roster(update, WriteFence::NONE)
+            .update_roster(update, WriteFencingToken::NONE)
             .now_or_never();
         assert_eq!(updated, Some(Ok(true)));
     }

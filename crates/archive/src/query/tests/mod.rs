@@ -6,8 +6,8 @@ use rookery_stanza::payload::archive::MamFin;
 use rookery_stanza::payload::result_set::ResultSetRequest;
 use rookery_stanza::{Stanza, ns};
 use rookery_storage::message_log::{
-    self, AppendOutcome, MemoryMessageLog, MessageLog, MessageLogPaging as _, RetentionReason,
-    StanzaDedupId,
+    self, AppendOutcome, MemoryMessageLog, MessageLog, MessageLogPaging as _,
+    MessageStoragePurpose, StanzaDedupId,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use tokio::runtime::{Builder, Runtime};
@@ -61,12 +61,12 @@ impl TestArchive {
             runtime: runtime(),
         };
         for (number, with) in (0..).zip(correspondents) {
-            archive.append(number, with, RetentionReason::Archive);
+            archive.append(number, with, MessageStoragePurpose::Archive);
         }
         archive
     }
 
-    fn append(&mut self, number: u64, with: &str, purpose: RetentionReason) {
+    fn append(&mut self, number: u64, with: &str, purpose: MessageStoragePurpose) {
         let payload = format!("<message from='{with}' to='juliet@capulet.lit' id='{number}'/>");
         self.append_payload(number, with, purpose, payload);
     }
@@ -75,7 +75,7 @@ impl TestArchive {
         &mut self,
         number: u64,
         with: &str,
-        purpose: RetentionReason,
+        purpose: MessageStoragePurpose,
         payload: String,
     ) {
         let message = Draft {
@@ -398,7 +398,7 @@ fn large_messages_requested_by_id_span_several_pages_s4_1_3() {
     for number in 1..6 {
         let body = "x".repeat(message_log::PAGE_BYTES / 2 + 1);
         let payload = format!("<message from='{ROMEO}'><body>{body}</body></message>");
-        archive.append_payload(number, ROMEO, RetentionReason::Archive, payload);
+        archive.append_payload(number, ROMEO, MessageStoragePurpose::Archive, payload);
     }
     let ids = |place: PagePosition| MamQuery {
         ids: [1, 3, 4, 5].map(|place| archive.id(place)).into(),
@@ -421,7 +421,7 @@ fn large_messages_requested_by_id_span_several_pages_s4_1_3() {
 #[test]
 fn ids_that_are_not_in_the_archive_are_errors_s4_1_3_s4_3_2() {
     let mut archive = TestArchive::with(&[ROMEO; 3]);
-    archive.append(3, ROMEO, RetentionReason::Delivery(Vec::new()));
+    archive.append(3, ROMEO, MessageStoragePurpose::Delivery(Vec::new()));
     let kept = archive.id(3);
     for id in [
         "28482-98726-73623",

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Condition};
-use rookery_storage::WriteFence;
+use rookery_storage::WriteFencingToken;
 
 use super::super::of_session;
 use super::super::own::verification_string;
@@ -32,7 +32,7 @@ impl<'a> CapsAccount<'a> {
     fn view(&self) -> AccountView<'_> {
         AccountView {
             jid: &self.jid,
-            fence: WriteFence::NONE,
+            fence: WriteFencingToken::NONE,
             feature_state: &self.kept,
             roster: &EmptyRoster,
             sessions: &EmptySessionsView,

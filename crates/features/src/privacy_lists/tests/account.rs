@@ -11,7 +11,7 @@ use rookery_extension::{
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{Condition, Jid, Stanza};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::{Subscription, WriteFence};
+use rookery_storage::{Subscription, WriteFencingToken};
 use rookery_xml::Element;
 
 use crate::fixture::{juliet, montague, parts_on, stanza, store};
@@ -152,7 +152,7 @@ impl PrivacyAccount {
     pub(super) fn view<'a>(&'a self, account: &'a rookery_stanza::BareJid) -> AccountView<'a> {
         AccountView {
             jid: account,
-            fence: WriteFence::NONE,
+            fence: WriteFencingToken::NONE,
             feature_state: &self.kept,
             roster: &self.contacts,
             sessions: &self.bound,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use rookery_extension::{FilterVerdict, IqMethod};
 use rookery_stanza::{Condition, StanzaErrorType};
-use rookery_storage::RecordStore as _;
+use rookery_storage::AccountRecordStore as _;
 
 use self::account::{BALCONY, CHAMBER, PrivacyAccount, ROMEO, TYBALT};
 use crate::FeaturesConfig;

@@ -9,7 +9,7 @@ use rookery_stanza::{BareJid, StanzaType};
 
 use super::super::sessions::ShardSessions;
 use super::super::slot::LoadedAccountHome;
-use super::super::slots::HomeSlots;
+use super::super::slots::LoadedAccountTable;
 use super::HomeRoutingProtocol;
 use super::ShardClusterState;
 use crate::metrics::{HomeMoveOutcome, RoutingOutcome};
@@ -21,7 +21,7 @@ type UnsentDeliveries = (Vec<SessionDelivery>, Vec<FlowControlPermit>);
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
-    pub(super) fn mark_if_leaving(&mut self, account: &BareJid, slots: &mut HomeSlots) {
+    pub(super) fn mark_if_leaving(&mut self, account: &BareJid, slots: &mut LoadedAccountTable) {
         let Some(slot) = slots.of(account) else {
             return;
         };
@@ -36,7 +36,7 @@ impl ShardClusterState {
     }
 
     /// After a membership change, finds the accounts without sessions that now belong to another node.
-    pub(in crate::shard) fn nodes_changed(&mut self, slots: &mut HomeSlots) {
+    pub(in crate::shard) fn nodes_changed(&mut self, slots: &mut LoadedAccountTable) {
         let mut leaving = Vec::new();
         for slot in slots.watched() {
             let account = slot.home.account.jid();

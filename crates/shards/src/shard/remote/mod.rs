@@ -38,7 +38,7 @@ use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 
 use super::LocalHomes;
-use super::slots::HomeSlots;
+use super::slots::LoadedAccountTable;
 use crate::metrics::RouterMetrics;
 
 use homes::RemoteHome;
@@ -143,7 +143,7 @@ impl ShardClusterState {
         &mut self,
         account: &BareJid,
         source: InputSource,
-        slots: &mut HomeSlots,
+        slots: &mut LoadedAccountTable,
     ) -> HomeLocation {
         if source == InputSource::Here
             && let Some(location) = self.known_location(account)

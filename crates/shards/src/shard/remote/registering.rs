@@ -7,7 +7,7 @@ use rookery_delivery::{InputSource, NodeId, PeerMessage, SessionId, SessionRegis
 use rookery_stanza::BareJid;
 
 use super::super::slot::{LoadedAccountHome, PendingRegistrations};
-use super::super::slots::HomeSlots;
+use super::super::slots::LoadedAccountTable;
 use super::HomeRoutingProtocol;
 use super::{HomeLocation, ShardClusterState};
 use crate::metrics::HomeMoveOutcome;
@@ -19,7 +19,7 @@ const ARRIVAL_TIMEOUT: u64 = 20_000;
 
 impl ShardClusterState {
     /// Returns the accounts whose sessions have all registered or ended, and stops their homes from waiting.
-    fn take_fully_registered(&mut self, slots: &mut HomeSlots, now: u64) -> Vec<BareJid> {
+    fn take_fully_registered(&mut self, slots: &mut LoadedAccountTable, now: u64) -> Vec<BareJid> {
         let own = self.nodes.own_id();
         let mut complete = Vec::new();
         self.awaiting_registrations.retain(|account| {

@@ -10,7 +10,7 @@ use rookery_delivery::{
 use rookery_stanza::{BareJid, Jid, Stanza};
 
 use super::{RemoteSession, ShardClusterState};
-use crate::shard::slots::HomeSlots;
+use crate::shard::slots::LoadedAccountTable;
 
 /// How long the resource of an ended session stays reserved, waiting for its rooms to process its departure, in
 /// milliseconds.
@@ -91,7 +91,7 @@ impl ShardClusterState {
     }
 
     /// Frees the resources of unbound sessions, on their nodes.
-    pub(in crate::shard) fn release(&mut self, slots: &mut HomeSlots, now: u64) {
+    pub(in crate::shard) fn release(&mut self, slots: &mut LoadedAccountTable, now: u64) {
         // The home may move after its last session has ended. So persist confirmations first, or the next home would
         // deliver those messages again.
         let is_noted = |released: &mut PendingResourceRelease| {

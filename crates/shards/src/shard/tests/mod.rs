@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
-    AccountHomes, BindParams, HomeOverloaded, SenderCredit, SessionCloseReason,
+    AccountHomes, AccountMailboxFull, BindParams, SenderCredit, SessionCloseReason,
 };
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, RetentionReason, StanzaDedupId,
+    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 
@@ -38,7 +38,7 @@ fn owed_draft(account: &BareJid, xml: &str) -> Draft {
         account: account.clone(),
         epoch: 0,
         with: account.to_jid(),
-        purpose: RetentionReason::Delivery(vec![]),
+        purpose: MessageStoragePurpose::Delivery(vec![]),
     }
 }
 
@@ -337,7 +337,7 @@ fn a_full_mailbox_of_another_shard_bounces_messages_and_loses_none() {
         let unblock = shards.block(1);
         for body in 0..40 {
             let mut batch = parse(&[&chat(&to, body)]);
-            while let Err(HomeOverloaded(back)) = shards.router.submit(
+            while let Err(AccountMailboxFull(back)) = shards.router.submit(
                 &romeo.key,
                 batch,
                 take_permit(&SenderCredit::new(ONE_STANZA)),

@@ -3,8 +3,8 @@
 use rookery_accounts::RouterConfig;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, RecordStore, RecordUpdate, RecordWrite, RosterItem, RosterStore, RosterUpdate,
-    RosterWrite, Subscription, WriteFence, removal,
+    AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, RosterItem,
+    RosterStore, RosterUpdate, RosterWrite, Subscription, WriteFencingToken, removal,
 };
 
 use super::fixture::{Client, TestShards, run};
@@ -32,7 +32,7 @@ pub(super) async fn befriend(shards: &TestShards, account: &BareJid, contact: &B
         shards
             .store
             .memory
-            .update_roster(update, WriteFence::NONE)
+            .update_roster(update, WriteFencingToken::NONE)
             .await
             .unwrap()
     );
@@ -41,9 +41,9 @@ pub(super) async fn befriend(shards: &TestShards, account: &BareJid, contact: &B
 /// Deletes the account and stores a removal record for each contact, as account management does.
 pub(super) async fn remove(shards: &TestShards, account: &BareJid, contacts: &[&BareJid]) {
     for contact in contacts {
-        let note = RecordUpdate {
+        let note = AccountRecordUpdate {
             account: (*contact).clone(),
-            writes: vec![RecordWrite::Put {
+            writes: vec![AccountRecordWrite::Put {
                 kind: removal::REMOVED_CONTACT_KIND,
                 name: account.to_string(),
                 value: Vec::new(),
@@ -54,7 +54,7 @@ pub(super) async fn remove(shards: &TestShards, account: &BareJid, contacts: &[&
         shards
             .store
             .memory
-            .update_data(note, WriteFence::NONE)
+            .update_data(note, WriteFencingToken::NONE)
             .await
             .unwrap();
     }

@@ -4,9 +4,9 @@ use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    AccountRecord, AccountStore, EntityCreateOutcome, RecordStore, RecordUpdate,
+    AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountStore, EntityCreateOutcome,
     RecordUpdateOutcome, RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError,
-    StoredAccountState, StoredEntityKind, WriteFence,
+    StoredAccountState, StoredEntityKind, WriteFencingToken,
 };
 use tokio::sync::watch;
 
@@ -93,7 +93,7 @@ impl RosterStore for SlowStore {
     async fn update_roster(
         &self,
         update: RosterUpdate,
-        fence: WriteFence,
+        fence: WriteFencingToken,
     ) -> Result<bool, StoreError> {
         self.opened().await;
         self.memory.update_roster(update, fence).await
@@ -101,7 +101,7 @@ impl RosterStore for SlowStore {
 }
 
 #[async_trait]
-impl RecordStore for SlowStore {
+impl AccountRecordStore for SlowStore {
     async fn load_account(
         &self,
         account: &BareJid,
@@ -123,8 +123,8 @@ impl RecordStore for SlowStore {
 
     async fn update_data(
         &self,
-        update: RecordUpdate,
-        fence: WriteFence,
+        update: AccountRecordUpdate,
+        fence: WriteFencingToken,
     ) -> Result<RecordUpdateOutcome, StoreError> {
         self.opened().await;
         self.memory.update_data(update, fence).await

@@ -14,7 +14,7 @@ use crate::open::{self, EmbeddedOpenError, IntegrityCheckDepth};
 
 /// Whether the index file is the original or a copy taken while it was in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum IndexFileState {
+pub(crate) enum IndexFileOrigin {
     /// The file was not copied while in use: the server closed it or was killed. SQLite guarantees that it is
     /// consistent.
     Original,
@@ -31,7 +31,7 @@ fn identity(path: &Path) -> io::Result<String> {
     Ok(format!("{} {created}", metadata.ino()))
 }
 
-impl IndexFileState {
+impl IndexFileOrigin {
     /// Detects whether the index at `path` is the original file, or a copy taken while it was in use.
     pub(crate) fn detect(connection: &Connection, path: &Path) -> rusqlite::Result<Self> {
         let file = connection.query_row("SELECT file FROM state", [], |row| row.get(0));
@@ -62,9 +62,9 @@ impl IndexFileState {
 
 /// Checks the index for corruption. A file that is too large to check is trusted, unless it was copied from a running
 /// server.
-pub(crate) fn check(path: &Path, found: IndexFileState) -> Result<(), EmbeddedOpenError> {
+pub(crate) fn check(path: &Path, found: IndexFileOrigin) -> Result<(), EmbeddedOpenError> {
     let reader = open::open_reader(path)?;
-    if found == IndexFileState::Original {
+    if found == IndexFileOrigin::Original {
         return open::check(path, &reader, IntegrityCheckDepth::Pages).map(drop);
     }
     let is_checked = open::check(path, &reader, IntegrityCheckDepth::Contents)?;

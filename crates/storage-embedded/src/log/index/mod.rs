@@ -24,7 +24,7 @@ use super::journal::JournalPosition;
 use crate::open::EmbeddedOpenError;
 
 pub(crate) use apply::{IndexThrottle, IndexUpdater, JournalChange};
-pub(crate) use copy_check::{IndexFileState, check};
+pub(crate) use copy_check::{IndexFileOrigin, check};
 pub(crate) use export::open_to_read;
 pub(crate) use lost::{
     delete_rows_in_range, delete_rows_in_segment, last_record_positions, lost, missing_segments,
@@ -121,7 +121,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 
 /// Result of a WAL checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CheckpointResult {
+pub(crate) struct WalCheckpointResult {
     /// How many pages SQLite's write-ahead log has.
     pub(crate) pages: i64,
     /// Whether all pages are now durable in the index file. False if a reader blocked the checkpoint.
@@ -129,10 +129,10 @@ pub(crate) struct CheckpointResult {
 }
 
 /// Runs a passive checkpoint, which syncs the write-ahead log and the index without blocking readers.
-pub(crate) fn checkpoint(connection: &Connection) -> rusqlite::Result<CheckpointResult> {
+pub(crate) fn checkpoint(connection: &Connection) -> rusqlite::Result<WalCheckpointResult> {
     connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
         let (busy, pages, moved): (bool, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
-        Ok(CheckpointResult {
+        Ok(WalCheckpointResult {
             pages,
             is_complete: !busy && pages == moved,
         })

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, MAX_ORIGIN_SCAN, MessageIdDigest, PageStart, StanzaDedupId,
-    StoredMessageId,
+    ArchiveFilter, ArchivePageDirection, ArchivePageQuery, MAX_ORIGIN_SCAN, MessageIdDigest,
+    StanzaDedupId, StoredMessageId,
 };
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
@@ -48,7 +48,7 @@ pub(crate) struct ArchiveIndexQuery {
     /// Inclusive range of receive times.
     received: Option<(i64, i64)>,
     with: Option<CorrespondentHash>,
-    end: PageStart,
+    end: ArchivePageDirection,
 }
 
 /// Hash of a correspondent's bare or full JID.
@@ -179,8 +179,8 @@ impl IndexedAccount {
     ) -> rusqlite::Result<Vec<StoredMessageLocation>> {
         let (conditions, mut values) = wanted.conditions(self);
         let direction = match wanted.end {
-            PageStart::Oldest => "ASC",
-            PageStart::Newest => "DESC",
+            ArchivePageDirection::Oldest => "ASC",
+            ArchivePageDirection::Newest => "DESC",
         };
         let sql =
             format!("SELECT {COLUMNS} FROM rows {conditions} ORDER BY ord {direction} LIMIT ?");
@@ -306,7 +306,7 @@ impl ArchiveIndexQuery {
             before: i64::MAX,
             received: is_timed.then(|| (signed(start), signed(end))),
             with: filter.with.as_ref().map(with),
-            end: PageStart::Oldest,
+            end: ArchivePageDirection::Oldest,
         }
     }
 

@@ -24,7 +24,7 @@ use gaps::{SegmentGapScan, UnreadableSegmentRange};
 
 /// Result of checking or repairing a message log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MessageLogReport {
+pub struct MessageLogCheckReport {
     /// Number of segment files.
     pub segments: usize,
     /// How many records can be read.
@@ -65,7 +65,7 @@ pub struct UnreadableMessage {
 ///
 /// # Errors
 /// A server is using the message log, or its files cannot be opened.
-pub fn check_log(path: &Path) -> Result<MessageLogReport, EmbeddedOpenError> {
+pub fn check_log(path: &Path) -> Result<MessageLogCheckReport, EmbeddedOpenError> {
     let work = MessageLogRepair::begin(path)?;
     work.report().map(|(report, _)| report)
 }
@@ -77,7 +77,7 @@ pub fn check_log(path: &Path) -> Result<MessageLogReport, EmbeddedOpenError> {
 ///
 /// # Errors
 /// A server is using the message log, or its files cannot be opened or written.
-pub fn repair_log(path: &Path) -> Result<MessageLogReport, EmbeddedOpenError> {
+pub fn repair_log(path: &Path) -> Result<MessageLogCheckReport, EmbeddedOpenError> {
     let mut work = MessageLogRepair::begin(path)?;
     let (report, scan) = work.report()?;
     work.repair(&scan).map_err(|error| work.open_error(error))?;
@@ -123,7 +123,7 @@ impl<'a> MessageLogRepair<'a> {
     }
 
     /// Scans the message log, and returns the report and the unreadable ranges.
-    fn report(&self) -> Result<(MessageLogReport, SegmentGapScan), EmbeddedOpenError> {
+    fn report(&self) -> Result<(MessageLogCheckReport, SegmentGapScan), EmbeddedOpenError> {
         let found = || -> Result<_, LogRecoveryError> {
             let list = self.segments.list().map_err(JournalError::from)?;
             let indexed = index::position(&self.connection)?;
@@ -135,7 +135,7 @@ impl<'a> MessageLogRepair<'a> {
             for number in index::missing_segments(&self.connection, &list)? {
                 losses.push(self.missing(number)?);
             }
-            let report = MessageLogReport {
+            let report = MessageLogCheckReport {
                 segments: list.len(),
                 records: scan.records,
                 losses,
@@ -205,16 +205,16 @@ impl<'a> MessageLogRepair<'a> {
     }
 }
 
-// === impl MessageLogReport ===
+// === impl MessageLogCheckReport ===
 
-impl MessageLogReport {
+impl MessageLogCheckReport {
     /// Whether the message log is intact: no range is unreadable.
     pub fn is_intact(&self) -> bool {
         self.losses.is_empty()
     }
 }
 
-impl fmt::Display for MessageLogReport {
+impl fmt::Display for MessageLogCheckReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (segments, records) = (self.segments, self.records);
         writeln!(f, "{records} records in {segments} files can be read")?;

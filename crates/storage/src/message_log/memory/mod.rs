@@ -10,10 +10,10 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 
 use super::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, DEDUP_WINDOW_MS,
-    MAX_ORIGIN_SCAN, MessageIdDigest, MessageLog, MessageLogEndSummary, MessageLogOpenOutcome,
-    MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, PageStart,
-    RetentionOutcome, RetentionReason, StanzaDedupId, StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivedOrUndelivered,
+    DEDUP_WINDOW_MS, MAX_ORIGIN_SCAN, MessageIdDigest, MessageLog, MessageLogEndSummary,
+    MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
+    MessageStoragePurpose, NewMessageRow, RetentionOutcome, StanzaDedupId, StoredMessageId,
 };
 use crate::error::StoreError;
 
@@ -333,8 +333,12 @@ impl MemoryAccountLog {
                     after < Some(id) && before.is_none_or(|before| id < before)
                 });
                 match end {
-                    PageStart::Oldest => batch(between, limit.min(MAX_ROWS_PER_READ), bytes),
-                    PageStart::Newest => batch(between.rev(), limit.min(MAX_ROWS_PER_READ), bytes),
+                    ArchivePageDirection::Oldest => {
+                        batch(between, limit.min(MAX_ROWS_PER_READ), bytes)
+                    }
+                    ArchivePageDirection::Newest => {
+                        batch(between.rev(), limit.min(MAX_ROWS_PER_READ), bytes)
+                    }
                 }
             }
             MessageLogScan::Origin { with, origin } => {
@@ -384,7 +388,7 @@ impl MemoryMessageRow {
     /// Converts to a `MessageRow`; `None` if the message is neither archived nor awaiting delivery.
     fn read(&self) -> Option<MessageRow> {
         let routed = self.row.purpose.routed().filter(|_| self.owed);
-        let purpose = RetentionReason::of(self.archived, routed.map(<[String]>::to_vec))?;
+        let purpose = MessageStoragePurpose::of(self.archived, routed.map(<[String]>::to_vec))?;
         Some(MessageRow {
             purpose,
             ..self.row.clone()

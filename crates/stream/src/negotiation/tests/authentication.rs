@@ -45,7 +45,7 @@ fn challenges_and_responses_alternate_until_success_s6_4() {
         test.handle(StreamInput::Sasl(SaslReply::Success {
             data,
             jid,
-            grants: LoginGrants::default()
+            grants: Sasl2SuccessDetails::default()
         })),
         sasl("success", "dj0x") + "[authenticated juliet@im.example.com]"
     );

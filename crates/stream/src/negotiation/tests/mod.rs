@@ -23,8 +23,8 @@ use rookery_xml::Element;
 
 use super::{StreamNegotiation, StreamTlsMode};
 use crate::{
-    Bind2Options, BindOptions, ClientStreamConfig, LoginGrants, OfferedSaslMechanisms,
-    Sasl2InlineFeatures, SaslReply, SaslRequest, SerializedSaslOffer, StartTlsPolicy, StreamEffect,
+    Bind2Options, BindOptions, ClientStreamConfig, OfferedSaslMechanisms, Sasl2InlineFeatures,
+    Sasl2SuccessDetails, SaslReply, SaslRequest, SerializedSaslOffer, StartTlsPolicy, StreamEffect,
     StreamEndReason, StreamFeatureProvider, StreamInput, StreamNegotiationStage, StreamTlsDetails,
     write_features,
 };
@@ -194,7 +194,7 @@ fn success() -> StreamInput {
     StreamInput::Sasl(SaslReply::Success {
         data: None,
         jid: BareJid::parse(ACCOUNT).unwrap(),
-        grants: LoginGrants::default(),
+        grants: Sasl2SuccessDetails::default(),
     })
 }
 

@@ -22,7 +22,7 @@ fn granted(resource: Option<&str>) -> StreamInput {
     StreamInput::Sasl(SaslReply::Success {
         data: Some(b"v=1".to_vec()),
         jid: BareJid::parse(ACCOUNT).unwrap(),
-        grants: LoginGrants {
+        grants: Sasl2SuccessDetails {
             client: Some(ClientId::new([7; 16])),
             resource: resource.map(str::to_owned),
             token: Some(GrantedFastToken {

@@ -41,7 +41,7 @@ impl TestServer {
     fn load(&mut self, jid: &BareJid) -> bool {
         let kinds = self.rules.features.data_kinds();
         let entities = self.entities();
-        let found = open_account(&entities, jid, WriteFence::NONE, kinds);
+        let found = open_account(&entities, jid, WriteFencingToken::NONE, kinds);
         let (stored, owed_summary) = match found.now_or_never().unwrap() {
             Ok((EntityOpenOutcome::Found(state, tail), owed_summary)) => {
                 let kept = self.rules.features.load_account_data(&state.data).unwrap();
@@ -72,7 +72,7 @@ impl TestServer {
             && let Some((input, cause)) = home.next(&turn, &mut first)
         {
             let (messages, waiting) = (input.messages(), home.queue.messages());
-            let mut step = AccountStep::default();
+            let mut step = AccountActionsAndWrites::default();
             let held = turn.steps.len();
             let handled = home.handle(&mut turn, input, &cause, &cx, &mut step);
             handled.expect("no panic");
@@ -117,7 +117,7 @@ impl TestServer {
         Some((self.accounts.get_mut(jid)?, cx))
     }
 
-    fn perform_all(&mut self, account: &BareJid, step: AccountStep) {
+    fn perform_all(&mut self, account: &BareJid, step: AccountActionsAndWrites) {
         for effect in step.effects.0 {
             self.perform(account, effect);
         }
@@ -151,7 +151,7 @@ impl TestServer {
                 count(&done.steps) + count(&done.unblocked),
                 done.answer.fenced,
             );
-            let StoreJobContinuation {
+            let AccountWorkAfterStoreJob {
                 steps,
                 mut turn,
                 has_panicked: is_broken,
@@ -370,7 +370,7 @@ fn a_panic_of_the_state_machine_is_reported_and_contained() {
         .scheduler
         .begin(StepsAwaitingStore::new(), false)
         .unwrap();
-    let (cause, mut step) = (InputOrigin::default(), AccountStep::default());
+    let (cause, mut step) = (InputOrigin::default(), AccountActionsAndWrites::default());
     let handled = home.handle(&mut turn, input, &cause, &cx, &mut step);
     assert!(handled.is_err());
 }

@@ -26,15 +26,15 @@ use rookery_storage::message_log::{
     MemoryMessageLog, MessageLog, MessageLogPaging as _, MessageRow, StanzaDedupId,
 };
 use rookery_storage::{
-    AccountStore, EntityOpenOutcome, EntityStorage, RecordStore, ScramCredentials, ScramKeys,
-    StoreError, WriteFence,
+    AccountRecordStore, AccountStore, EntityOpenOutcome, EntityStorage, ScramCredentials,
+    ScramKeys, StoreError, WriteFencingToken,
 };
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::super::{
-    Account, AccountContext, AccountEffect, AccountEnv, AccountHome, AccountInput,
-    AccountNextAction, AccountStep, AccountStoreOperation, InputOrigin, QueuedInput, ResourceBind,
-    StepsAwaitingStore, StoreJobContinuation, UnconfirmedMessageSummary,
+    Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEnv, AccountHome,
+    AccountInput, AccountNextAction, AccountStoreOperation, AccountWorkAfterStoreJob, InputOrigin,
+    QueuedInput, ResourceBind, StepsAwaitingStore, UnconfirmedMessageSummary,
 };
 use crate::config::RouterConfig;
 use crate::job::{AccountStoreJob, open_account};
