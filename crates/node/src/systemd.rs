@@ -53,7 +53,7 @@ pub(crate) fn reloading() {
         // `Type=notify-reload` needs the timestamp to tell reloads apart.
         Ok(now) => send(&[NotifyState::Reloading, now]),
         Err(error) => {
-            tracing::warn!(%error, "cannot notify systemd of the reload; `systemctl reload` may time out")
+            tracing::warn!(%error, "cannot notify systemd of the reload; `systemctl reload` may time out");
         }
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn raise_open_file_limit() {
     match rlimit::increase_nofile_limit(u64::MAX) {
         Ok(limit) => tracing::debug!(limit, "raised the limit of open files"),
         Err(error) => {
-            tracing::warn!(%error, "the limit of open files cannot be raised; the current limit caps the number of connections")
+            tracing::warn!(%error, "the limit of open files cannot be raised; the current limit caps the number of connections");
         }
     }
 }

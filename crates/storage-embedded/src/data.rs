@@ -204,7 +204,7 @@ fn apply_writes(
                 }
             }
             AccountRecordWrite::Remove { kind, name } => {
-                growth -= remove(connection, id, kind, name)?
+                growth -= remove(connection, id, kind, name)?;
             }
             AccountRecordWrite::Clear { kind } => {
                 let sql = "DELETE FROM data WHERE account = ?1 AND kind = ?2

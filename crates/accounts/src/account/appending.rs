@@ -23,34 +23,9 @@ use super::effect::{
 };
 use super::notifications::is_call;
 use super::session::AccountSession;
+use super::store_requests::{ActionAfterLogAppend, PendingMessageAppend};
 use super::{Account, AccountContext, AccountExistence, AccountInput, durable};
 use crate::labels::RoutingOutcome;
-
-/// A message to append to the account's message log, with the action to take once it is durable.
-#[derive(Debug)]
-pub(crate) struct PendingMessageAppend {
-    /// The message, before the account's `<stanza-id/>` (XEP-0359) is added to it.
-    stanza: Stanza,
-    ingress: StanzaDedupId,
-    /// When the server received the message, in unix milliseconds.
-    received: u64,
-    /// The other party of the conversation.
-    with: Jid,
-    purpose: MessageStoragePurpose,
-    treatment: MessageHandling,
-    next_action: ActionAfterLogAppend,
-}
-
-/// The action to take once an appended message is durable.
-#[derive(Debug)]
-enum ActionAfterLogAppend {
-    /// Forward the message, which this session sent, to its recipient.
-    Forward(SessionId),
-    /// Only send carbons: the message was forwarded already.
-    SendCarbons,
-    /// Deliver the message to these sessions.
-    DeliverTo(Vec<SessionId>),
-}
 
 /// Generates the deduplication ids of the messages that the account sends (see [`StanzaDedupId`]).
 #[derive(Debug)]

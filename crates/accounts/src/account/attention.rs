@@ -11,25 +11,17 @@ use rookery_stanza::{Stanza, StoredMessageId, ns};
 
 use super::effect::{AccountActionsAndWrites, AccountEffect};
 use super::session::AccountSession;
+use super::session_state::ClientActivityState;
 use super::{Account, AccountContext};
 
 /// Payloads that show user activity. Clients send others, such as receipts, automatically.
 const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "displayed"];
 
-/// The evidence that the user is actively using a client.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ClientActivityState {
-    /// The client has sent `<inactive/>` (XEP-0352) at least once, so it is trusted to report whether it is in use.
-    pub(super) reports_state: bool,
-    /// Until when the user counts as active on the client, in unix milliseconds.
-    until: u64,
-}
-
 // === impl ClientActivityState ===
 
 impl ClientActivityState {
     /// Records user activity.
-    fn record_activity(&mut self, cx: &AccountContext<'_>) {
+    pub(super) fn record_activity(&mut self, cx: &AccountContext<'_>) {
         let seconds = cx.env.config.get().attention_seconds;
         let until = cx.now.saturating_add(seconds.saturating_mul(1000));
         self.until = self.until.max(until);

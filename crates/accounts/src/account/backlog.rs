@@ -15,7 +15,7 @@ use rookery_storage::message_log::{self, MessageRow};
 
 use super::effect::{AccountActionsAndWrites, AccountEffect, AccountStoreOperation, AccountWrite};
 use super::session::AccountSession;
-use super::unlogged::UnstoredMessageQueue;
+use super::session_state::SessionBacklog;
 use super::{Account, AccountContext, AccountExistence, durable};
 
 /// The number of stored messages that are read from the message log at once.
@@ -26,25 +26,6 @@ const PAGE_BYTES: usize = 256 * 1024;
 
 /// Maximum new messages that may queue behind a session's backlog. Beyond that the session is closed as too slow.
 const MAX_BACKLOG_ROWS: usize = 10_000;
-
-/// A session's backlog: the messages that it has yet to receive, and how far it has read the account's message log.
-#[derive(Debug, Default)]
-pub(super) struct SessionBacklog {
-    /// The id of the last stored message that was read for the session.
-    pub(super) after: Option<StoredMessageId>,
-    /// The id of the last stored message that was delivered to the session.
-    pub(super) last_delivered: Option<StoredMessageId>,
-    /// Ids of stored messages that wait for this session to catch up. The value is true if another client of the
-    /// account has already confirmed receipt.
-    ///
-    /// They go to no other session, and stay unconfirmed in the message log until this session has them.
-    pub(super) routed_rows: BTreeMap<StoredMessageId, bool>,
-    /// Messages that arrived while the session was behind, and that are not stored in the message log.
-    pub(super) unlogged: UnstoredMessageQueue,
-    /// Whether the session was bound before this node took over the account. If so, it also gets the stored messages
-    /// that the account's previous node routed to its full JID.
-    pub(super) has_registered: bool,
-}
 
 // === impl AccountSession ===
 

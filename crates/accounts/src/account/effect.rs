@@ -13,9 +13,8 @@ use rookery_storage::message_log::StanzaDedupId;
 use rookery_storage::{AccountRecordUpdate, RosterUpdate};
 use rookery_xml::Element;
 
-use super::appending::PendingMessageAppend;
-use super::input::AccountInput;
-use super::offline::OfflineMessagesRequest;
+use super::input::{AccountInput, messages};
+use super::store_requests::{OfflineMessagesRequest, PendingMessageAppend};
 use crate::labels::{RoutingOutcome as Counted, SessionStateLabel};
 
 /// The result of an IQ request: the payload of the answer, if it has one, or an error.
@@ -365,14 +364,6 @@ impl AccountActionsAndWrites {
         let written =
             |(write, after): &(AccountWrite, AccountEffects)| write.change.messages() + of(after);
         of(&self.effects) + self.writes.iter().map(written).sum::<i64>()
-    }
-}
-
-/// Returns 1 for a message and 0 for other stanzas.
-pub fn messages(kind: StanzaType) -> i64 {
-    match kind {
-        StanzaType::Message(_) => 1,
-        StanzaType::Presence(_) | StanzaType::Iq(_) => 0,
     }
 }
 

@@ -13,8 +13,6 @@ use rookery_stanza::{
 };
 use rookery_storage::message_log::StanzaDedupId;
 
-use super::effect::messages;
-
 /// An event for an account. Inputs are handled strictly in order.
 #[derive(Debug)]
 pub enum AccountInput {
@@ -263,4 +261,12 @@ pub(super) fn is_from_foreign_client(stanza: &Stanza) -> bool {
     let addresses = stanza.from.as_ref().zip(stanza.to.as_ref());
     addresses
         .is_some_and(|(from, to)| from.is_full() && to.is_bare() && from.domain() != to.domain())
+}
+
+/// Returns 1 for a message and 0 for other stanzas.
+pub fn messages(kind: StanzaType) -> i64 {
+    match kind {
+        StanzaType::Message(_) => 1,
+        StanzaType::Presence(_) | StanzaType::Iq(_) => 0,
+    }
 }

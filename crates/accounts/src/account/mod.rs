@@ -3,6 +3,7 @@
 //! [`Account`] does no I/O. [`Account::handle`] turns an input into an [`AccountActionsAndWrites`], in which every action waits
 //! until the writes that it depends on are durable. [`AccountHome`] runs it on the node that owns the account.
 //!
+//! * `session_state`, `store_requests`, `input`, `effect`, `session`: the data that the modules below work on;
 //! * `outbound`: stanzas from the account's clients (RFC 6120 §10.3, RFC 6121 §4.6.3);
 //! * `host`: stanzas to a host from elsewhere (RFC 6120 §10.5.1, §10.5.2);
 //! * `inbound`: stanzas to the account (RFC 6121 §8.5), with `message`, `iq`, `presence`, `probe`;
@@ -48,7 +49,9 @@ mod probe;
 mod registration;
 mod roster;
 mod session;
+mod session_state;
 mod sessions;
+mod store_requests;
 mod subscription;
 #[cfg(test)]
 mod tests;
@@ -65,22 +68,21 @@ use rookery_storage::message_log::{MessageIdAssigner, MessageLogEndSummary};
 
 pub use answers::StoreJobResults;
 pub use appending::DeduplicationIdGenerator;
-pub(crate) use appending::PendingMessageAppend;
 pub(crate) use backlog::PAGE_ROWS;
 pub(crate) use directed::DIRECTED;
 pub(crate) use durable::StoreResult;
 pub(crate) use effect::AccountStoreOperation;
-pub use effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWrite, IqResult, messages,
-};
+pub use effect::{AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWrite, IqResult};
 pub use home::{
     AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, AccountWorkAfterStoreJob,
     FinishedAccountJob, StepsAwaitingStore,
 };
-pub use input::{AccountInput, CrashedSessionPresence, ResourceBind};
+pub use input::{AccountInput, CrashedSessionPresence, ResourceBind, messages};
 pub use inputs::{InputOrigin, InputQueue, QueuedInput};
-pub use owed::{UnconfirmedMessageIds, UnconfirmedMessageSummary};
+pub use owed::UnconfirmedMessageSummary;
 pub use registration::decode_legacy_sessions;
+pub use session_state::UnconfirmedMessageIds;
+pub(crate) use store_requests::PendingMessageAppend;
 
 pub(crate) use log_summary::MessageLogSummary;
 pub use subscription::removal_notice;

@@ -10,13 +10,8 @@ use rookery_stanza::{Condition, Stanza};
 use rookery_storage::message_log::MessageRowHeader;
 
 use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWrite};
+use super::store_requests::OfflineMessagesRequest;
 use super::{Account, AccountContext};
-
-/// A request about offline messages, with the function that answers it from their list.
-pub(crate) struct OfflineMessagesRequest {
-    request: Box<Stanza>,
-    answer: OfflineMessagesCallback,
-}
 
 // === impl AccountActionsAndWrites ===
 

@@ -29,10 +29,6 @@ const MAX_NOTIFIED_ROWS: usize = 200;
 /// those messages from being delivered twice.
 const MAX_UNPERSISTED_ROWS: usize = 1000;
 
-/// Ids of the stored messages that were delivered to a session and not confirmed by its client, in log order.
-#[derive(Debug, Default)]
-pub struct UnconfirmedMessageIds(VecDeque<StoredMessageId>);
-
 /// The state of the account's offline messages: stored, unconfirmed messages that no session has.
 #[derive(Debug, Default)]
 pub(super) struct OfflineMessageState {
@@ -103,52 +99,6 @@ impl UnconfirmedMessageSummary {
             bytes,
             quiet: quiet.collect(),
         }
-    }
-}
-
-// === impl UnconfirmedMessageIds ===
-
-impl UnconfirmedMessageIds {
-    /// Iterates over the ids of the unconfirmed messages, oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = StoredMessageId> {
-        self.0.iter().copied()
-    }
-
-    /// Adds the id of a delivered message, and returns whether the id is new.
-    pub fn add(&mut self, row: StoredMessageId) -> bool {
-        // Fast path: the message is usually newer than all others.
-        if self.0.back().is_none_or(|last| *last < row) {
-            self.0.push_back(row);
-            return true;
-        }
-        let place = self.0.binary_search(&row);
-        if let Err(at) = place {
-            self.0.insert(at, row);
-        }
-        place.is_err()
-    }
-
-    /// Removes the id of a message that the client has confirmed.
-    pub fn remove(&mut self, row: StoredMessageId) {
-        // Fast path: clients usually confirm the oldest message first.
-        if self.0.front() == Some(&row) {
-            self.0.pop_front();
-        } else if let Ok(at) = self.0.binary_search(&row) {
-            self.0.remove(at);
-        }
-    }
-
-    pub(super) fn contains(&self, row: StoredMessageId) -> bool {
-        self.0.binary_search(&row).is_ok()
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Whether any unconfirmed message has the id `row` or an earlier one.
-    pub(super) fn has_any_up_to(&self, row: StoredMessageId) -> bool {
-        self.0.front().is_some_and(|first| *first <= row)
     }
 }
 

@@ -9,10 +9,8 @@ use rookery_extension::{FeatureStateMap, FeatureStateUpdate, SessionView};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{ClientId, Jid, Stanza, StanzaType, StoredMessageId};
 
-use super::attention::ClientActivityState;
-use super::backlog::SessionBacklog;
 use super::effect::{AccountEffect, AccountEffects};
-use super::owed::UnconfirmedMessageIds;
+use super::session_state::{ClientActivityState, SessionBacklog, UnconfirmedMessageIds};
 use crate::labels::{RoutingOutcome, SessionStateLabel};
 
 /// Maximum recipients of one session's directed presence. Presence to further recipients bounces, because the server

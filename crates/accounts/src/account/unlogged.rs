@@ -1,73 +1,12 @@
 //! Queues messages that are not stored, while a session still has older stored messages to receive. This keeps them
 //! from overtaking the stored ones (RFC 6120 §10.1).
 
-use std::collections::VecDeque;
-
 use rookery_delivery::SessionDelivery;
 use rookery_stanza::{MessageType, Stanza, StanzaType, StoredMessageId};
 
 use super::Account;
 use super::effect::AccountEffects;
 use super::session::AccountSession;
-
-/// Maximum unstored messages that may wait until a session has received its older stored messages. Beyond it all are
-/// delivered at once, because out of order is better than lost.
-const MAX_MESSAGES: usize = 1000;
-const MAX_BYTES: usize = 1024 * 1024;
-
-/// Messages that are not in the message log, and wait until a session has received the older stored ones. In order.
-#[derive(Debug, Default)]
-pub(super) struct UnstoredMessageQueue {
-    /// Each queued message, with the id of the next stored message for the session. `None` until one arrives.
-    messages: VecDeque<(Option<StoredMessageId>, Stanza)>,
-    bytes: usize,
-}
-
-// === impl UnstoredMessageQueue ===
-
-impl UnstoredMessageQueue {
-    /// Restores a saved queue.
-    pub(super) fn of(messages: impl Iterator<Item = (Option<StoredMessageId>, Stanza)>) -> Self {
-        let messages: VecDeque<_> = messages.collect();
-        Self {
-            bytes: messages.iter().map(|(_, message)| message.size()).sum(),
-            messages,
-        }
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &(Option<StoredMessageId>, Stanza)> {
-        self.messages.iter()
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
-    }
-
-    fn has_room(&self, message: &Stanza) -> bool {
-        self.messages.len() < MAX_MESSAGES && self.bytes.saturating_add(message.size()) <= MAX_BYTES
-    }
-
-    fn push(&mut self, message: Stanza) {
-        self.bytes += message.size();
-        self.messages.push_back((None, message));
-    }
-
-    /// Records that the stored message `row` follows all messages that are queued now.
-    pub(super) fn precede(&mut self, row: StoredMessageId) {
-        let unmarked = self.messages.iter_mut().rev();
-        let unmarked = unmarked.take_while(|(before, _)| before.is_none());
-        unmarked.for_each(|(before, _)| *before = Some(row));
-    }
-
-    /// Takes the next queued message, if it must be delivered before the stored message `row`.
-    fn next_before(&mut self, row: StoredMessageId) -> Option<Stanza> {
-        let (before, _) = self.messages.front()?;
-        before.filter(|before| *before <= row)?;
-        let (_, message) = self.messages.pop_front()?;
-        self.bytes -= message.size();
-        Some(message)
-    }
-}
 
 // === impl AccountSession ===
 

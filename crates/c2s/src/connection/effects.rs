@@ -50,7 +50,7 @@ impl C2sConnection {
             match effect {
                 StreamEffect::Stanza(stanza) => batch.push_stanza(stanza, stanzas),
                 StreamEffect::Nonza(element) => {
-                    batch.push_other_input(NonzaOrRejectedStanza::Nonza(element))
+                    batch.push_other_input(NonzaOrRejectedStanza::Nonza(element));
                 }
                 StreamEffect::Send(bytes) => self.outgoing.push_raw(bytes),
                 StreamEffect::StanzaFault(fault) => {

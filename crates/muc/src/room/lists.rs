@@ -109,7 +109,7 @@ impl Room {
         for (change, _) in &changes {
             match change {
                 RoleOrAffiliationChange::Role(nick, role) => {
-                    self.may_set_role(from, nick, *role)?
+                    self.may_set_role(from, nick, *role)?;
                 }
                 RoleOrAffiliationChange::Affiliation(account, affiliation, nick) => {
                     self.may_affiliate(&from.bare(), account, *affiliation)?;

@@ -43,7 +43,9 @@ macro_rules! record {
                 prost::Message::encode_to_vec(self)
             }
 
-            fn decode_body(body: &[u8]) -> Result<Self, rookery_storage::record::RecordError> {
+            fn decode_body(
+                body: &[u8],
+            ) -> Result<Self, rookery_storage::record::RecordDecodeError> {
                 Ok(<Self as prost::Message>::decode(body)?)
             }
         }

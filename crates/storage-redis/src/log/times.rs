@@ -92,7 +92,7 @@ impl RedisStore {
             count += some.len();
             match some.last() {
                 Some(last) if !complete => {
-                    range = range.beyond(last.order, ArchivePageDirection::Oldest)
+                    range = range.beyond(last.order, ArchivePageDirection::Oldest);
                 }
                 _ => break,
             }

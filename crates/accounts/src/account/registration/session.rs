@@ -12,10 +12,9 @@ use super::record::{
     AccountSessionRecord, BacklogRecord, FeatureStateRecord, MessageLogIdRecord,
     PendingIqQueryRecord, PresenceRecord, UnstoredMessageRecord,
 };
-use crate::account::backlog::SessionBacklog;
 use crate::account::durable;
 use crate::account::session::AccountSession;
-use crate::account::unlogged::UnstoredMessageQueue;
+use crate::account::session_state::{SessionBacklog, UnstoredMessageQueue};
 
 /// Serialises the state of a session, such as its presence, which the client does not resend when the account moves to
 /// another node. `of_account` is the account's feature state.

@@ -1,0 +1,142 @@
+//! The queues and flags that an account keeps for each of its sessions.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rookery_stanza::{Stanza, StoredMessageId};
+
+/// Maximum unstored messages that may wait until a session has received its older stored messages. Beyond it all are
+/// delivered at once, because out of order is better than lost.
+const MAX_MESSAGES: usize = 1000;
+const MAX_BYTES: usize = 1024 * 1024;
+
+/// The evidence that the user is actively using a client.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ClientActivityState {
+    /// The client has sent `<inactive/>` (XEP-0352) at least once, so it is trusted to report whether it is in use.
+    pub(super) reports_state: bool,
+    /// Until when the user counts as active on the client, in unix milliseconds.
+    pub(super) until: u64,
+}
+
+/// A session's backlog: the messages that it has yet to receive, and how far it has read the account's message log.
+#[derive(Debug, Default)]
+pub(super) struct SessionBacklog {
+    /// The id of the last stored message that was read for the session.
+    pub(super) after: Option<StoredMessageId>,
+    /// The id of the last stored message that was delivered to the session.
+    pub(super) last_delivered: Option<StoredMessageId>,
+    /// Ids of stored messages that wait for this session to catch up. The value is true if another client of the
+    /// account has already confirmed receipt.
+    ///
+    /// They go to no other session, and stay unconfirmed in the message log until this session has them.
+    pub(super) routed_rows: BTreeMap<StoredMessageId, bool>,
+    /// Messages that arrived while the session was behind, and that are not stored in the message log.
+    pub(super) unlogged: UnstoredMessageQueue,
+    /// Whether the session was bound before this node took over the account. If so, it also gets the stored messages
+    /// that the account's previous node routed to its full JID.
+    pub(super) has_registered: bool,
+}
+
+/// Messages that are not in the message log, and wait until a session has received the older stored ones. In order.
+#[derive(Debug, Default)]
+pub(super) struct UnstoredMessageQueue {
+    /// Each queued message, with the id of the next stored message for the session. `None` until one arrives.
+    pub(super) messages: VecDeque<(Option<StoredMessageId>, Stanza)>,
+    pub(super) bytes: usize,
+}
+
+/// Ids of the stored messages that were delivered to a session and not confirmed by its client, in log order.
+#[derive(Debug, Default)]
+pub struct UnconfirmedMessageIds(pub(super) VecDeque<StoredMessageId>);
+
+// === impl UnstoredMessageQueue ===
+
+impl UnstoredMessageQueue {
+    /// Restores a saved queue.
+    pub(super) fn of(messages: impl Iterator<Item = (Option<StoredMessageId>, Stanza)>) -> Self {
+        let messages: VecDeque<_> = messages.collect();
+        Self {
+            bytes: messages.iter().map(|(_, message)| message.size()).sum(),
+            messages,
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(Option<StoredMessageId>, Stanza)> {
+        self.messages.iter()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    pub(super) fn has_room(&self, message: &Stanza) -> bool {
+        self.messages.len() < MAX_MESSAGES && self.bytes.saturating_add(message.size()) <= MAX_BYTES
+    }
+
+    pub(super) fn push(&mut self, message: Stanza) {
+        self.bytes += message.size();
+        self.messages.push_back((None, message));
+    }
+
+    /// Records that the stored message `row` follows all messages that are queued now.
+    pub(super) fn precede(&mut self, row: StoredMessageId) {
+        let unmarked = self.messages.iter_mut().rev();
+        let unmarked = unmarked.take_while(|(before, _)| before.is_none());
+        unmarked.for_each(|(before, _)| *before = Some(row));
+    }
+
+    /// Takes the next queued message, if it must be delivered before the stored message `row`.
+    pub(super) fn next_before(&mut self, row: StoredMessageId) -> Option<Stanza> {
+        let (before, _) = self.messages.front()?;
+        before.filter(|before| *before <= row)?;
+        let (_, message) = self.messages.pop_front()?;
+        self.bytes -= message.size();
+        Some(message)
+    }
+}
+
+// === impl UnconfirmedMessageIds ===
+
+impl UnconfirmedMessageIds {
+    /// Iterates over the ids of the unconfirmed messages, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = StoredMessageId> {
+        self.0.iter().copied()
+    }
+
+    /// Adds the id of a delivered message, and returns whether the id is new.
+    pub fn add(&mut self, row: StoredMessageId) -> bool {
+        // Fast path: the message is usually newer than all others.
+        if self.0.back().is_none_or(|last| *last < row) {
+            self.0.push_back(row);
+            return true;
+        }
+        let place = self.0.binary_search(&row);
+        if let Err(at) = place {
+            self.0.insert(at, row);
+        }
+        place.is_err()
+    }
+
+    /// Removes the id of a message that the client has confirmed.
+    pub fn remove(&mut self, row: StoredMessageId) {
+        // Fast path: clients usually confirm the oldest message first.
+        if self.0.front() == Some(&row) {
+            self.0.pop_front();
+        } else if let Ok(at) = self.0.binary_search(&row) {
+            self.0.remove(at);
+        }
+    }
+
+    pub(super) fn contains(&self, row: StoredMessageId) -> bool {
+        self.0.binary_search(&row).is_ok()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether any unconfirmed message has the id `row` or an earlier one.
+    pub(super) fn has_any_up_to(&self, row: StoredMessageId) -> bool {
+        self.0.front().is_some_and(|first| *first <= row)
+    }
+}

@@ -1,0 +1,39 @@
+//! What an account remembers about a request while the store works on it.
+
+use rookery_archive::MessageHandling;
+use rookery_delivery::SessionId;
+use rookery_extension::OfflineMessagesCallback;
+use rookery_stanza::{Jid, Stanza, StanzaDedupId};
+use rookery_storage::message_log::MessageStoragePurpose;
+
+/// A message to append to the account's message log, with the action to take once it is durable.
+#[derive(Debug)]
+pub(crate) struct PendingMessageAppend {
+    /// The message, before the account's `<stanza-id/>` (XEP-0359) is added to it.
+    pub(super) stanza: Stanza,
+    pub(super) ingress: StanzaDedupId,
+    /// When the server received the message, in unix milliseconds.
+    pub(super) received: u64,
+    /// The other party of the conversation.
+    pub(super) with: Jid,
+    pub(super) purpose: MessageStoragePurpose,
+    pub(super) treatment: MessageHandling,
+    pub(super) next_action: ActionAfterLogAppend,
+}
+
+/// The action to take once an appended message is durable.
+#[derive(Debug)]
+pub(super) enum ActionAfterLogAppend {
+    /// Forward the message, which this session sent, to its recipient.
+    Forward(SessionId),
+    /// Only send carbons: the message was forwarded already.
+    SendCarbons,
+    /// Deliver the message to these sessions.
+    DeliverTo(Vec<SessionId>),
+}
+
+/// A request about offline messages, with the function that answers it from their list.
+pub(crate) struct OfflineMessagesRequest {
+    pub(super) request: Box<Stanza>,
+    pub(super) answer: OfflineMessagesCallback,
+}
