@@ -18,11 +18,11 @@ use crate::order::FeatureAction;
 pub struct ResultMessageStream {
     /// Actions that the home performs before the first result message is sent.
     pub actions: Vec<FeatureAction>,
-    producer: ResultMessageProducer,
+    producer: SendQueryResultsFn,
 }
 
 /// Sends the results and produces the answer.
-type ResultMessageProducer =
+type SendQueryResultsFn =
     Box<dyn FnOnce(Box<dyn ResultMessageSink>) -> BoxFuture<'static, IqResult> + Send>;
 
 /// The payload of the answer, if it has one, or an error.
@@ -60,7 +60,7 @@ impl ResultMessageStream {
             actions: orders,
             producer: answering,
         } = self;
-        let answering: ResultMessageProducer = Box::new(move |asker| {
+        let answering: SendQueryResultsFn = Box::new(move |asker| {
             let answer = AssertUnwindSafe(async move { answering(asker).await });
             let contained = answer.catch_unwind();
             contained

@@ -9,7 +9,7 @@ use crate::members::{MemberId, NodeProcessId};
 use crate::sessions::SessionRef;
 
 #[derive(Clone, PartialEq, Message)]
-struct CommandAnswerMessage {
+struct RoutingCommandResultProto {
     #[prost(oneof = "AnswerKindMessage", tags = "1, 2, 3, 4, 5")]
     kind: Option<AnswerKindMessage>,
 }
@@ -23,19 +23,19 @@ enum AnswerKindMessage {
     #[prost(message, tag = "3")]
     Done(()),
     #[prost(message, tag = "4")]
-    Changed(ChangeOutcomesMessage),
+    Changed(ChangeOutcomesProto),
     #[prost(message, tag = "5")]
-    Refused(CommandRefusalMessage),
+    Refused(CommandRefusalProto),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ChangeOutcomesMessage {
+struct ChangeOutcomesProto {
     #[prost(message, repeated, tag = "1")]
-    outcomes: Vec<ChangeOutcomeMessage>,
+    outcomes: Vec<ChangeOutcomeProto>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct ChangeOutcomeMessage {
+struct ChangeOutcomeProto {
     #[prost(oneof = "OutcomeKindMessage", tags = "1, 2, 3, 4, 5, 6, 7")]
     kind: Option<OutcomeKindMessage>,
 }
@@ -45,9 +45,9 @@ enum OutcomeKindMessage {
     #[prost(message, tag = "1")]
     Done(()),
     #[prost(message, tag = "2")]
-    Pending(SessionRefMessage),
+    Pending(SessionRefProto),
     #[prost(message, tag = "3")]
-    Conflict(SessionRefMessage),
+    Conflict(SessionRefProto),
     #[prost(message, tag = "4")]
     Full(()),
     #[prost(message, tag = "5")]
@@ -55,11 +55,11 @@ enum OutcomeKindMessage {
     #[prost(uint64, tag = "6")]
     Claimed(u64),
     #[prost(message, tag = "7")]
-    Elsewhere(RoomOwnerMessage),
+    Elsewhere(RoomOwnerProto),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct SessionRefMessage {
+struct SessionRefProto {
     #[prost(uint32, tag = "1")]
     run: u32,
     #[prost(uint64, tag = "2")]
@@ -67,7 +67,7 @@ struct SessionRefMessage {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct RoomOwnerMessage {
+struct RoomOwnerProto {
     #[prost(uint32, tag = "1")]
     owner: u32,
     #[prost(uint64, tag = "2")]
@@ -75,7 +75,7 @@ struct RoomOwnerMessage {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct CommandRefusalMessage {
+struct CommandRefusalProto {
     #[prost(enumeration = "CommandRefusalKind", tag = "1")]
     kind: i32,
     #[prost(uint32, tag = "2")]
@@ -106,12 +106,12 @@ impl RoutingCommandResult {
             Self::Admitted(member) => AnswerKindMessage::Admitted(member.0),
             Self::Registered(run) => AnswerKindMessage::Registered(run.0),
             Self::Done => AnswerKindMessage::Done(()),
-            Self::Changed(outcomes) => AnswerKindMessage::Changed(ChangeOutcomesMessage {
-                outcomes: outcomes.iter().map(ChangeOutcomeMessage::from).collect(),
+            Self::Changed(outcomes) => AnswerKindMessage::Changed(ChangeOutcomesProto {
+                outcomes: outcomes.iter().map(ChangeOutcomeProto::from).collect(),
             }),
             Self::Refused(refusal) => AnswerKindMessage::Refused((*refusal).into()),
         };
-        CommandAnswerMessage { kind: Some(kind) }.encode_to_vec()
+        RoutingCommandResultProto { kind: Some(kind) }.encode_to_vec()
     }
 
     /// Decodes the leader's answer to a command.
@@ -121,11 +121,14 @@ impl RoutingCommandResult {
     pub fn decode(bytes: &[u8]) -> Result<Self, CommandDecodeError> {
         let unknown = CommandDecodeError::Field("unknown kind of answer");
         Ok(
-            match CommandAnswerMessage::decode(bytes)?.kind.ok_or(unknown)? {
+            match RoutingCommandResultProto::decode(bytes)?
+                .kind
+                .ok_or(unknown)?
+            {
                 AnswerKindMessage::Admitted(member) => Self::Admitted(MemberId(member)),
                 AnswerKindMessage::Registered(run) => Self::Registered(NodeProcessId(run)),
                 AnswerKindMessage::Done(()) => Self::Done,
-                AnswerKindMessage::Changed(ChangeOutcomesMessage { outcomes }) => {
+                AnswerKindMessage::Changed(ChangeOutcomesProto { outcomes }) => {
                     let outcomes = outcomes.into_iter().map(RouteChangeOutcome::try_from);
                     Self::Changed(outcomes.collect::<Result<_, _>>()?)
                 }
@@ -135,9 +138,9 @@ impl RoutingCommandResult {
     }
 }
 
-impl From<&RouteChangeOutcome> for ChangeOutcomeMessage {
+impl From<&RouteChangeOutcome> for ChangeOutcomeProto {
     fn from(outcome: &RouteChangeOutcome) -> Self {
-        let place = |place: &SessionRef| SessionRefMessage {
+        let place = |place: &SessionRef| SessionRefProto {
             run: place.run.0,
             session: place.session.0,
         };
@@ -149,7 +152,7 @@ impl From<&RouteChangeOutcome> for ChangeOutcomeMessage {
             RouteChangeOutcome::Unknown => OutcomeKindMessage::Unknown(()),
             RouteChangeOutcome::Claimed { epoch } => OutcomeKindMessage::Claimed(*epoch),
             RouteChangeOutcome::Elsewhere { owner, epoch } => {
-                OutcomeKindMessage::Elsewhere(RoomOwnerMessage {
+                OutcomeKindMessage::Elsewhere(RoomOwnerProto {
                     owner: owner.0,
                     epoch: *epoch,
                 })
@@ -159,11 +162,11 @@ impl From<&RouteChangeOutcome> for ChangeOutcomeMessage {
     }
 }
 
-impl TryFrom<ChangeOutcomeMessage> for RouteChangeOutcome {
+impl TryFrom<ChangeOutcomeProto> for RouteChangeOutcome {
     type Error = CommandDecodeError;
 
-    fn try_from(message: ChangeOutcomeMessage) -> Result<Self, CommandDecodeError> {
-        let place = |place: SessionRefMessage| SessionRef {
+    fn try_from(message: ChangeOutcomeProto) -> Result<Self, CommandDecodeError> {
+        let place = |place: SessionRefProto| SessionRef {
             run: NodeProcessId(place.run),
             session: SessionId(place.session),
         };
@@ -175,7 +178,7 @@ impl TryFrom<ChangeOutcomeMessage> for RouteChangeOutcome {
             OutcomeKindMessage::Full(()) => Self::Full,
             OutcomeKindMessage::Unknown(()) => Self::Unknown,
             OutcomeKindMessage::Claimed(epoch) => Self::Claimed { epoch },
-            OutcomeKindMessage::Elsewhere(RoomOwnerMessage { owner, epoch }) => Self::Elsewhere {
+            OutcomeKindMessage::Elsewhere(RoomOwnerProto { owner, epoch }) => Self::Elsewhere {
                 owner: NodeProcessId(owner),
                 epoch,
             },
@@ -183,7 +186,7 @@ impl TryFrom<ChangeOutcomeMessage> for RouteChangeOutcome {
     }
 }
 
-impl From<RoutingCommandRefusal> for CommandRefusalMessage {
+impl From<RoutingCommandRefusal> for CommandRefusalProto {
     fn from(refusal: RoutingCommandRefusal) -> Self {
         let (kind, (active, min, max)) = match refusal {
             RoutingCommandRefusal::NoMember => (CommandRefusalKind::NoMember, Default::default()),
@@ -204,11 +207,11 @@ impl From<RoutingCommandRefusal> for CommandRefusalMessage {
     }
 }
 
-impl TryFrom<CommandRefusalMessage> for RoutingCommandRefusal {
+impl TryFrom<CommandRefusalProto> for RoutingCommandRefusal {
     type Error = CommandDecodeError;
 
-    fn try_from(message: CommandRefusalMessage) -> Result<Self, CommandDecodeError> {
-        let CommandRefusalMessage {
+    fn try_from(message: CommandRefusalProto) -> Result<Self, CommandDecodeError> {
+        let CommandRefusalProto {
             active, min, max, ..
         } = message;
         match message.kind() {

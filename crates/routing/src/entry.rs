@@ -30,7 +30,7 @@ pub enum CommandDecodeError {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct LogEntryMessage {
+struct LogEntryProto {
     #[prost(uint32, tag = "1")]
     version: u32,
     #[prost(oneof = "CommandMessage", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
@@ -40,9 +40,9 @@ struct LogEntryMessage {
 #[derive(Clone, PartialEq, Oneof)]
 enum CommandMessage {
     #[prost(message, tag = "2")]
-    Admit(NodeCommandMessage),
+    Admit(NodeCommandProto),
     #[prost(message, tag = "3")]
-    Register(NodeCommandMessage),
+    Register(NodeCommandProto),
     #[prost(uint64, tag = "4")]
     Serve(u64),
     #[prost(uint64, tag = "5")]
@@ -54,13 +54,13 @@ enum CommandMessage {
     #[prost(uint32, tag = "8")]
     Finalize(u32),
     #[prost(message, tag = "9")]
-    Batch(ChangeBatchMessage),
+    Batch(ChangeBatchProto),
     #[prost(message, tag = "10")]
-    Found(NodeCommandMessage),
+    Found(NodeCommandProto),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct NodeCommandMessage {
+struct NodeCommandProto {
     #[prost(uint64, tag = "1")]
     member: u64,
     #[prost(fixed64, tag = "2")]
@@ -74,15 +74,15 @@ struct NodeCommandMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ChangeBatchMessage {
+struct ChangeBatchProto {
     #[prost(uint32, tag = "1")]
     by: u32,
     #[prost(message, repeated, tag = "2")]
-    changes: Vec<RouteChangeMessage>,
+    changes: Vec<RouteChangeProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RouteChangeMessage {
+struct RouteChangeProto {
     #[prost(oneof = "ChangeKindMessage", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     kind: Option<ChangeKindMessage>,
 }
@@ -91,30 +91,30 @@ struct RouteChangeMessage {
 enum ChangeKindMessage {
     /// A bind that displaces another session holding the resource.
     #[prost(message, tag = "1")]
-    Bind(SessionChangeMessage),
+    Bind(SessionChangeProto),
     /// A bind that fails if another session holds the resource.
     #[prost(message, tag = "2")]
-    BindOrYield(SessionChangeMessage),
+    BindOrYield(SessionChangeProto),
     #[prost(message, tag = "3")]
-    Unbind(SessionChangeMessage),
+    Unbind(SessionChangeProto),
     #[prost(message, tag = "4")]
-    Presence(SessionChangeMessage),
+    Presence(SessionChangeProto),
     #[prost(message, tag = "5")]
-    Entrust(SessionChangeMessage),
+    Entrust(SessionChangeProto),
     #[prost(string, tag = "6")]
     ClaimRoom(String),
     #[prost(message, tag = "7")]
-    SetStandby(RoomChangeMessage),
+    SetStandby(RoomChangeProto),
     #[prost(message, tag = "8")]
-    ReleaseRoom(RoomChangeMessage),
+    ReleaseRoom(RoomChangeProto),
     #[prost(message, tag = "9")]
-    Attach(ComponentChangeMessage),
+    Attach(ComponentChangeProto),
     #[prost(message, tag = "10")]
-    Detach(ComponentChangeMessage),
+    Detach(ComponentChangeProto),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SessionChangeMessage {
+struct SessionChangeProto {
     #[prost(string, tag = "1")]
     account: String,
     #[prost(string, tag = "2")]
@@ -128,7 +128,7 @@ struct SessionChangeMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RoomChangeMessage {
+struct RoomChangeProto {
     #[prost(string, tag = "1")]
     room: String,
     #[prost(uint64, tag = "2")]
@@ -138,7 +138,7 @@ struct RoomChangeMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ComponentChangeMessage {
+struct ComponentChangeProto {
     #[prost(string, tag = "1")]
     domain: String,
     #[prost(uint64, tag = "2")]
@@ -152,7 +152,7 @@ impl RoutingCommand {
     pub fn encode(&self) -> Vec<u8> {
         let command = Some(self.into());
         let version = VERSION;
-        LogEntryMessage { version, command }.encode_to_vec()
+        LogEntryProto { version, command }.encode_to_vec()
     }
 
     /// Decodes the command in a Raft log entry.
@@ -160,7 +160,7 @@ impl RoutingCommand {
     /// # Errors
     /// When the entry is damaged, or has parts that this version does not know.
     pub fn decode(bytes: &[u8]) -> Result<Self, CommandDecodeError> {
-        let LogEntryMessage { version, command } = LogEntryMessage::decode(bytes)?;
+        let LogEntryProto { version, command } = LogEntryProto::decode(bytes)?;
         if version > VERSION {
             return Err(CommandDecodeError::Newer(version));
         }
@@ -177,26 +177,26 @@ impl From<&RoutingCommand> for CommandMessage {
                 admission,
                 address,
                 versions,
-            } => Self::Found(NodeCommandMessage::of(0, *admission, address, *versions)),
+            } => Self::Found(NodeCommandProto::of(0, *admission, address, *versions)),
             RoutingCommand::Admit {
                 admission,
                 address,
                 versions,
-            } => Self::Admit(NodeCommandMessage::of(0, *admission, address, *versions)),
+            } => Self::Admit(NodeCommandProto::of(0, *admission, address, *versions)),
             RoutingCommand::Register {
                 member,
                 nonce,
                 address,
                 versions,
-            } => Self::Register(NodeCommandMessage::of(member.0, *nonce, address, *versions)),
+            } => Self::Register(NodeCommandProto::of(member.0, *nonce, address, *versions)),
             RoutingCommand::Serve(member) => Self::Serve(member.0),
             RoutingCommand::Drain(member) => Self::Drain(member.0),
             RoutingCommand::Down(run) => Self::Down(run.0),
             RoutingCommand::Remove(member) => Self::Remove(member.0),
             RoutingCommand::Finalize(version) => Self::Finalize(*version),
-            RoutingCommand::Batch { by, changes } => Self::Batch(ChangeBatchMessage {
+            RoutingCommand::Batch { by, changes } => Self::Batch(ChangeBatchProto {
                 by: by.0,
-                changes: changes.iter().map(RouteChangeMessage::from).collect(),
+                changes: changes.iter().map(RouteChangeProto::from).collect(),
             }),
         }
     }
@@ -228,7 +228,7 @@ impl TryFrom<CommandMessage> for RoutingCommand {
             CommandMessage::Down(run) => Self::Down(NodeProcessId(run)),
             CommandMessage::Remove(member) => Self::Remove(MemberId(member)),
             CommandMessage::Finalize(version) => Self::Finalize(version),
-            CommandMessage::Batch(ChangeBatchMessage { by, changes }) => Self::Batch {
+            CommandMessage::Batch(ChangeBatchProto { by, changes }) => Self::Batch {
                 by: NodeProcessId(by),
                 changes: changes
                     .into_iter()
@@ -239,7 +239,7 @@ impl TryFrom<CommandMessage> for RoutingCommand {
     }
 }
 
-impl NodeCommandMessage {
+impl NodeCommandProto {
     fn of(member: u64, nonce: u64, address: &Arc<str>, versions: ProtocolVersionRange) -> Self {
         Self {
             member,
@@ -258,7 +258,7 @@ impl NodeCommandMessage {
 
 // === impl From ===
 
-impl From<&RouteChange> for RouteChangeMessage {
+impl From<&RouteChange> for RouteChangeProto {
     fn from(change: &RouteChange) -> Self {
         let kind = match change {
             RouteChange::Bind(named, OnResourceConflict::Displace) => {
@@ -269,13 +269,13 @@ impl From<&RouteChange> for RouteChangeMessage {
             }
             RouteChange::Unbind(named) => ChangeKindMessage::Unbind(named.into()),
             RouteChange::Presence(named, priority) => {
-                ChangeKindMessage::Presence(SessionChangeMessage {
+                ChangeKindMessage::Presence(SessionChangeProto {
                     priority: priority.map(i32::from),
                     ..named.into()
                 })
             }
             RouteChange::MoveSession(named, custodian) => {
-                ChangeKindMessage::Entrust(SessionChangeMessage {
+                ChangeKindMessage::Entrust(SessionChangeProto {
                     custodian: custodian.0,
                     ..named.into()
                 })
@@ -284,26 +284,26 @@ impl From<&RouteChange> for RouteChangeMessage {
                 ChangeKindMessage::ClaimRoom(room.as_str().to_owned())
             }
             RouteChange::SetStandby { room, standby } => {
-                ChangeKindMessage::SetStandby(RoomChangeMessage::of(room, 0, *standby))
+                ChangeKindMessage::SetStandby(RoomChangeProto::of(room, 0, *standby))
             }
             RouteChange::ReleaseRoom { room, epoch, to } => {
-                ChangeKindMessage::ReleaseRoom(RoomChangeMessage::of(room, *epoch, *to))
+                ChangeKindMessage::ReleaseRoom(RoomChangeProto::of(room, *epoch, *to))
             }
             RouteChange::Attach { domain, stream } => {
-                ChangeKindMessage::Attach(ComponentChangeMessage::of(domain, *stream))
+                ChangeKindMessage::Attach(ComponentChangeProto::of(domain, *stream))
             }
             RouteChange::Detach { domain, stream } => {
-                ChangeKindMessage::Detach(ComponentChangeMessage::of(domain, *stream))
+                ChangeKindMessage::Detach(ComponentChangeProto::of(domain, *stream))
             }
         };
         Self { kind: Some(kind) }
     }
 }
 
-impl TryFrom<RouteChangeMessage> for RouteChange {
+impl TryFrom<RouteChangeProto> for RouteChange {
     type Error = CommandDecodeError;
 
-    fn try_from(message: RouteChangeMessage) -> Result<Self, CommandDecodeError> {
+    fn try_from(message: RouteChangeProto) -> Result<Self, CommandDecodeError> {
         let kind = message
             .kind
             .ok_or(CommandDecodeError::Field("unknown kind of change"))?;
@@ -327,24 +327,22 @@ impl TryFrom<RouteChangeMessage> for RouteChange {
             ChangeKindMessage::ClaimRoom(room) => Self::ClaimRoom {
                 room: address(&room)?,
             },
-            ChangeKindMessage::SetStandby(RoomChangeMessage { room, run, .. }) => {
-                Self::SetStandby {
-                    room: address(&room)?,
-                    standby: run.map(NodeProcessId),
-                }
-            }
-            ChangeKindMessage::ReleaseRoom(RoomChangeMessage { room, epoch, run }) => {
+            ChangeKindMessage::SetStandby(RoomChangeProto { room, run, .. }) => Self::SetStandby {
+                room: address(&room)?,
+                standby: run.map(NodeProcessId),
+            },
+            ChangeKindMessage::ReleaseRoom(RoomChangeProto { room, epoch, run }) => {
                 Self::ReleaseRoom {
                     room: address(&room)?,
                     epoch,
                     to: run.map(NodeProcessId),
                 }
             }
-            ChangeKindMessage::Attach(ComponentChangeMessage { domain, stream }) => Self::Attach {
+            ChangeKindMessage::Attach(ComponentChangeProto { domain, stream }) => Self::Attach {
                 domain: domain.into(),
                 stream: SessionId(stream),
             },
-            ChangeKindMessage::Detach(ComponentChangeMessage { domain, stream }) => Self::Detach {
+            ChangeKindMessage::Detach(ComponentChangeProto { domain, stream }) => Self::Detach {
                 domain: domain.into(),
                 stream: SessionId(stream),
             },
@@ -352,7 +350,7 @@ impl TryFrom<RouteChangeMessage> for RouteChange {
     }
 }
 
-impl From<&RoutedSessionKey> for SessionChangeMessage {
+impl From<&RoutedSessionKey> for SessionChangeProto {
     fn from(named: &RoutedSessionKey) -> Self {
         Self {
             account: named.account.as_str().to_owned(),
@@ -364,10 +362,10 @@ impl From<&RoutedSessionKey> for SessionChangeMessage {
     }
 }
 
-impl TryFrom<SessionChangeMessage> for RoutedSessionKey {
+impl TryFrom<SessionChangeProto> for RoutedSessionKey {
     type Error = CommandDecodeError;
 
-    fn try_from(message: SessionChangeMessage) -> Result<Self, CommandDecodeError> {
+    fn try_from(message: SessionChangeProto) -> Result<Self, CommandDecodeError> {
         Ok(Self {
             account: address(&message.account)?,
             resource: message.resource.into(),
@@ -376,7 +374,7 @@ impl TryFrom<SessionChangeMessage> for RoutedSessionKey {
     }
 }
 
-impl RoomChangeMessage {
+impl RoomChangeProto {
     fn of(room: &BareJid, epoch: u64, run: Option<NodeProcessId>) -> Self {
         Self {
             room: room.as_str().to_owned(),
@@ -386,7 +384,7 @@ impl RoomChangeMessage {
     }
 }
 
-impl ComponentChangeMessage {
+impl ComponentChangeProto {
     fn of(domain: &str, stream: SessionId) -> Self {
         Self {
             domain: domain.to_owned(),

@@ -44,7 +44,7 @@ pub(crate) enum BackupCommand {
         /// The backup file
         file: PathBuf,
     },
-    /// Restore accounts. The server must be stopped; a full restore needs an empty store
+    /// Restore accounts. A full restore needs an empty store. Stop the server first, except for a partial restore into Redis
     Restore {
         /// The backup file
         file: PathBuf,

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::wrap_future;
-use actix::{
-    Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle,
-};
+use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle};
 use futures_util::FutureExt;
 use rookery_delivery::{InputSource, ServiceStanza, UnreachableReason};
 use rookery_stanza::BareJid;
 use rookery_storage::{FencedEntityWriter, StoreError, WriteFencingToken};
 
+use super::input::{DeliverStanza, NodesChanged, RoomOrPubsubActorInput};
 use super::{
     LoadedRoomOrPubsub, RoomOrPubsubActors, RoomOrPubsubCloseProgress, RoomOrPubsubMachine,
     RoomOrPubsubOutput, RoomOrPubsubUsage,
@@ -34,20 +33,6 @@ const MAX_DEFERRED: usize = 10_000;
 
 /// How long a stanza that waits for a failing store keeps counting against its sender's flow-control limit.
 const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
-
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(super) struct DeliverStanza(pub(super) ServiceStanza);
-
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(super) struct NodesChanged;
-
-enum RoomOrPubsubActorInput<V> {
-    Stanza(ServiceStanza),
-    Event(V),
-    NodesChanged,
-}
 
 /// A step, with the stanza that caused it.
 type StepWithInputStanza<E> = (<E as RoomOrPubsubMachine>::Step, Option<ServiceStanza>);

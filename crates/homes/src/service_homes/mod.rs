@@ -2,6 +2,7 @@
 
 mod actor;
 mod entity;
+mod input;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,11 +23,12 @@ use rookery_stanza::BareJid;
 use rookery_storage::EntityStorage;
 use tokio::time::sleep;
 
-use actor::{DeliverStanza, NodesChanged, RoomOrPubsubActor};
+use actor::RoomOrPubsubActor;
 pub use entity::{
     LoadedRoomOrPubsub, RoomOrPubsubCloseProgress, RoomOrPubsubMachine, RoomOrPubsubOutput,
     RoomOrPubsubUsage, StoreFuture,
 };
+use input::{DeliverStanza, NodesChanged};
 
 /// How often a stopping node checks whether its homes have closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

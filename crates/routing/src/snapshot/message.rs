@@ -20,35 +20,35 @@ pub(super) struct TableSnapshotHeader {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SnapshotFrameMessage {
+pub(super) struct SnapshotFrameProto {
     #[prost(message, optional, tag = "1")]
-    pub(super) header: Option<SnapshotHeaderMessage>,
+    pub(super) header: Option<SnapshotHeaderProto>,
     #[prost(string, repeated, tag = "2")]
     pub(super) domains: Vec<String>,
     #[prost(message, repeated, tag = "3")]
-    pub(super) accounts: Vec<SnapshotAccountMessage>,
+    pub(super) accounts: Vec<SnapshotAccountProto>,
     #[prost(message, repeated, tag = "4")]
-    pub(super) rooms: Vec<SnapshotRoomMessage>,
+    pub(super) rooms: Vec<SnapshotRoomProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SnapshotHeaderMessage {
+pub(super) struct SnapshotHeaderProto {
     #[prost(uint32, tag = "1")]
     pub(super) version: u32,
     #[prost(uint64, tag = "2")]
     pub(super) applied: u64,
     #[prost(message, repeated, tag = "3")]
-    pub(super) members: Vec<SnapshotMemberMessage>,
+    pub(super) members: Vec<SnapshotMemberProto>,
     #[prost(uint32, tag = "4")]
     pub(super) last_run: u32,
     #[prost(uint32, tag = "5")]
     pub(super) active_version: u32,
     #[prost(message, repeated, tag = "6")]
-    pub(super) components: Vec<SnapshotComponentMessage>,
+    pub(super) components: Vec<SnapshotComponentProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SnapshotMemberMessage {
+pub(super) struct SnapshotMemberProto {
     #[prost(uint64, tag = "1")]
     pub(super) id: u64,
     #[prost(fixed64, tag = "2")]
@@ -77,7 +77,7 @@ pub(super) enum MemberStateMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SnapshotComponentMessage {
+pub(super) struct SnapshotComponentProto {
     #[prost(string, tag = "1")]
     pub(super) domain: String,
     #[prost(uint32, tag = "2")]
@@ -87,7 +87,7 @@ pub(super) struct SnapshotComponentMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SnapshotAccountMessage {
+pub(super) struct SnapshotAccountProto {
     /// The account's domain, as an index into the list of domains in the same snapshot frame.
     #[prost(uint32, tag = "1")]
     pub(super) domain: u32,
@@ -95,11 +95,11 @@ pub(super) struct SnapshotAccountMessage {
     #[prost(string, tag = "2")]
     pub(super) local: String,
     #[prost(message, repeated, tag = "3")]
-    pub(super) routes: Vec<SnapshotRouteMessage>,
+    pub(super) routes: Vec<SnapshotRouteProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SnapshotRouteMessage {
+pub(super) struct SnapshotRouteProto {
     #[prost(string, tag = "1")]
     pub(super) resource: String,
     #[prost(uint32, tag = "2")]
@@ -113,7 +113,7 @@ pub(super) struct SnapshotRouteMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SnapshotRoomMessage {
+pub(super) struct SnapshotRoomProto {
     #[prost(string, tag = "1")]
     pub(super) room: String,
     #[prost(uint32, tag = "2")]
@@ -124,10 +124,10 @@ pub(super) struct SnapshotRoomMessage {
     pub(super) epoch: u64,
 }
 
-impl TryFrom<SnapshotRouteMessage> for SessionRoute {
+impl TryFrom<SnapshotRouteProto> for SessionRoute {
     type Error = SnapshotDecodeError;
 
-    fn try_from(message: SnapshotRouteMessage) -> Result<Self, SnapshotDecodeError> {
+    fn try_from(message: SnapshotRouteProto) -> Result<Self, SnapshotDecodeError> {
         let priority = message.priority.map(i8::try_from).transpose();
         Ok(Self {
             resource: message.resource.into(),
@@ -141,7 +141,7 @@ impl TryFrom<SnapshotRouteMessage> for SessionRoute {
     }
 }
 
-impl SnapshotRoomMessage {
+impl SnapshotRoomProto {
     pub(super) fn of(name: &str, room: RoomOwnership) -> Self {
         Self {
             room: name.to_owned(),
@@ -152,7 +152,7 @@ impl SnapshotRoomMessage {
     }
 }
 
-impl SnapshotMemberMessage {
+impl SnapshotMemberProto {
     pub(super) fn of(id: MemberId, member: &ClusterMember) -> Self {
         let standing = match member.state {
             MemberState::Joining => MemberStateMessage::Joining,
@@ -172,10 +172,10 @@ impl SnapshotMemberMessage {
     }
 }
 
-impl TryFrom<SnapshotHeaderMessage> for TableSnapshotHeader {
+impl TryFrom<SnapshotHeaderProto> for TableSnapshotHeader {
     type Error = SnapshotDecodeError;
 
-    fn try_from(message: SnapshotHeaderMessage) -> Result<Self, SnapshotDecodeError> {
+    fn try_from(message: SnapshotHeaderProto) -> Result<Self, SnapshotDecodeError> {
         if message.version > VERSION {
             return Err(SnapshotDecodeError::Newer(message.version));
         }
@@ -206,7 +206,7 @@ impl TryFrom<SnapshotHeaderMessage> for TableSnapshotHeader {
             members.all.insert(id, member);
         }
         let mut components = ComponentRoutes::new();
-        for SnapshotComponentMessage {
+        for SnapshotComponentProto {
             domain,
             run,
             stream,

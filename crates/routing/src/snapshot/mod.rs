@@ -16,8 +16,8 @@ use crate::members::{ClusterMembers, NodeProcessId};
 use crate::sessions::{DomainNames, SessionRef, SessionRoute, SessionTable, SessionTablePartition};
 use crate::table::ClusterRoutingTable;
 use message::{
-    SnapshotAccountMessage, SnapshotComponentMessage, SnapshotFrameMessage, SnapshotHeaderMessage,
-    SnapshotMemberMessage, SnapshotRoomMessage, SnapshotRouteMessage, TableSnapshotHeader,
+    SnapshotAccountProto, SnapshotComponentProto, SnapshotFrameProto, SnapshotHeaderProto,
+    SnapshotMemberProto, SnapshotRoomProto, SnapshotRouteProto, TableSnapshotHeader,
 };
 
 /// The version of snapshots that this node writes, and the newest that it reads.
@@ -103,12 +103,12 @@ impl RoutingTableSnapshot {
 
     /// Encodes the snapshot as frames, which must be decoded in this order.
     pub fn frames(&self) -> impl Iterator<Item = Vec<u8>> {
-        let header = SnapshotFrameMessage {
+        let header = SnapshotFrameProto {
             header: Some(self.header()),
-            ..SnapshotFrameMessage::default()
+            ..SnapshotFrameProto::default()
         };
         let accounts = self.shards.iter().filter(|shard| shard.len() > 0);
-        let accounts = accounts.map(|shard| SnapshotFrameMessage {
+        let accounts = accounts.map(|shard| SnapshotFrameProto {
             domains: self.domains.iter().map(ToString::to_string).collect(),
             accounts: shard
                 .iter()
@@ -117,16 +117,16 @@ impl RoutingTableSnapshot {
                     self.account(domain, local, routes)
                 })
                 .collect(),
-            ..SnapshotFrameMessage::default()
+            ..SnapshotFrameProto::default()
         });
         let rooms = self.rooms.iter().filter(|part| !part.is_empty());
-        let rooms = rooms.map(|part| SnapshotFrameMessage {
+        let rooms = rooms.map(|part| SnapshotFrameProto {
             rooms: part
                 .iter()
                 .filter(|(_, room)| self.members.is_alive(room.owner))
-                .map(|(name, room)| SnapshotRoomMessage::of(name, *room))
+                .map(|(name, room)| SnapshotRoomProto::of(name, *room))
                 .collect(),
-            ..SnapshotFrameMessage::default()
+            ..SnapshotFrameProto::default()
         });
         std::iter::once(header)
             .chain(accounts)
@@ -134,15 +134,15 @@ impl RoutingTableSnapshot {
             .map(|frame| frame.encode_to_vec())
     }
 
-    fn header(&self) -> SnapshotHeaderMessage {
+    fn header(&self) -> SnapshotHeaderProto {
         let members = &self.members;
         let alive = |place: &&SessionRef| members.is_alive(place.run);
-        SnapshotHeaderMessage {
+        SnapshotHeaderProto {
             version: VERSION,
             applied: self.applied,
             members: members
                 .iter()
-                .map(|(id, member)| SnapshotMemberMessage::of(id, member))
+                .map(|(id, member)| SnapshotMemberProto::of(id, member))
                 .collect(),
             last_run: members.last_run_id,
             active_version: members.version,
@@ -150,7 +150,7 @@ impl RoutingTableSnapshot {
                 .components
                 .iter()
                 .flat_map(|(domain, places)| {
-                    let of = |place: &SessionRef| SnapshotComponentMessage {
+                    let of = |place: &SessionRef| SnapshotComponentProto {
                         domain: domain.to_string(),
                         run: place.run.0,
                         stream: place.session.0,
@@ -166,10 +166,10 @@ impl RoutingTableSnapshot {
         domain: u32,
         local: &str,
         routes: impl Iterator<Item = SessionRoute>,
-    ) -> Option<SnapshotAccountMessage> {
+    ) -> Option<SnapshotAccountProto> {
         let routes: Vec<_> = routes
             .filter(|route| self.members.is_alive(route.hosting_run()))
-            .map(|route| SnapshotRouteMessage {
+            .map(|route| SnapshotRouteProto {
                 resource: route.resource.into(),
                 run: route.session_ref.run.0,
                 session: route.session_ref.session.0,
@@ -178,7 +178,7 @@ impl RoutingTableSnapshot {
             })
             .collect();
         let local = local.to_owned();
-        (!routes.is_empty()).then_some(SnapshotAccountMessage {
+        (!routes.is_empty()).then_some(SnapshotAccountProto {
             domain,
             local,
             routes,
@@ -209,7 +209,7 @@ impl SnapshotDecoder {
     /// # Errors
     /// When the frame is invalid, of a newer version, or out of order.
     pub fn frame(&mut self, bytes: &[u8]) -> Result<(), SnapshotDecodeError> {
-        let frame = SnapshotFrameMessage::decode(bytes)?;
+        let frame = SnapshotFrameProto::decode(bytes)?;
         match (&self.header, frame.header) {
             (None, Some(header)) => self.header = Some(header.try_into()?),
             (Some(_), None) => {}

@@ -22,7 +22,7 @@ pub(crate) enum RaftLogRecord {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RaftLogRecordMessage {
+struct RaftLogRecordProto {
     #[prost(oneof = "RecordKindMessage", tags = "1, 2, 3, 4, 5")]
     kind: Option<RecordKindMessage>,
 }
@@ -59,7 +59,7 @@ impl RaftLogRecord {
             Self::Purged(id) => RecordKindMessage::Purged(message::log_id(id)),
             Self::Committed(id) => RecordKindMessage::Committed(message::log_id(id)),
         };
-        let body = RaftLogRecordMessage { kind: Some(kind) }.encode_to_vec();
+        let body = RaftLogRecordProto { kind: Some(kind) }.encode_to_vec();
         bytes.put_u32_le(u32::try_from(body.len()).unwrap_or(u32::MAX));
         bytes.put_u32_le(crc32fast::hash(&body));
         bytes.extend(body);
@@ -80,7 +80,7 @@ impl RaftLogRecord {
         if crc32fast::hash(&body) != checksum {
             return None;
         }
-        let record = match RaftLogRecordMessage::decode(body).ok()?.kind? {
+        let record = match RaftLogRecordProto::decode(body).ok()?.kind? {
             RecordKindMessage::Vote(vote) => Self::Vote(message::read_vote(Some(vote)).ok()?),
             RecordKindMessage::Entry(entry) => Self::Entry(message::read_entry(entry).ok()?),
             RecordKindMessage::Truncated(from) => Self::Truncated(from),

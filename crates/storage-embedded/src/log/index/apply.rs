@@ -31,7 +31,7 @@ pub(crate) struct JournalChange {
 /// Applies message log changes to the index.
 #[derive(Debug, Default)]
 pub(crate) struct IndexUpdater {
-    accounts: HashMap<String, CachedIndexAccount>,
+    accounts: HashMap<String, CachedAccountRow>,
     /// Whether the index is being rebuilt from scratch. Progress is not saved until the end, so an interrupted rebuild
     /// starts over.
     pub(crate) rebuilding: bool,
@@ -53,7 +53,7 @@ pub(crate) struct IndexThrottle {
 
 /// Cached columns of an account's index row.
 #[derive(Clone, Copy, Debug)]
-struct CachedIndexAccount {
+struct CachedAccountRow {
     number: i64,
     lead: i64,
 }
@@ -124,7 +124,7 @@ impl IndexUpdater {
                 }
                 MessageLogEvent::Filler(_) => {}
                 MessageLogEvent::Erased(erased) => {
-                    let Some(CachedIndexAccount { number, .. }) =
+                    let Some(CachedAccountRow { number, .. }) =
                         self.find_account(&transaction, &erased.account)?
                     else {
                         continue;
@@ -216,7 +216,7 @@ impl IndexUpdater {
         batch: &mut IndexRowChangeBatch,
         confirmed: &MessagesDeliveredEvent,
     ) -> rusqlite::Result<()> {
-        let Some(CachedIndexAccount { number, .. }) =
+        let Some(CachedAccountRow { number, .. }) =
             self.find_account(connection, &confirmed.account)?
         else {
             return Ok(());
@@ -235,13 +235,13 @@ impl IndexUpdater {
         &mut self,
         connection: &Connection,
         name: &str,
-    ) -> rusqlite::Result<CachedIndexAccount> {
+    ) -> rusqlite::Result<CachedAccountRow> {
         if let Some(account) = self.find_account(connection, name)? {
             return Ok(account);
         }
         let sql = "INSERT INTO accounts (host, local) VALUES (?1, ?2)";
         let number = connection.prepare_cached(sql)?.insert(split_jid(name))?;
-        let account = CachedIndexAccount { number, lead: 0 };
+        let account = CachedAccountRow { number, lead: 0 };
         self.accounts.insert(name.to_owned(), account);
         Ok(account)
     }
@@ -251,14 +251,14 @@ impl IndexUpdater {
         &mut self,
         connection: &Connection,
         name: &str,
-    ) -> rusqlite::Result<Option<CachedIndexAccount>> {
+    ) -> rusqlite::Result<Option<CachedAccountRow>> {
         if let Some(account) = self.accounts.get(name) {
             return Ok(Some(*account));
         }
         let sql = "SELECT number, lead FROM accounts WHERE host = ?1 AND local = ?2";
         let mut select = connection.prepare_cached(sql)?;
         let account = |row: &rusqlite::Row<'_>| {
-            Ok(CachedIndexAccount {
+            Ok(CachedAccountRow {
                 number: row.get(0)?,
                 lead: row.get(1)?,
             })
