@@ -21,7 +21,7 @@ pub struct ResultMessageStream {
     producer: SendQueryResultsFn,
 }
 
-/// Sends the results and produces the answer.
+/// Sends a query's result messages, then returns the IQ reply.
 type SendQueryResultsFn =
     Box<dyn FnOnce(Box<dyn ResultMessageSink>) -> BoxFuture<'static, IqResult> + Send>;
 

@@ -159,7 +159,7 @@ fn needs_rerouting(delivery: &SessionDelivery) -> bool {
 // === impl DetachedSessionEndReason ===
 
 impl DetachedSessionEndReason {
-    /// The reason to record in the metrics when `last`, a request to close, ends a session that has no connection.
+    /// Maps the close request `last` to the metrics reason for ending a detached session.
     fn of(last: &SessionToConnection) -> Self {
         match last {
             SessionToConnection::Close(SessionCloseReason::SystemShutdown) => Self::Stopped,

@@ -207,7 +207,8 @@ impl C2sConnection {
         }
     }
 
-    /// Queues the session's own serialised reply to the client.
+    /// Queues a serialised element that the session itself generated, such as `<a/>`. It is held back until the
+    /// resource is bound.
     fn reply(&mut self, bytes: Bytes) {
         match &mut self.attached {
             Some(attached) if !attached.bound => attached.held.push(ClientOutputItem::Raw(bytes)),

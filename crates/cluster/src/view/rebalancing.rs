@@ -2,7 +2,8 @@
 //! after adding nodes, which otherwise get only new sessions.
 //!
 //! Sessions move as in a drain, but slowly, and only above a minimum age, so that a client that reconnects to the same
-//! node is not moved again at once. It ends when the initial surplus has moved.
+//! node is not moved again at once. Rebalancing ends once the node has moved as many sessions as it had too many at
+//! the start.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter;

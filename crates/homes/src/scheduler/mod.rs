@@ -137,10 +137,10 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
         self.phase = StoreAccessPhase::Idle;
     }
 
-    /// Begins a batch of inputs. `steps` are the results of earlier inputs that already wait for the store. Returns
-    /// `None` if the running store jobs must finish first.
+    /// Starts a batch of inputs. `steps` are results of earlier inputs that have yet to be written to the store.
+    /// Returns `None` if the running store jobs must finish first; `steps` are then retried later.
     ///
-    /// With `is_paused`, the turn admits no input.
+    /// If `is_paused`, the batch accepts no new input.
     pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<HomeInputBatch<S>> {
         let is_closed = is_paused || self.is_fenced || self.is_leaving;
         let takes_more = steps.is_empty() && !is_paused && self.admits_concurrent_inputs();

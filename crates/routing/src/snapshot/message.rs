@@ -76,6 +76,7 @@ pub(super) enum MemberStateMessage {
     Draining = 2,
 }
 
+/// An external component's domain, and the node process and stream that it is connected to.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct SnapshotComponentProto {
     #[prost(string, tag = "1")]

@@ -126,7 +126,8 @@ impl UnacknowledgedQueue {
         });
     }
 
-    /// Moves the last `count` queued stanzas to the front, because they are older than the rest.
+    /// Moves the last `count` stanzas to the front of the queue. Call it after queueing stanzas that are older than
+    /// those already there.
     pub fn put_first(&mut self, count: usize) {
         self.queue.rotate_right(count.min(self.queue.len()));
     }

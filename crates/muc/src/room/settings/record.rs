@@ -54,7 +54,7 @@ pub(crate) struct RoomConfigRecord {
     forwards_mentions: bool,
     #[prost(bool, tag = "21")]
     refuses_registration: bool,
-    /// When a join created the room, in unix milliseconds; 0 if unknown.
+    /// Time at which the room was created by a join, in unix milliseconds; 0 if unknown.
     #[prost(uint64, tag = "22")]
     pub(crate) created: u64,
 }
