@@ -20,7 +20,7 @@ pub struct AdminHttpOperation(pub(crate) AdminMethod);
 
 /// A request that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-#[error("the request is not understood ({0}); see /admin/v1/openapi.json")]
+#[error("cannot parse the administration request ({0}); see /admin/v1/openapi.json")]
 pub struct InvalidAdminRequest(#[from] serde_json::Error);
 
 // === impl AdminHttpOperation ===

@@ -101,9 +101,9 @@ impl AdminOperations {
         };
         let (operation, outcome) = (method.value(), outcome(&response));
         if method.is_mutating() {
-            tracing::info!(%actor, operation, subject, outcome, "administration");
+            tracing::info!(%actor, operation, subject, outcome, "administration request");
         } else {
-            tracing::debug!(%actor, operation, subject, outcome, "administration");
+            tracing::debug!(%actor, operation, subject, outcome, "administration request");
         }
         self.metrics.count(method, &response);
         response

@@ -59,7 +59,7 @@ pub enum CliError {
     #[error("cannot read {0}: {1}")]
     Unreadable(String, io::Error),
     /// The output could not be written.
-    #[error("cannot write the output: {0}")]
+    #[error("cannot write to standard output: {0}")]
     Output(io::Error),
     /// No password was given.
     #[error("{0}")]

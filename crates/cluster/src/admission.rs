@@ -192,7 +192,7 @@ async fn check_store(
     if store == theirs {
         if settings.replaces.is_some() {
             tracing::warn!(
-                "cluster.replaces is set: remove it once all nodes serve, or an emptied store goes unnoticed at the next start"
+                "cluster.replaces is set: remove it once all nodes serve clients; while it is set, a starting node does not notice that the store was emptied"
             );
         }
         return Ok(());

@@ -219,8 +219,8 @@ fn log_reachability(members: &ClusterMembers, before: &ReachablePeers, up: &Reac
     for (id, node) in members.iter() {
         let address = &*node.address;
         match (before.contains_key(&id.0), up.contains_key(&id.0)) {
-            (true, false) => tracing::warn!(%id, address, "peer is unreachable"),
-            (false, true) => tracing::info!(%id, address, "peer is reachable"),
+            (true, false) => tracing::warn!(%id, address, "cluster peer is unreachable"),
+            (false, true) => tracing::info!(%id, address, "cluster peer is reachable"),
             _ => {}
         }
     }

@@ -74,7 +74,7 @@ impl NodeProcessRegistration<'_> {
                     tracing::info!(%run, "this node was slow to connect to its peers; registering it again");
                 }
                 None => {
-                    tracing::warn!(%run, "this node was declared dead before it served; registering it again");
+                    tracing::warn!(%run, "this node was declared dead before it served clients; registering it again");
                 }
             }
             registered = self.register().await?;

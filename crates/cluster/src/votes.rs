@@ -41,14 +41,14 @@ impl ClusterNode {
         .is_err()
         {
             tracing::warn!(
-                "the other nodes have no quorum without this one, and the voters were not changed in time: logins fail while it is down"
+                "the other nodes have no quorum without this one, and the Raft voters were not changed in time: logins fail while this node is down"
             );
         }
         let Some(successor) = self.successor() else {
             return;
         };
         if let Err(error) = self.member.transfer_leadership(successor).await {
-            tracing::info!(%error, "leadership transfer failed; the others will elect a leader");
+            tracing::info!(%error, "Raft leadership transfer failed; the other nodes will elect a leader");
         }
     }
 

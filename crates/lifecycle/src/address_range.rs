@@ -21,7 +21,7 @@ pub enum AddressRangeError {
     #[error("not an address or a range of addresses such as 192.0.2.0/24 or 2001:db8::/32")]
     Malformed,
     /// The address has bits beyond the length of the prefix.
-    #[error("the address has more than {bits} bits; the range is {range}")]
+    #[error("the address has host bits set beyond the /{bits} prefix; did you mean {range}?")]
     HostBitsSet {
         /// The length of the prefix.
         bits: u8,
@@ -150,7 +150,7 @@ mod tests {
         let refused = "192.0.2.1/24".parse::<AddressRange>().unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "the address has more than 24 bits; the range is 192.0.2.0/24"
+            "the address has host bits set beyond the /24 prefix; did you mean 192.0.2.0/24?"
         );
     }
 }

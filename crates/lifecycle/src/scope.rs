@@ -13,7 +13,7 @@ use tokio_util::task::TaskTracker;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TaskSpawnError {
     /// The task scope was closed, usually for shutdown.
-    #[error("the task scope is closed")]
+    #[error("cannot start a background task: its task scope is closed")]
     Ended,
     /// The scope has reached its task limit.
     #[error("cannot start a background task: too many tasks of its kind are already running")]

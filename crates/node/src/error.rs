@@ -64,7 +64,7 @@ pub enum NodeError {
         what: String,
     },
     /// A directory cannot be used.
-    #[error("data_dir: {} cannot be made or used: {source}; choose a directory that this user can write", path.display())]
+    #[error("data_dir: {} cannot be created or used: {source}; choose a directory that this user can write", path.display())]
     Directory {
         /// The path of the unusable directory.
         path: PathBuf,
@@ -83,7 +83,7 @@ pub enum NodeError {
         source: io::Error,
     },
     /// The server's secret file is damaged.
-    #[error("{} is damaged; restore it, or remove it so that the server generates a new secret", .0.display())]
+    #[error("the server's secret file {} is damaged; restore it, or remove it so that the server generates a new secret", .0.display())]
     Secret(PathBuf),
     /// The secret of a component cannot be read.
     #[error("component.{index}.secret_file: {} {what}", path.display())]
@@ -119,8 +119,8 @@ pub enum NodeError {
     /// Signals cannot be received.
     #[error("cannot install the signal handlers: {0}")]
     Signals(io::Error),
-    /// The development server's instructions cannot be printed.
-    #[error("cannot write the output: {0}")]
+    /// The development server's instructions or the man page cannot be printed.
+    #[error("cannot print the development server's instructions or the man page: {0}")]
     Output(io::Error),
     /// The other nodes declared this node dead.
     #[error(

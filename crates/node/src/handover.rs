@@ -112,7 +112,7 @@ impl NodeHandover {
         let is_noted = matches!(noted, Ok(Ok(_)));
         if !is_noted {
             tracing::info!(
-                "could not announce this node's drain to the cluster; shutdown continues without that"
+                "could not announce to the cluster that this node is draining; shutdown continues anyway"
             );
         }
         let can_give = is_noted || self.node.has_leader();

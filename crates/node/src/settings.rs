@@ -60,7 +60,7 @@ enum ConfigReloadError {
     #[error("the configuration is empty: the file may be truncated")]
     Empty,
     #[error(
-        "host: {0} is still served, but no longer named in the file; restart the server to remove it"
+        "host: {0} is still served, but no longer in the configuration file; restart the server to remove it"
     )]
     HostRemoved(String),
     #[error(transparent)]

@@ -19,13 +19,13 @@ pub const VERSION: u32 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandDecodeError {
     /// The bytes are not the expected protobuf message.
-    #[error("the routing command or answer is damaged: {0}")]
+    #[error("cannot decode a routing table command or its result: {0}")]
     Damaged(#[from] DecodeError),
     /// A required field is missing or invalid.
-    #[error("the routing command or answer is damaged: {0}")]
+    #[error("cannot decode a routing table command or its result: {0}")]
     Field(&'static str),
     /// A newer version of the server wrote the entry.
-    #[error("Raft log entry of version {0} is newer than this node, which reads up to {VERSION}")]
+    #[error("a Raft log entry has format version {0}, but this node reads only up to {VERSION}")]
     Newer(u32),
 }
 

@@ -172,7 +172,7 @@ impl SessionActor {
             if stage == Some(SessionMoveStage::Suspending) {
                 tracing::warn!(
                     session = act.session.id().0,
-                    "session not moved to another node: timed out waiting for its account's home to pause deliveries"
+                    "session not moved to another node: timed out waiting for the node that handles its account to pause deliveries"
                 );
                 act.cancel_transfer(ctx);
             }
@@ -325,7 +325,7 @@ impl SessionActor {
             tracing::error!(
                 session,
                 late,
-                "dropped stanzas that the home delivered while the session was moving"
+                "dropped stanzas that arrived for a session while it was moving to another node"
             );
         }
         let takeover = managed.takeover.take();

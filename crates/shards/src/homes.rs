@@ -185,7 +185,7 @@ impl AccountRouter {
     /// Connects the router to this node's sessions, so that sessions can move here from other nodes.
     pub fn set_local_sessions(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.shards.local_sessions.set(local_sessions).is_err() {
-            tracing::error!("internal error: local sessions set twice on the router; call ignored");
+            tracing::error!("bug: local sessions registered with the router twice; call ignored");
         }
     }
 

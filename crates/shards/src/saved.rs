@@ -62,7 +62,7 @@ impl AccountRouter {
             Vec::new()
         } else {
             decode_legacy_sessions(&known).unwrap_or_else(|error| {
-                tracing::error!(%account, %error, "discarding session state of an earlier version: cannot decode it");
+                tracing::error!(%account, %error, "discarding session state that an earlier Rookery version saved: cannot decode it");
                 Vec::new()
             })
         };

@@ -308,7 +308,7 @@ impl SessionsToSave {
     pub async fn finish(self, within: Duration) -> (Vec<u8>, usize) {
         self.saved.state.are_homes_final.set(()).unwrap_or_default();
         if self.saved.state.is_quiet.set(()).is_err() {
-            tracing::error!("internal error: the sessions of this node were saved twice");
+            tracing::error!("bug: the sessions of this node were saved twice");
         }
         if timeout(within, join_all(self.save_requests.into_values()))
             .await
@@ -361,7 +361,7 @@ impl Iterator for SavedAccountReader {
         while !self.0.is_empty() {
             let Some(record) = self.record() else {
                 tracing::error!(
-                    "the saved sessions are truncated; the remaining clients must log in again"
+                    "the file of saved sessions is truncated; the clients of the missing sessions must log in again"
                 );
                 return None;
             };

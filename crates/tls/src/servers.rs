@@ -53,7 +53,7 @@ pub enum PeerCertificateError {
     #[error("the server presented no certificate")]
     Absent,
     /// The certificate's format or key is not supported.
-    #[error("the certificate is too old or unusual to be checked: {0}")]
+    #[error("the certificate has a format or key too old or unusual to be checked: {0}")]
     Unsupported(Error),
     /// The domain is not a valid DNS name.
     #[error("the domain is not a valid DNS name")]

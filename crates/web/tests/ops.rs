@@ -156,6 +156,9 @@ fn stopping_closes_the_listener() {
     node.runtime
         .block_on(node.scope.close(Duration::from_secs(5)));
     let (again, _) = (node.listen(address), Handle::try_current());
-    assert_eq!(again.unwrap_err().to_string(), "the task scope is closed");
+    assert_eq!(
+        again.unwrap_err().to_string(),
+        "cannot start a background task: its task scope is closed"
+    );
     TcpStream::connect(address).unwrap_err();
 }

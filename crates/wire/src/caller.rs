@@ -61,7 +61,7 @@ pub enum RpcCallerError {
         theirs: String,
     },
     /// The call is addressed to another member.
-    #[error("this is member {member}, the call is for {meant}")]
+    #[error("RPC refused: it is for cluster member {meant}, but this is member {member}")]
     Member {
         /// This node's member id.
         member: u64,
@@ -70,7 +70,7 @@ pub enum RpcCallerError {
     },
     /// The caller uses another protocol version.
     #[error(
-        "RPC refused: this node speaks version {VERSION} of the protocol between nodes, the caller {0}"
+        "RPC refused: this node speaks version {VERSION} of the protocol between nodes, but the caller speaks {0}"
     )]
     Version(u32),
 }
@@ -233,7 +233,10 @@ mod tests {
             Ok(())
         );
         let refused = TargetedRpcCaller::check_target(12, call(9).metadata()).unwrap_err();
-        assert_eq!(refused.to_string(), "this is member 12, the call is for 9");
+        assert_eq!(
+            refused.to_string(),
+            "RPC refused: it is for cluster member 9, but this is member 12"
+        );
     }
 
     #[test]

@@ -6,10 +6,10 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum XmlError {
     /// Not well-formed XML 1.0 (RFC 6120 §11.3).
-    #[error("not well-formed: {0}")]
+    #[error("the XML is not well-formed: {0}")]
     NotWellFormed(&'static str),
     /// A comment, processing instruction, document type or custom entity (RFC 6120 §11.1).
-    #[error("restricted XML: {0}")]
+    #[error("restricted XML, which XMPP does not allow: {0}")]
     Restricted(&'static str),
     /// Bytes that are not UTF-8 (RFC 6120 §11.6).
     #[error("the XML is not UTF-8")]
@@ -21,7 +21,7 @@ pub enum XmlError {
     #[error("unbound namespace prefix: the XML uses a prefix that it does not declare")]
     UnboundPrefix,
     /// A declaration or use that Namespaces in XML forbids.
-    #[error("bad namespace: {0}")]
+    #[error("invalid use of an XML namespace: {0}")]
     BadNamespace(&'static str),
     /// The stream header is an empty-element tag, which would end the stream at once.
     #[error("the stream header is an empty element instead of a start tag")]
@@ -40,7 +40,7 @@ pub enum XmlError {
     #[error("an XML element has too many attributes")]
     TooManyAttributes,
     /// More namespaces are in scope than [`XmlLimits::max_namespaces`](crate::XmlLimits::max_namespaces).
-    #[error("too many namespaces in scope")]
+    #[error("too many XML namespaces in scope")]
     TooManyNamespaces,
     /// A name or namespace is longer than [`XmlLimits::max_name_bytes`](crate::XmlLimits::max_name_bytes).
     #[error("XML name too long")]

@@ -355,7 +355,7 @@ impl ClientRegistry {
     ) -> Option<GrantedFastToken> {
         let mut seed = [0; 16];
         if let Err(error) = getrandom::fill(&mut seed) {
-            tracing::error!(%error, "login token not issued: no random bytes available");
+            tracing::error!(%error, "FAST login token not issued: no random bytes available");
             return None;
         }
         let new = FastTokenParams {

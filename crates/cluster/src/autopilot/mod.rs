@@ -144,10 +144,10 @@ async fn remove_replaced_member(
     }
     match member.remove(former).await {
         Ok(_) => {
-            tracing::info!(%former, %successor, "removed a member that lost its disk; a new member has its address");
+            tracing::info!(%former, %successor, "removed a cluster member that lost its disk; a new member has its address");
         }
         Err(error) => {
-            tracing::warn!(%former, %error, "failed to remove a member that lost its disk");
+            tracing::warn!(%former, %error, "failed to remove a cluster member that lost its disk");
         }
     }
 }

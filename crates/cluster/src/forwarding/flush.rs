@@ -43,7 +43,7 @@ impl PeerForwarder {
             .is_err()
         {
             tracing::warn!(
-                "exiting although another node has not confirmed that nothing is in flight; that node may send some stanzas twice"
+                "exiting although another node has not confirmed that no stanzas are in flight to this one; that node may send some stanzas twice"
             );
         }
     }

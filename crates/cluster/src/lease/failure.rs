@@ -90,7 +90,7 @@ async fn declare_dead(member: &RaftMember, run: NodeProcessId, is_odd: bool) {
             tracing::warn!(%id, address, %run, "node declared dead; the other nodes take over its work");
         }
         Err(error) => {
-            tracing::warn!(%id, address, ?error, "node is unresponsive, but declaring it dead failed");
+            tracing::warn!(%id, address, ?error, "node is unresponsive, but declaring it dead failed; no other node takes over its work yet");
         }
     }
 }

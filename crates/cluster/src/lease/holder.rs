@@ -125,7 +125,7 @@ fn log_lease_change(member: &RaftMember, lease: &Lease, held: bool) -> bool {
         );
         lease.end();
     } else if holds && !held {
-        tracing::info!("lease granted by a quorum");
+        tracing::info!("lease granted by a quorum; this node may serve clients");
     }
     holds
 }

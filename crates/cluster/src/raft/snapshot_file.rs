@@ -32,7 +32,7 @@ pub(crate) enum SnapshotFileError {
     #[error("the Raft snapshot {0} is damaged")]
     Damaged(String),
     /// The snapshot is missing, and the log has been purged.
-    #[error("the snapshot in {0} is missing: remove the directory to join as a new member")]
+    #[error("the Raft snapshot in {0} is missing: remove the directory to join as a new member")]
     Missing(String),
     /// The content is not a valid routing table.
     #[error("invalid routing table snapshot: {0}")]

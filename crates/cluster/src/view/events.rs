@@ -125,7 +125,7 @@ impl ClusterView {
                 let unsettled = self.forwarder.close(node_id(run));
                 if !unsettled.is_empty() {
                     let messages = unsettled.len();
-                    tracing::info!(%run, messages, "node is down; rerouting its unacknowledged peer messages");
+                    tracing::info!(%run, messages, "node is down; rerouting the peer messages that it had not acknowledged");
                 }
                 homes.node_down(node_id(run), unsettled).await;
                 services.nodes_changed();

@@ -143,7 +143,7 @@ impl MessageLogTrimmer {
             let rest = match self.round().await {
                 Ok(_) => ROUND_INTERVAL,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot remove expired messages; retrying in a minute");
+                    tracing::warn!(%error, "cannot remove expired messages from the archives; retrying in a minute");
                     RETRY_DELAY
                 }
             };
@@ -189,7 +189,7 @@ impl MessageLogTrimmer {
         if held_back > 0 {
             tracing::warn!(
                 logs = held_back,
-                "many days of messages expired at once and are being removed gradually; check the system clock"
+                "many days of archived messages expired at once and are being removed gradually; check the system clock"
             );
         }
         if removed + lost > 0 {

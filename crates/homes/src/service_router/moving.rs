@@ -103,7 +103,7 @@ impl ServiceRouter {
         let spawned = self.deps.scope.spawn("service-outboxes", task);
         state.is_watched = spawned.is_ok();
         if let Err(error) = spawned {
-            tracing::warn!(%error, "cannot start resending stanzas for a room or domain that moved to another node; they are held until the next stanza is sent");
+            tracing::warn!(%error, "cannot start resending stanzas for a room or domain that moved to another node; they stay queued until the next stanza is sent");
         }
     }
 

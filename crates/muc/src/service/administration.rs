@@ -34,7 +34,7 @@ pub enum RoomAdminError {
     #[error("there is a room {0} already")]
     Exists(BareJid),
     /// The domain does not serve rooms.
-    #[error("{0} is not a domain for rooms; see muc.domains for the domains that serve rooms")]
+    #[error("{0} is not a MUC domain; see muc.domains for the domains that serve rooms")]
     NoDomain(String),
     /// The node is starting or stopping.
     #[error("the node does not serve rooms at the moment: it is starting or stopping")]

@@ -116,7 +116,7 @@ impl ServerNode {
             .is_err()
         {
             tracing::info!(
-                "some rooms did not close in time at shutdown; they resend their last messages when next in use"
+                "timed out waiting for rooms and pubsub services to stop; when next loaded, those rooms resend their latest messages, and sessions drop the duplicates"
             );
         }
         if let Some(handover) = &self.handover {

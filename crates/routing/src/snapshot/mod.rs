@@ -46,13 +46,13 @@ pub struct SnapshotDecoder {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotDecodeError {
     /// A frame is not the expected protobuf message.
-    #[error("the snapshot is damaged: {0}")]
+    #[error("the Raft snapshot is damaged: {0}")]
     Damaged(#[from] DecodeError),
     /// A required field is missing or invalid.
-    #[error("the snapshot is damaged: {0}")]
+    #[error("the Raft snapshot is damaged: {0}")]
     Field(&'static str),
     /// A newer version of the server wrote the snapshot.
-    #[error("snapshot version {0} is newer than this node, which reads up to {VERSION}")]
+    #[error("the Raft snapshot has format version {0}, but this node reads only up to {VERSION}")]
     Newer(u32),
 }
 

@@ -41,7 +41,7 @@ impl LocalHomes {
                 .queue
                 .push_front((AccountInput::SessionsLost(fallen), InputOrigin::default()));
         }
-        tracing::error!(%account, sessions = sessions.len(), "account state machine panicked; closing its sessions");
+        tracing::error!(%account, sessions = sessions.len(), "bug: an account state machine panicked; closing that account's sessions");
         self.end_sessions(account, sessions, binding);
         for (step, cause) in steps {
             let failed = |(write, after): (AccountWrite, AccountEffects)| {

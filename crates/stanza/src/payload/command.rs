@@ -40,13 +40,13 @@ pub enum AdHocCommandError {
     #[error("the ad-hoc command has no 'node' attribute")]
     NoNode,
     /// The request's `action` attribute is unknown.
-    #[error("the command's action is unknown")]
+    #[error("the ad-hoc command's action is unknown")]
     MalformedAction,
     /// The request asks for the previous stage, but commands here have at most one form.
-    #[error("the command has no earlier stage to go back to")]
+    #[error("the ad-hoc command has no earlier stage to go back to")]
     BadAction,
     /// The request's `sessionid` attribute is empty.
-    #[error("the command's session id is empty")]
+    #[error("the ad-hoc command's session id is empty")]
     BadSession,
     /// The submitted form is invalid.
     #[error("the form is incomplete or has an invalid value")]

@@ -59,7 +59,7 @@ pub(crate) enum RaftLogError {
     },
     /// A synced record is corrupt, so this node may have lost votes or acknowledged entries.
     #[error(
-        "{path} is damaged at byte {at}, before intact records, so this node cannot keep its identity: remove its \
+        "{path} is damaged at byte {at}, before intact records, so this node may have lost Raft votes or entries: remove its \
          directory to join as a new member"
     )]
     Damaged {

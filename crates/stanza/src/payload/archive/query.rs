@@ -54,7 +54,7 @@ pub enum MamQueryError {
     #[error("in the archive query, the field {0} is not a valid timestamp")]
     BadTime(&'static str),
     /// `include-groupchat` is neither true nor false.
-    #[error("the field include-groupchat is not a boolean")]
+    #[error("in the archive query, the field include-groupchat is not a boolean")]
     BadBoolean,
     /// The page request is invalid.
     #[error(transparent)]
