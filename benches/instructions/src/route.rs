@@ -8,7 +8,7 @@ use actix_rt::{Arbiter, System, SystemRunner};
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
     AccountHomes, BindParams, BindRequest, RejectedBatch, SenderCredit, SessionCloseReason,
-    SessionDelivery, SessionId, SessionKey, SessionPort, TrafficLoad,
+    SessionDelivery, SessionDeliverySink, SessionId, SessionKey, StanzaAndByteCount,
 };
 use rookery_extension::{VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, TaskScope};
@@ -36,7 +36,7 @@ struct Port {
     changed: Notify,
 }
 
-impl SessionPort for Port {
+impl SessionDeliverySink for Port {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.stanzas.fetch_add(batch.len(), Ordering::Relaxed);
         self.changed.notify_one();
@@ -98,7 +98,7 @@ impl Net {
             system,
             log,
             port: Arc::new(Port::default()),
-            credit: SenderCredit::new(TrafficLoad {
+            credit: SenderCredit::new(StanzaAndByteCount {
                 stanzas: 512,
                 bytes: 4 << 20,
             }),
@@ -141,7 +141,7 @@ impl Net {
 
     fn submit(&self, from: &SessionKey, batch: Vec<Stanza>) {
         let permit = self.credit.take(
-            TrafficLoad {
+            StanzaAndByteCount {
                 stanzas: batch.len(),
                 bytes: batch.iter().map(Stanza::size).sum(),
             },

@@ -9,7 +9,7 @@ use rookery_storage::message_log::{
     MessageIdAssigner, MessageLog, MessageLogPaging as _, MessageRowHeader, NewMessageRow,
 };
 use rookery_storage::{
-    AccountRecordUpdate, EntityOpenOutcome, EntityStorage, RosterUpdate, StoreError,
+    AccountRecordUpdate, EntityOpenOutcome, RosterUpdate, StoreAndMessageLog, StoreError,
     WriteFencingToken, removal,
 };
 use tokio::sync::RwLock;
@@ -31,7 +31,7 @@ pub struct AccountStoreJob {
     roster: Option<RosterUpdate>,
     append: Vec<NewMessageRow>,
     retractions: Vec<PendingRetraction>,
-    read: Option<MessageLogPageRead>,
+    read: Option<UnconfirmedPageRequest>,
     summarizes_log: bool,
     awaits_confirmations: bool,
     data: Vec<AccountRecordUpdate>,
@@ -39,7 +39,7 @@ pub struct AccountStoreJob {
 }
 
 /// A request to read a page of stored messages that no client has confirmed.
-struct MessageLogPageRead {
+struct UnconfirmedPageRequest {
     /// The page starts after the message with this id.
     after: Option<StoredMessageId>,
 }
@@ -89,7 +89,7 @@ impl AccountStoreJob {
                     .extend(PendingRetraction::in_append(append));
             }
             AccountStoreOperation::Read(after) => {
-                self.read = Some(MessageLogPageRead { after: *after });
+                self.read = Some(UnconfirmedPageRequest { after: *after });
             }
             AccountStoreOperation::AwaitConfirmations => self.awaits_confirmations = true,
             AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
@@ -125,7 +125,7 @@ impl AccountStoreJob {
     /// confirmations are written.
     pub async fn run(
         self,
-        entities: &EntityStorage,
+        entities: &StoreAndMessageLog,
         confirming: Option<&RwLock<()>>,
     ) -> StoreJobResults {
         let (store, log, fence) = (
@@ -164,7 +164,7 @@ impl AccountStoreJob {
             let survey = MessageLogSummary::read(log, &self.account).await;
             answers.log_summary = Some(survey.map(Box::new));
         }
-        if let Some(MessageLogPageRead { after }) = self.read {
+        if let Some(UnconfirmedPageRequest { after }) = self.read {
             answers.page = Some(log.read_owed(&self.account, after, PAGE_ROWS).await);
         }
         answers
@@ -192,7 +192,7 @@ impl MessageLogSummary {
 
 /// Loads an account from the store, with a summary of its stored messages that no client has confirmed.
 pub async fn open_account(
-    entities: &EntityStorage,
+    entities: &StoreAndMessageLog,
     account: &BareJid,
     fence: WriteFencingToken,
     kinds: &[&'static str],

@@ -18,11 +18,11 @@ mod tombstones;
 
 pub use account::{
     Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEffects, AccountEnv,
-    AccountHome, AccountInput, AccountInputBatch, AccountNextAction, AccountPanic,
-    AccountWorkAfterStoreJob, AccountWrite, CrashedSessionPresence, DeduplicationIdGenerator,
-    FinishedAccountJob, InputOrigin, InputQueue, IqResult, QueuedInput, ResourceBind,
-    StepsAwaitingStore, StoreJobResults, UnconfirmedMessageIds, UnconfirmedMessageSummary,
-    decode_legacy_sessions, messages, removal_notice,
+    AccountHome, AccountInput, AccountInputBatch, AccountNextAction, AccountPanic, AccountWrite,
+    CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob, InputOrigin, InputQueue,
+    IqResult, QueuedInput, ResourceBindRequest, StepsAwaitingStore, StoreJobFollowUp,
+    StoreJobResults, UnconfirmedMessageIds, UnconfirmedMessageSummary, decode_legacy_sessions,
+    messages, removal_notice,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
 pub use decide::{StanzaDestination, destination_of};

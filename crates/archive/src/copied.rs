@@ -11,16 +11,16 @@ use crate::classification::{CarbonEligibility, ConversationSide, MessageHandling
 
 /// An account's most recent carbon-copied messages.
 #[derive(Debug)]
-pub struct RecentCarbonCopies {
+pub struct CarbonCopiedMessageHashes {
     /// A hash of each recently carbon-copied message, oldest first. A hash collision is harmless: an unrelated error
     /// message is carbon-copied too.
     marks: VecDeque<u64>,
     capacity: usize,
 }
 
-// === impl RecentCarbonCopies ===
+// === impl CarbonCopiedMessageHashes ===
 
-impl RecentCarbonCopies {
+impl CarbonCopiedMessageHashes {
     /// Creates an empty list for up to `most` messages.
     pub fn new(most: usize) -> Self {
         Self {
@@ -96,7 +96,7 @@ mod tests {
     const BACK: &str =
         "<message type='error' to='romeo@montague.lit/orchard' from='juliet@capulet.lit";
 
-    fn copied(memory: &mut RecentCarbonCopies, xml: &str, side: ConversationSide) -> bool {
+    fn copied(memory: &mut CarbonCopiedMessageHashes, xml: &str, side: ConversationSide) -> bool {
         let stanza = Stanza::parse_trusted(Bytes::from(xml.to_owned())).unwrap();
         let treatment = MessageHandling::of(&stanza, side);
         memory.should_copy(&stanza, treatment, side)
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn error_is_copied_if_its_original_was_s6_1() {
-        let mut memory = RecentCarbonCopies::new(8);
+        let mut memory = CarbonCopiedMessageHashes::new(8);
         let sent = format!("{OUT} id='1' type='chat'><body/></message>");
         let unknown = format!("{OUT} id='2'><x xmlns='urn:example:x'/></message>");
         assert!(copied(&mut memory, &sent, ConversationSide::Sender));
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn error_of_an_own_client_is_copied_as_well_s6_1() {
-        let mut memory = RecentCarbonCopies::new(8);
+        let mut memory = CarbonCopiedMessageHashes::new(8);
         let received = "<message from='juliet@capulet.lit/balcony' to='romeo@montague.lit' id='1'><body/></message>";
         assert!(copied(&mut memory, received, ConversationSide::Recipient));
         let error = format!("{OUT} id='1' type='error'/>");
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn only_the_last_messages_are_remembered() {
-        let mut memory = RecentCarbonCopies::new(2);
+        let mut memory = CarbonCopiedMessageHashes::new(2);
         for id in 1..=3 {
             copied(
                 &mut memory,

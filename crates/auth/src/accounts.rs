@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use rookery_stanza::jid::{JidError, enforce_localpart};
 use rookery_stanza::{BareJid, Stanza};
-use rookery_storage::message_log::{MessageLog, MessageLogEndSummary};
+use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, AccountRecordWrite, EntityCreateOutcome,
     ExternalAccountData, ScramCredentials, StoreError, WriteFencingToken, removal,
@@ -298,7 +298,7 @@ impl AccountManager {
     /// Erases the messages of an account that no longer exists.
     async fn erase_messages(&self, account: &BareJid) -> Result<(), StoreError> {
         if let Some(log) = &self.log
-            && log.tail(account).await? != MessageLogEndSummary::default()
+            && log.tail(account).await? != LastIdAndUndeliveredCount::default()
         {
             log.erase(account).await?;
         }

@@ -328,7 +328,7 @@ impl SaslExchange {
             None => &[],
             Some(binding) => data(binding).ok_or(SaslCondition::InvalidMechanism)?,
         };
-        let message = hashed_token::HashedTokenMessage::parse(message, data)?;
+        let message = hashed_token::SaslHtInitialResponse::parse(message, data)?;
         let claim = ClaimedIdentity::user(&message.authcid, &context.host);
         self.state = SaslExchangeState::AwaitingTokens(claim.clone(), message.proof);
         Ok(SaslOutcome::FindTokens(claim))

@@ -14,7 +14,7 @@ const MAX_NAME: usize = 1023;
 const HASH: ScramHash = ScramHash::Sha256;
 
 /// The client's message: `authcid NUL initiator-hashed-token`.
-pub(crate) struct HashedTokenMessage {
+pub(crate) struct SaslHtInitialResponse {
     /// The user name of the token's owner.
     pub(crate) authcid: String,
     /// Proof that the client has the token.
@@ -31,9 +31,9 @@ pub(crate) struct HashedTokenProof {
 #[derive(Clone)]
 pub(crate) struct FastTokenSecret(pub(crate) Zeroizing<String>);
 
-// === impl HashedTokenMessage ===
+// === impl SaslHtInitialResponse ===
 
-impl HashedTokenMessage {
+impl SaslHtInitialResponse {
     /// Parses the message. `binding` is the channel binding data, or empty if the mechanism has none.
     pub(crate) fn parse(message: &[u8], binding: &[u8]) -> Result<Self, SaslCondition> {
         const MALFORMED: SaslCondition = SaslCondition::MalformedRequest;
@@ -116,7 +116,7 @@ pub(crate) mod tests {
     #[test]
     fn client_and_server_both_prove_that_they_have_the_token() {
         let initial = initiate("juliet", "token", b"channel");
-        let message = HashedTokenMessage::parse(&initial, b"channel").unwrap();
+        let message = SaslHtInitialResponse::parse(&initial, b"channel").unwrap();
         assert_eq!(message.authcid, "juliet");
         assert!(message.proof.matches_token(&secret("token")));
         assert!(!message.proof.matches_token(&secret("Token")));
@@ -127,9 +127,9 @@ pub(crate) mod tests {
     #[test]
     fn proof_is_valid_only_for_its_channel_binding() {
         let initial = initiate("juliet", "token", b"channel");
-        let elsewhere = HashedTokenMessage::parse(&initial, b"another").unwrap();
+        let elsewhere = SaslHtInitialResponse::parse(&initial, b"another").unwrap();
         assert!(!elsewhere.proof.matches_token(&secret("token")));
-        let unbound = HashedTokenMessage::parse(&initial, b"").unwrap();
+        let unbound = SaslHtInitialResponse::parse(&initial, b"").unwrap();
         assert!(!unbound.proof.matches_token(&secret("token")));
     }
 
@@ -137,15 +137,15 @@ pub(crate) mod tests {
     fn a_message_outside_of_the_grammar_is_malformed() {
         let malformed: [&[u8]; 5] = [b"", b"\0", b"juliet", b"juliet\0", b"\0hash"];
         for message in malformed {
-            let refused = HashedTokenMessage::parse(message, b"")
+            let refused = SaslHtInitialResponse::parse(message, b"")
                 .map(|_| ())
                 .unwrap_err();
             assert_eq!(refused, SaslCondition::MalformedRequest);
         }
-        assert!(HashedTokenMessage::parse(b"\xFF\0hash", b"").is_err());
+        assert!(SaslHtInitialResponse::parse(b"\xFF\0hash", b"").is_err());
         let long = ["x".repeat(255).as_bytes(), b"\0hash"].concat();
         assert!(
-            HashedTokenMessage::parse(&long, b"").is_ok(),
+            SaslHtInitialResponse::parse(&long, b"").is_ok(),
             "255 octets are accepted"
         );
     }
@@ -153,7 +153,7 @@ pub(crate) mod tests {
     proptest! {
         #[test]
         fn no_message_breaks_the_parser(message in prop::collection::vec(0u8..=255, 0..60)) {
-            drop(HashedTokenMessage::parse(&message, b""));
+            drop(SaslHtInitialResponse::parse(&message, b""));
         }
     }
 }

@@ -8,7 +8,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::backup::{
     ImportAccounts, ImportMessageLogs, UploadBackupStore, UploadedFileBackup,
 };
-use rookery_storage::message_log::{MessageLog, MessageLogEndSummary};
+use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
 use rookery_storage::{AccountStore, EntityCreateOutcome, StoreError};
 
 use crate::error::BackupError;
@@ -218,7 +218,7 @@ impl BackupRestorer<'_> {
         if self.into.accounts.account_exists(account).await? {
             self.restored.existing += 1;
             current.is_skipped = true;
-        } else if self.into.logs.tail(account).await? != MessageLogEndSummary::default() {
+        } else if self.into.logs.tail(account).await? != LastIdAndUndeliveredCount::default() {
             self.into.logs.erase(account).await?;
         }
         Ok(current)

@@ -7,7 +7,7 @@ use memchr::memmem;
 
 /// The payload of a measured stanza, written as fixed-length text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct StanzaStamp {
+pub(crate) struct BenchStanzaPayload {
     /// The id of the benchmark run, so that stanzas stored by an earlier run are not counted.
     pub(crate) run_id: u32,
     /// The sender's account index.
@@ -24,9 +24,9 @@ pub(crate) const LENGTH: usize = 49;
 /// Exclusive upper bound of a benchmark run id, which has eight digits.
 pub(crate) const RUN_ID_LIMIT: u32 = 100_000_000;
 
-// === impl StanzaStamp ===
+// === impl BenchStanzaPayload ===
 
-impl StanzaStamp {
+impl BenchStanzaPayload {
     /// Appends the stamp as fixed-length text.
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         let Self {
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_stamp_is_found_in_the_stanza_that_carries_it() {
-        let stamp = StanzaStamp {
+        let stamp = BenchStanzaPayload {
             run_id: 7,
             sender: 12,
             number: 345,
@@ -79,10 +79,10 @@ mod tests {
         stamp.write(&mut stanza);
         assert_eq!(stanza.len() - before, LENGTH);
         stanza.extend_from_slice(b"xxx</body></message>");
-        assert_eq!(StanzaStamp::find(&stanza, b"<body>", 7), Some(stamp));
-        assert_eq!(StanzaStamp::find(&stanza, b"<status>", 7), None);
+        assert_eq!(BenchStanzaPayload::find(&stanza, b"<body>", 7), Some(stamp));
+        assert_eq!(BenchStanzaPayload::find(&stanza, b"<status>", 7), None);
         assert_eq!(
-            StanzaStamp::find(&stanza, b"<body>", 8),
+            BenchStanzaPayload::find(&stanza, b"<body>", 8),
             None,
             "of another run"
         );
@@ -98,7 +98,7 @@ mod tests {
         ] {
             let stanza = format!("<body>{text}</body>");
             assert_eq!(
-                StanzaStamp::find(stanza.as_bytes(), b"<body>", 7),
+                BenchStanzaPayload::find(stanza.as_bytes(), b"<body>", 7),
                 None,
                 "{text}"
             );

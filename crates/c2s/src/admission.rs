@@ -32,13 +32,13 @@ struct ConnectionAdmissionState {
     short_of_memory: AtomicBool,
     draining: AtomicBool,
     // Connection counts by client network. Bounded: there is at most one entry per open connection.
-    networks: Mutex<HashMap<ClientNetwork, ClientNetworkConnectionCounts>>,
+    networks: Mutex<HashMap<ClientNetwork, SubnetConnectionCounts>>,
     rate_limiter: Mutex<IpRateLimiter>,
 }
 
 /// Connection counts of one client network: an IPv4 address or an IPv6 /64.
 #[derive(Debug, Default)]
-struct ClientNetworkConnectionCounts {
+struct SubnetConnectionCounts {
     all: usize,
     unauthenticated: usize,
 }
@@ -172,7 +172,7 @@ impl ClientConnectionSlot {
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut ClientNetworkConnectionCounts)) {
+    fn change(&self, change: impl FnOnce(&mut SubnetConnectionCounts)) {
         let Some(network) = self.network else { return };
         if let Entry::Occupied(mut count) = self.shared.networks.lock().entry(network) {
             change(count.get_mut());

@@ -53,10 +53,10 @@ pub(crate) struct OutputFormat {
 
 /// A connection to the running node.
 #[derive(Debug)]
-pub(crate) struct NodeConnection(AdminClient);
+pub(crate) struct NodeAdminClient(AdminClient);
 
 pub(crate) fn execute(command: ClusterCommand, config: &RookeryConfig) -> Result<(), CliError> {
-    let cluster = || NodeConnection::connect(config)?.cluster();
+    let cluster = || NodeAdminClient::connect(config)?.cluster();
     match command {
         ClusterCommand::Status(form) => form.print(&cluster()?, overview::status),
         ClusterCommand::Members(form) => form.print(&cluster()?, |cluster| {
@@ -70,7 +70,7 @@ pub(crate) fn execute(command: ClusterCommand, config: &RookeryConfig) -> Result
 }
 
 pub(crate) fn raft(command: RaftCommand, config: &RookeryConfig) -> Result<(), CliError> {
-    let mut server = NodeConnection::connect(config)?;
+    let mut server = NodeAdminClient::connect(config)?;
     let cluster = server.cluster()?;
     match command {
         RaftCommand::Status(form) => form.print(&cluster, overview::raft_status),
@@ -135,9 +135,9 @@ impl OutputFormat {
     }
 }
 
-// === impl NodeConnection ===
+// === impl NodeAdminClient ===
 
-impl NodeConnection {
+impl NodeAdminClient {
     /// Connects to the node with this configuration, which must be running.
     pub(crate) fn connect(config: &RookeryConfig) -> Result<Self, CliError> {
         let socket = config.admin_socket();

@@ -2,13 +2,13 @@
 
 use rookery_admin::{Difference, Request, Response};
 
-use crate::cluster::{NodeConnection, OutputFormat};
+use crate::cluster::{NodeAdminClient, OutputFormat};
 use crate::exit::CliError;
 use crate::user::unexpected;
 use rookery_config::RookeryConfig;
 
 pub(crate) fn print(form: OutputFormat, config: &RookeryConfig) -> Result<(), CliError> {
-    let mut server = NodeConnection::connect(config)?;
+    let mut server = NodeAdminClient::connect(config)?;
     let differences = match server.request(&Request::CompareSettings)? {
         Response::Settings { differences } => differences,
         other => return Err(unexpected(other)),

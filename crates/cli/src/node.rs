@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use rookery_admin::cluster::{Cluster, Node, State};
 use rookery_admin::{Request, Response};
 
-use crate::cluster::{NodeConnection, OutputFormat, find};
+use crate::cluster::{NodeAdminClient, OutputFormat, find};
 use crate::exit::CliError;
 use crate::output;
 use crate::overview::{self, NodeTableColumn};
@@ -47,7 +47,7 @@ pub(crate) struct DrainArgs {
 }
 
 pub(crate) fn execute(command: NodeCommand, config: &RookeryConfig) -> Result<(), CliError> {
-    let mut server = NodeConnection::connect(config)?;
+    let mut server = NodeAdminClient::connect(config)?;
     let cluster = server.cluster()?;
     match command {
         NodeCommand::List(form) => form.print(&cluster, |cluster| {
@@ -87,7 +87,7 @@ fn resolve_node(cluster: &Cluster, name: Option<&str>) -> Result<u64, CliError> 
     clippy::disallowed_methods,
     reason = "a command may block its own thread"
 )]
-fn drain(server: &mut NodeConnection, node: u64, timeout: Duration) -> Result<(), CliError> {
+fn drain(server: &mut NodeAdminClient, node: u64, timeout: Duration) -> Result<(), CliError> {
     done(server.request(&Request::DrainNode { node })?)?;
     let deadline = Instant::now() + timeout;
     let mut last_printed = None;
@@ -115,7 +115,7 @@ fn drain(server: &mut NodeConnection, node: u64, timeout: Duration) -> Result<()
 
 /// Drains and removes a node. Checks first that removal is allowed, so that no node is drained in vain.
 fn decommission(
-    server: &mut NodeConnection,
+    server: &mut NodeAdminClient,
     cluster: &Cluster,
     node: u64,
     yes: bool,

@@ -6,7 +6,7 @@ use clap::Args;
 use rookery_admin::cluster::Node;
 use rookery_admin::{Request, Response};
 
-use crate::cluster::NodeConnection;
+use crate::cluster::NodeAdminClient;
 use crate::exit::CliError;
 use crate::output;
 use crate::overview::{self, NodeTableColumn};
@@ -35,7 +35,7 @@ pub(crate) struct RebalanceArgs {
     reason = "a command may block its own thread"
 )]
 pub(crate) fn rebalance(options: RebalanceArgs, config: &RookeryConfig) -> Result<(), CliError> {
-    let mut server = NodeConnection::connect(config)?;
+    let mut server = NodeAdminClient::connect(config)?;
     let RebalanceArgs {
         rate,
         min_age,

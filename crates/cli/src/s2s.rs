@@ -5,7 +5,7 @@ use rookery_admin::streams::{Direction, MAX_LISTED_STREAMS, Stream};
 use rookery_admin::{Request, Response};
 use tokio::runtime::Runtime;
 
-use crate::cluster::{NodeConnection, OutputFormat};
+use crate::cluster::{NodeAdminClient, OutputFormat};
 use crate::exit::CliError;
 use crate::output;
 use crate::user::unexpected;
@@ -44,7 +44,7 @@ pub(crate) fn execute(
     match command {
         S2sCommand::List { domain, form } => {
             let request = Request::ListStreams { domain };
-            match NodeConnection::connect(&load()?)?.request(&request)? {
+            match NodeAdminClient::connect(&load()?)?.request(&request)? {
                 Response::Streams { streams } => form.print(&streams, |streams| table(streams)),
                 other => Err(unexpected(other)),
             }
@@ -57,7 +57,7 @@ pub(crate) fn execute(
         }
         S2sCommand::Close { domain } => {
             let request = Request::CloseStreams { domain };
-            match NodeConnection::connect(&load()?)?.request(&request)? {
+            match NodeAdminClient::connect(&load()?)?.request(&request)? {
                 Response::Closed { streams: 1 } => output::print("closing 1 stream\n"),
                 Response::Closed { streams } => {
                     output::print(&format!("closing {streams} streams\n"))

@@ -24,7 +24,7 @@ const REQUIRED_CONFIRMATIONS: u32 = 3;
 
 /// Replication progress and readiness, as a node reports them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeProgress {
+pub struct NodeReplicationStatus {
     /// Index of the last entry in the node's Raft log.
     pub last_index: u64,
     /// Index of the last Raft log entry that the node has applied.
@@ -84,7 +84,7 @@ impl ClusterNode {
     }
 
     /// Asks all nodes for their progress. Omits nodes that do not reply, or reply with another member id.
-    pub async fn query_progress(&self) -> BTreeMap<MemberId, NodeProgress> {
+    pub async fn query_progress(&self) -> BTreeMap<MemberId, NodeReplicationStatus> {
         let members = self.table().members();
         let asked = members.iter().map(|(id, member)| async move {
             if id == self.id() {
@@ -105,7 +105,7 @@ impl ClusterNode {
                     stopping,
                     ..
                 } = status;
-                let progress = NodeProgress {
+                let progress = NodeReplicationStatus {
                     last_index: last,
                     applied_index: applied,
                     sessions_to_move: leaving,

@@ -41,7 +41,7 @@ mod transport;
 mod view;
 mod votes;
 
-pub use admin::NodeProgress;
+pub use admin::NodeReplicationStatus;
 pub use admission::cluster_of;
 pub use config::{BootstrapMode, ClusterConfig, ClusterConfigError};
 pub use error::ClusterError;
@@ -55,7 +55,7 @@ pub use proposals::{ProposalQueue, ReplicatedLog, RouteChangeError};
 pub use raft::machine::AppliedRaftEntry;
 pub use reform::{cluster_in, mark_lost};
 pub use view::{
-    ClusterAccountHomes, ClusterSessionTransfer, ClusterView, ClusterViewDependencies,
+    ClusterAccountHomes, ClusterRouter, ClusterRouterDependencies, ClusterSessionTransfer,
     ResourceConflictPolicy, SessionDrainOutcome, SessionTransferService,
 };
 

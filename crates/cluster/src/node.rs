@@ -40,7 +40,7 @@ use crate::raft::network::RaftClientFactory;
 use crate::raft::{self, Raft};
 use crate::registration::NodeProcessRegistration;
 use crate::transport::PeerDialer;
-use crate::view::{ClusterView, ClusterViewDependencies, SessionTransferService};
+use crate::view::{ClusterRouter, ClusterRouterDependencies, SessionTransferService};
 use crate::{autopilot, listener, monitor, reform};
 
 /// The wire, log and snapshot versions that this node supports.
@@ -324,8 +324,8 @@ impl ClusterNode {
         &self,
         registry: &MetricRegistry,
         scope: &TaskScope,
-    ) -> Result<Arc<ClusterView>, ClusterError> {
-        Ok(ClusterView::new(ClusterViewDependencies {
+    ) -> Result<Arc<ClusterRouter>, ClusterError> {
+        Ok(ClusterRouter::new(ClusterRouterDependencies {
             member: self.id(),
             run: self.run_id,
             first_epoch: self.member.identity.first_epoch(),

@@ -23,7 +23,7 @@ use rookery_wire::sessions::sessions_client::SessionsClient;
 use rookery_wire::sessions::{
     GiveRequest, GiveResponse, RebalanceRequest, RelayRequest, TakeRequest,
 };
-use rookery_wire::{RpcCaller, TargetedRpcCaller};
+use rookery_wire::{RpcCaller, RpcTargetInterceptor};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -46,7 +46,7 @@ const RELAY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout of one short RPC, such as a Raft proposal. It is needed because a leader that cannot commit never replies.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) type RaftRpcClient = RaftClient<InterceptedService<Channel, TargetedRpcCaller>>;
+pub(crate) type RaftRpcClient = RaftClient<InterceptedService<Channel, RpcTargetInterceptor>>;
 
 /// One channel to each member, connected when it is needed.
 #[derive(Clone, Debug)]
@@ -114,11 +114,11 @@ impl PeerChannels {
         &self,
         member: u64,
         known: &str,
-    ) -> LeasesClient<InterceptedService<Channel, TargetedRpcCaller>> {
+    ) -> LeasesClient<InterceptedService<Channel, RpcTargetInterceptor>> {
         let caller = self.caller.clone();
         LeasesClient::with_interceptor(
             self.channel(member, known),
-            TargetedRpcCaller { caller, member },
+            RpcTargetInterceptor { caller, member },
         )
     }
 
@@ -150,7 +150,7 @@ impl PeerChannels {
 
     fn client(&self, member: u64, channel: Channel) -> RaftRpcClient {
         let caller = self.caller.clone();
-        RaftClient::with_interceptor(channel, TargetedRpcCaller { caller, member })
+        RaftClient::with_interceptor(channel, RpcTargetInterceptor { caller, member })
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::ArbiterHandle;
 use parking_lot::Mutex;
-use rookery_delivery::{ServiceDirectory, ServiceStanzaSink, TrafficLoad};
+use rookery_delivery::{ComponentRouteRegistrar, ServiceStanzaSink, StanzaAndByteCount};
 use rookery_lifecycle::{Clock, DrainSignal, IpRateLimiter, Lease, ReloadableSettings, TaskScope};
 
 use crate::components::ComponentRegistry;
@@ -21,7 +21,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct ComponentListenerContext {
     /// Tells the other nodes which components are connected here; `None` without a cluster.
-    pub(crate) service_directory: Option<Arc<dyn ServiceDirectory>>,
+    pub(crate) service_directory: Option<Arc<dyn ComponentRouteRegistrar>>,
     /// The threads that run connections.
     pub(crate) arbiters: Vec<ArbiterHandle>,
     pub(crate) clock: Clock,
@@ -33,7 +33,7 @@ pub(crate) struct ComponentListenerContext {
     /// Takes the stanzas received from components, and routes them to their recipients.
     pub(crate) inlet: Arc<dyn ServiceStanzaSink>,
     /// The limit on stanzas and bytes from one component that may be in processing at once.
-    pub(crate) in_flight: TrafficLoad,
+    pub(crate) in_flight: StanzaAndByteCount,
     pub(crate) limiter: ComponentConnectionLimiter,
     /// Runs the listeners, and the tasks that bounce undelivered stanzas.
     pub(crate) scope: TaskScope,

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::ArbiterHandle;
-use rookery_delivery::{ServiceDirectory, ServiceStanzaSink, TrafficLoad};
+use rookery_delivery::{ComponentRouteRegistrar, ServiceStanzaSink, StanzaAndByteCount};
 use rookery_lifecycle::{Clock, DrainTrigger, Lease, ReloadableSettings, TaskScope};
 
 pub use components::{ComponentCredentials, ComponentRegistry};
@@ -46,7 +46,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct ComponentListenerDependencies {
     /// Tells the other nodes which components are connected here; `None` without a cluster.
-    pub service_directory: Option<Arc<dyn ServiceDirectory>>,
+    pub service_directory: Option<Arc<dyn ComponentRouteRegistrar>>,
     /// The threads that run connections.
     pub arbiters: Vec<ArbiterHandle>,
     /// The clock for timeouts and rate limits.
@@ -89,7 +89,7 @@ pub fn listen(
         drain: signal,
         lease: services.lease,
         inlet: services.inlet,
-        in_flight: TrafficLoad {
+        in_flight: StanzaAndByteCount {
             stanzas: config.in_flight_stanzas,
             bytes: config.in_flight_bytes,
         },

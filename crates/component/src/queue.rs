@@ -137,7 +137,7 @@ mod tests {
     use std::time::Duration;
 
     use proptest::prelude::*;
-    use rookery_delivery::{SenderCredit, TrafficLoad};
+    use rookery_delivery::{SenderCredit, StanzaAndByteCount};
     use rookery_stanza::{MessageType, Stanza};
 
     use super::*;
@@ -191,7 +191,7 @@ mod tests {
         reason = "any moment will do, and nothing waits"
     )]
     fn overdue_stanzas_bounce_and_release_their_credit() {
-        let load = TrafficLoad {
+        let load = StanzaAndByteCount {
             stanzas: 1,
             bytes: 1,
         };

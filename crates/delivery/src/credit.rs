@@ -18,13 +18,13 @@ use crate::settlement::AcknowledgeableStanzas;
 pub struct SenderCredit {
     stanzas: AtomicUsize,
     bytes: AtomicUsize,
-    limit: TrafficLoad,
+    limit: StanzaAndByteCount,
     waker: AtomicWaker,
 }
 
 /// An amount of traffic in flight, or a limit on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TrafficLoad {
+pub struct StanzaAndByteCount {
     /// Number of stanzas.
     pub stanzas: usize,
     /// Total size of the stanzas in bytes.
@@ -82,7 +82,7 @@ struct StanzaCompletionGuard {
 #[derive(Debug)]
 struct CreditGuard {
     credit: Arc<SenderCredit>,
-    load: TrafficLoad,
+    load: StanzaAndByteCount,
     since: Instant,
 }
 
@@ -90,7 +90,7 @@ struct CreditGuard {
 
 impl SenderCredit {
     /// Creates the flow-control state of a sender that may have up to `limit` stanzas and bytes in flight.
-    pub fn new(limit: TrafficLoad) -> Arc<Self> {
+    pub fn new(limit: StanzaAndByteCount) -> Arc<Self> {
         Arc::new(Self {
             stanzas: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
@@ -110,7 +110,7 @@ impl SenderCredit {
 
     /// Counts a batch that was read at `since` as in flight, until the returned permit is dropped. Never fails, so one
     /// batch may exceed the sender's limit.
-    pub fn take(self: &Arc<Self>, load: TrafficLoad, since: Instant) -> FlowControlPermit {
+    pub fn take(self: &Arc<Self>, load: StanzaAndByteCount, since: Instant) -> FlowControlPermit {
         self.stanzas.fetch_add(load.stanzas, Ordering::AcqRel);
         self.bytes.fetch_add(load.bytes, Ordering::AcqRel);
         FlowControlPermit {
@@ -124,8 +124,8 @@ impl SenderCredit {
     }
 
     /// The number and size of the sender's stanzas that are in flight now.
-    pub fn in_flight(&self) -> TrafficLoad {
-        TrafficLoad {
+    pub fn in_flight(&self) -> StanzaAndByteCount {
+        StanzaAndByteCount {
             stanzas: self.stanzas.load(Ordering::Acquire),
             bytes: self.bytes.load(Ordering::Acquire),
         }
@@ -133,7 +133,7 @@ impl SenderCredit {
 
     /// Whether both the stanzas and the bytes in flight are below their limits.
     pub fn is_within_limit(&self) -> bool {
-        let TrafficLoad { stanzas, bytes } = self.in_flight();
+        let StanzaAndByteCount { stanzas, bytes } = self.in_flight();
         stanzas < self.limit.stanzas && bytes < self.limit.bytes
     }
 }
@@ -321,7 +321,7 @@ mod tests {
         clippy::disallowed_methods,
         reason = "the test needs an arbitrary instant and never sleeps"
     )]
-    fn take(credit: &Arc<SenderCredit>, load: TrafficLoad) -> FlowControlPermit {
+    fn take(credit: &Arc<SenderCredit>, load: StanzaAndByteCount) -> FlowControlPermit {
         credit.take(load, Instant::now())
     }
 
@@ -331,8 +331,8 @@ mod tests {
         Some(ranges.into_iter().map(|range| range.start).collect())
     }
 
-    const fn load(stanzas: usize, bytes: usize) -> TrafficLoad {
-        TrafficLoad { stanzas, bytes }
+    const fn load(stanzas: usize, bytes: usize) -> StanzaAndByteCount {
+        StanzaAndByteCount { stanzas, bytes }
     }
 
     #[test]

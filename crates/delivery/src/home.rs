@@ -12,7 +12,7 @@ use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, ClientId, Jid, Stanza, StanzaError, StoredMessageId};
 
 use crate::credit::FlowControlPermit;
-use crate::session::{SessionDelivery, SessionId, SessionKey, SessionPort};
+use crate::session::{SessionDelivery, SessionDeliverySink, SessionId, SessionKey};
 
 /// A client's request to bind a resource (RFC 6120 §7).
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub struct BindRequest {
     /// The id of the session that requests the resource.
     pub session: SessionId,
     /// The handle through which the home delivers stanzas to the session.
-    pub port: Arc<dyn SessionPort>,
+    pub port: Arc<dyn SessionDeliverySink>,
     /// Options of the bind request.
     pub params: BindParams,
 }
@@ -113,7 +113,7 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
 
     /// Stops deliveries to a session that is about to move to another node.
     ///
-    /// The home confirms with [`SessionPort::suspended`]. If the move is cancelled, the session restarts deliveries by
+    /// The home confirms with [`SessionDeliverySink::suspended`]. If the move is cancelled, the session restarts deliveries by
     /// calling [`detached`](Self::detached) or [`connected`](Self::connected).
     fn suspend(&self, session: &SessionKey) -> Result<(), AccountMailboxFull<()>>;
 

@@ -1,11 +1,11 @@
 //! Interfaces and flow control for passing stanzas between sessions, *homes* (accounts' actors), services and nodes.
 //!
-//! Sessions and account homes meet only at two traits: [`SessionPort`] (home to session) and [`AccountHomes`] (session
+//! Sessions and account homes meet only at two traits: [`SessionDeliverySink`] (home to session) and [`AccountHomes`] (session
 //! to home). Passing a batch never blocks and never loses a stanza: the receiver either accepts the batch, or returns
 //! all of it with a reason.
 //!
 //! Stanzas for a component go to its [`DomainService`], and its stanzas enter through a [`ServiceStanzaSink`]. Messages for
-//! other nodes leave through [`ClusterNodes`] and arrive at the [`ClusterHandler`]. A moving session leaves through
+//! other nodes leave through [`ClusterNodes`] and arrive at the [`ClusterEventHandler`]. A moving session leaves through
 //! [`SessionTransfer`] and arrives at [`LocalSessions`].
 //!
 //! [`SenderCredit`] limits what a sender has in flight, and [`SessionQueueByteLimit`] limits the queue of a slow reader.
@@ -29,7 +29,7 @@ mod settlement;
 
 pub use budget::SessionQueueByteLimit;
 pub use credit::{
-    FlowControlPermit, InFlightCounter, SenderCredit, TrafficLoad, WeakInFlightCounter,
+    FlowControlPermit, InFlightCounter, SenderCredit, StanzaAndByteCount, WeakInFlightCounter,
 };
 pub use home::{
     AccountHomes, AccountMailboxFull, BindParams, BindRefused, BindRequest, BoundResource,
@@ -37,25 +37,25 @@ pub use home::{
 pub use metrics::{
     DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,
 };
-pub use notice::FederationNotice;
+pub use notice::FederationBlockNotice;
 pub use peer_message::{
-    ClientStanza, ClusterHandler, ClusterNodes, HomeToSessionMessage, InputSource, NodeId,
-    PeerEnvelope, PeerMessage, ReturnedMessages, SessionRegistration, SessionToHomeMessage,
-    UnprocessedItems,
+    ClientStanza, ClusterEventHandler, ClusterNodes, HomeToSessionMessage, InputSource, NodeId,
+    PeerEnvelope, PeerMessage, ReturnedPeerMessages, SessionRegistration, SessionToHomeMessage,
+    UnprocessedPeerMessageRef,
 };
 pub use remote_occupants::RemoteRoomDeduplicator;
 pub use room_positions::LastRoomMessageIds;
 pub use routed::{RoutedPayload, RoutedStanzas};
 pub use service::{
-    BindStatus, DomainService, DomainServices, RejectedStanza, ServiceDirectory, ServicePlacement,
-    ServiceStanza, ServiceStanzaSink, UnreachableReason,
+    BindStatus, ComponentRouteRegistrar, DomainService, DomainServices, RejectedStanza,
+    ServiceHandlingNode, ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 pub use session::{
-    BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
-    SessionPort, StanzaRecoveryMode,
+    BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionDeliverySink,
+    SessionId, SessionKey, StanzaRecoveryMode,
 };
 pub use session_transfer::{
-    HttpSessions, LocalSessions, ReceivedSession, SessionMoveError, SessionMoveReason,
-    SessionRestorePeers, SessionTransfer,
+    ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession, SessionMoveError,
+    SessionMoveReason, SessionRestorePeers, SessionTransfer,
 };
 pub use settlement::AcknowledgeableStanzas;

@@ -2,21 +2,21 @@
 
 use rookery_stanza::{IqType, Jid, Stanza, StanzaType};
 
-/// The IQ id that identifies a [`FederationNotice::Suspended`] when it is encoded as a stanza.
+/// The IQ id that identifies a [`FederationBlockNotice::Suspended`] when it is encoded as a stanza.
 const SUSPEND_ID: &str = "suspend";
 
 /// Information about a remote server that every node needs.
 #[derive(Clone, Debug)]
-pub enum FederationNotice {
+pub enum FederationBlockNotice {
     /// This remote user or domain has tried to find out which accounts exist, so its stanzas are refused for a while.
     Suspended(Jid),
     /// A pubsub service has sent part of a subscribed list of blocked servers and users, or a change to that list.
     BlockList(Stanza),
 }
 
-// === impl FederationNotice ===
+// === impl FederationBlockNotice ===
 
-impl FederationNotice {
+impl FederationBlockNotice {
     /// Encodes the notice as a stanza from a remote domain to itself, which nodes of the previous version understand.
     pub fn to_stanza(&self) -> Stanza {
         let mut stanza = match self {

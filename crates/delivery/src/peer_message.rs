@@ -4,7 +4,7 @@
 //! node, the shard forwards the stanzas from and to the account there, and delivers the replies to the local sessions.
 //!
 //! The sender keeps a peer message until the receiver has acknowledged it as processed. A node that is not the
-//! account's home returns the unprocessed messages ([`ReturnedMessages`]). The sender resends them to the next home,
+//! account's home returns the unprocessed messages ([`ReturnedPeerMessages`]). The sender resends them to the next home,
 //! ahead of newer ones.
 
 use std::fmt;
@@ -16,7 +16,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, StanzaDedupId, StanzaError, StoredMes
 
 use crate::credit::FlowControlPermit;
 use crate::home::{BindParams, BoundResource};
-use crate::notice::FederationNotice;
+use crate::notice::FederationBlockNotice;
 use crate::routed::RoutedPayload;
 use crate::session::{
     BatchRejectReason, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
@@ -88,7 +88,7 @@ pub enum PeerMessage {
     /// A stanza for a room, a pubsub service, a remote domain or a component.
     ForService(Stanza, Option<StanzaDedupId>),
     /// A notice for the federation service of the receiving node.
-    Notice(FederationNotice),
+    Notice(FederationBlockNotice),
     /// A message from a session on the sending node to the home of its account.
     FromSession(SessionKey, SessionToHomeMessage),
     /// A message from the home of an account to a session on the receiving node.
@@ -98,10 +98,10 @@ pub enum PeerMessage {
     /// A new home asks the receiver to register its sessions of the account.
     AskToRegister(BareJid),
     /// Asks the former home of an account, room or domain to return the sender's unprocessed messages.
-    /// Answered by [`ReturnedMessages`].
+    /// Answered by [`ReturnedPeerMessages`].
     Recall(BareJid),
     /// Unprocessed messages, returned by a node that does not have their recipient's home.
-    Returned(ReturnedMessages),
+    Returned(ReturnedPeerMessages),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
     CloseAccount(BareJid, SessionCloseReason),
     /// Sent by a node that is about to exit, to learn when it is safe to do so. The receiver acknowledges it once it
@@ -111,18 +111,18 @@ pub enum PeerMessage {
 
 /// Peer messages for one account, room or domain that a node returns to their sender without processing them.
 #[derive(Clone, Debug)]
-pub struct ReturnedMessages {
+pub struct ReturnedPeerMessages {
     /// The account, room or domain that the messages were for.
     pub key: BareJid,
     /// The unprocessed peer messages, in the order in which they were sent.
-    pub unprocessed: Vec<UnprocessedItems>,
+    pub unprocessed: Vec<UnprocessedPeerMessageRef>,
     /// The sequence number of the last peer message that the node has either processed or returned.
     pub last_examined: u64,
 }
 
 /// Identifies a returned peer message, or a part of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnprocessedItems {
+pub struct UnprocessedPeerMessageRef {
     /// The sequence number of the peer message.
     pub number: u64,
     /// Indices of the returned stanzas or recipients. A message with a single item has index 0.
@@ -154,7 +154,7 @@ pub struct ClientStanza {
 }
 
 /// A message from a session to its home on another node. It carries a call of [`crate::AccountHomes`], or the result
-/// of a call of [`crate::SessionPort`].
+/// of a call of [`crate::SessionDeliverySink`].
 #[derive(Clone, Debug)]
 pub enum SessionToHomeMessage {
     /// Binds the session's resource, which the cluster's routing table has already reserved for it.
@@ -243,7 +243,7 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
 
     /// Takes the messages that the node `from` has declined to process out of the send queue, so that the caller can
     /// resend them in order. That node is no longer expected to acknowledge them.
-    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope>;
+    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedPeerMessageRef]) -> Vec<PeerEnvelope>;
 
     /// Frees the resource of a local session that its home has unbound. Called by the account's shard on the
     /// session's node.
@@ -251,7 +251,7 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
 }
 
 /// Handles peer messages and cluster events for the homes of this node.
-pub trait ClusterHandler: Send + Sync + fmt::Debug {
+pub trait ClusterEventHandler: Send + Sync + fmt::Debug {
     /// Handles peer messages from a node, in order. Dropping a message's permit acknowledges it. The caller awaits the
     /// future before it passes more.
     fn receive(&self, from: NodeId, messages: Vec<PeerEnvelope>) -> BoxFuture<'_, ()>;

@@ -2,7 +2,7 @@
 //!
 //! Each kind implements [`DomainService`], and a node keeps them in its [`DomainServices`]. Homes deliver stanzas for
 //! those domains there, and receive stanzas from them through a [`ServiceStanzaSink`]. If a service runs only on some
-//! nodes, the routing table records which ([`ServiceDirectory`]).
+//! nodes, the routing table records which ([`ComponentRouteRegistrar`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -15,7 +15,7 @@ use rookery_stanza::{
 };
 
 use crate::credit::FlowControlPermit;
-use crate::notice::FederationNotice;
+use crate::notice::FederationBlockNotice;
 use crate::peer_message::InputSource;
 use crate::routed::RoutedStanzas;
 use crate::session::SessionId;
@@ -36,7 +36,7 @@ pub struct ServiceStanza {
 
 /// Which node of a cluster handles the stanzas for an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ServicePlacement {
+pub enum ServiceHandlingNode {
     /// The sender's own node handles the stanza.
     AnyNode,
     /// The node that the routing table names as the home of this address.
@@ -102,9 +102,9 @@ pub trait DomainService: Send + Sync + fmt::Debug {
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>>;
 
     /// Which node handles the stanzas for an address of these domains.
-    fn placement(&self, to: &Jid) -> ServicePlacement {
+    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
         let _ = to;
-        ServicePlacement::AnyNode
+        ServiceHandlingNode::AnyNode
     }
 
     /// Whether the service hosts rooms, which send their messages in the order of their stanza ids.
@@ -140,7 +140,7 @@ pub trait DomainService: Send + Sync + fmt::Debug {
     }
 
     /// Handles a notice from the same service on another node.
-    fn notify(&self, notice: &FederationNotice) {
+    fn notify(&self, notice: &FederationBlockNotice) {
         let _ = notice;
     }
 
@@ -158,7 +158,7 @@ pub trait DomainService: Send + Sync + fmt::Debug {
 }
 
 /// Records which service domains are connected to this node.
-pub trait ServiceDirectory: Send + Sync + fmt::Debug {
+pub trait ComponentRouteRegistrar: Send + Sync + fmt::Debug {
     /// Records that a component has connected to this node. `stream` identifies the component's stream here.
     fn attached(&self, domain: &str, stream: u64);
 
@@ -373,9 +373,9 @@ impl DomainServices {
     }
 
     /// Which node handles the stanzas for an address.
-    pub fn placement(&self, to: &Jid) -> ServicePlacement {
+    pub fn placement(&self, to: &Jid) -> ServiceHandlingNode {
         let service = self.of(to.domain());
-        service.map_or(ServicePlacement::AnyNode, |it| it.placement(to))
+        service.map_or(ServiceHandlingNode::AnyNode, |it| it.placement(to))
     }
 
     /// Closes all services at node shutdown: see [`DomainService::close`].
@@ -402,7 +402,7 @@ impl DomainServices {
     }
 
     /// Passes a notice from another node to the federation service.
-    pub fn notify(&self, notice: &FederationNotice) {
+    pub fn notify(&self, notice: &FederationBlockNotice) {
         self.federation.iter().for_each(|it| it.notify(notice));
     }
 

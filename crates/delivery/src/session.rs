@@ -85,7 +85,7 @@ pub struct RejectedBatch {
 }
 
 /// A session, as the home of its account sees it.
-pub trait SessionPort: Send + Sync + fmt::Debug {
+pub trait SessionDeliverySink: Send + Sync + fmt::Debug {
     /// Delivers a batch, in order. The session accepts all of it or none.
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch>;
 

@@ -21,7 +21,7 @@ use futures_util::future::BoxFuture;
 use rookery_stanza::{BareJid, StoredMessageId};
 
 use crate::peer_message::NodeId;
-use crate::session::{SessionKey, SessionPort};
+use crate::session::{SessionDeliverySink, SessionKey};
 
 /// Why a session moves to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,9 +107,9 @@ pub trait SessionRestorePeers: SessionTransfer {
 
 /// A session that was transferred from another node, or restored after a restart of this one.
 #[derive(Debug)]
-pub struct ReceivedSession {
+pub struct MovedOrRestoredSession {
     /// The handle through which the home delivers stanzas to the session.
-    pub port: Arc<dyn SessionPort>,
+    pub port: Arc<dyn SessionDeliverySink>,
     /// The serialised session state that the account's previous home last sent.
     pub state: Bytes,
     /// Ids of the stored messages that the session's client has not confirmed.
@@ -117,7 +117,7 @@ pub struct ReceivedSession {
 }
 
 /// The BOSH sessions (XEP-0124) of this node, whose requests may arrive at any node.
-pub trait HttpSessions: Send + Sync + fmt::Debug {
+pub trait ForwardedBoshHandler: Send + Sync + fmt::Debug {
     /// Handles a serialised BOSH request that another node received, and returns the response.
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes>;
 }
@@ -138,5 +138,5 @@ pub trait LocalSessions: Send + Sync + fmt::Debug {
 
     /// Restores a session from another node, without a connection until its client resumes. Called on the worker
     /// thread of its account. `None` if `written` cannot be decoded.
-    fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession>;
+    fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<MovedOrRestoredSession>;
 }

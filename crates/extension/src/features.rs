@@ -26,7 +26,7 @@ use crate::session_events::{PresenceEvent, SessionEventHandler};
 use crate::sessions::SessionView;
 use crate::spec::FeatureSpec;
 use crate::stream_feature::{StreamFeature, StreamFeatureStage};
-use crate::waiting::{WaitingMessage, WaitingMessageHandler};
+use crate::waiting::{UndeliveredMessage, UndeliveredMessageHandler};
 
 /// All installed features. Cheap to clone.
 #[derive(Clone, Default)]
@@ -49,7 +49,7 @@ pub(crate) struct InstalledHandlers {
     pub(crate) per_account_nodes: Vec<Box<dyn AccountDiscoNodes>>,
     pub(crate) host_nodes: Vec<Box<dyn HostDiscoNodes>>,
     pub(crate) commands: Vec<Box<dyn AdHocCommand>>,
-    pub(crate) waiting_message_handlers: Vec<Box<dyn WaitingMessageHandler>>,
+    pub(crate) waiting_message_handlers: Vec<Box<dyn UndeliveredMessageHandler>>,
     pub(crate) account_data_kinds: Vec<&'static str>,
     pub(crate) account_data_readers: Vec<AccountDataReader>,
     pub(crate) session_data_readers: HashMap<&'static str, SessionDataReader>,
@@ -366,7 +366,7 @@ impl InstalledFeatures {
     /// Returns the actions that they request.
     pub fn on_messages_waiting(
         &self,
-        messages: &[WaitingMessage<'_>],
+        messages: &[UndeliveredMessage<'_>],
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
         self.dispatch_to_waiting_handlers(|waiting| waiting.on_messages_waiting(messages, account))
@@ -392,11 +392,11 @@ impl InstalledFeatures {
         self.dispatch_to_waiting_handlers(|waiting| waiting.on_iq_reply(from, id, answer, account))
     }
 
-    /// Calls each [`WaitingMessageHandler`] (such as push notifications) and collects the actions. Skips any that
+    /// Calls each [`UndeliveredMessageHandler`] (such as push notifications) and collects the actions. Skips any that
     /// panics.
     fn dispatch_to_waiting_handlers(
         &self,
-        ask: impl Fn(&dyn WaitingMessageHandler) -> Vec<FeatureAction>,
+        ask: impl Fn(&dyn UndeliveredMessageHandler) -> Vec<FeatureAction>,
     ) -> Vec<FeatureAction> {
         let waiting = self.inner.waiting_message_handlers.iter();
         waiting

@@ -141,7 +141,7 @@ pub(crate) trait ErasedIqHandler: Send + Sync {
 }
 
 /// An IQ handler that consists of a function, for a request with an empty payload.
-pub(crate) struct EmptyIqHandler<F>(pub(crate) EmptyPayloadIqSpec, pub(crate) F);
+pub(crate) struct EmptyPayloadIqHandler<F>(pub(crate) EmptyPayloadIqSpec, pub(crate) F);
 
 /// Adapts a typed IQ handler to the type-erased trait that the registry stores.
 pub(crate) struct IqHandlerAdapter<H>(pub(crate) H);
@@ -201,7 +201,7 @@ impl<H: IqHandler> ErasedIqHandler for IqHandlerAdapter<H> {
     }
 }
 
-impl<F> ErasedIqHandler for EmptyIqHandler<F>
+impl<F> ErasedIqHandler for EmptyPayloadIqHandler<F>
 where
     F: Fn(IqContext<'_>) -> IqAnswer + Send + Sync,
 {

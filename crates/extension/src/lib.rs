@@ -9,7 +9,7 @@
 //! The extension points are a closed set: [`IqHandler`] (requests to a host or account), [`StanzaFilter`] (inbound
 //! and outbound stanzas), [`SessionEventHandler`] (presence of sessions), [`HostStanzaHandler`] (messages to a host),
 //! [`AccountData`] (in-memory state of an account), [`ArchivingPolicy`] (which conversations are archived),
-//! [`WaitingMessageHandler`] (push notifications), [`OwnerOnlyDiscoNode`], [`AccountDiscoNodes`] and
+//! [`UndeliveredMessageHandler`] (push notifications), [`OwnerOnlyDiscoNode`], [`AccountDiscoNodes`] and
 //! [`HostDiscoNodes`] (service discovery nodes), [`StreamFeature`], [`AdHocCommand`] and
 //! [`PreLoginIqHandler`] (requests before authentication). A feature acts on an account by returning
 //! [`FeatureAction`]s. A new kind of extension point needs a decision record.
@@ -65,7 +65,7 @@ pub use spec::{
     DiscoIdentity, FeatureSpec, HostDiscoFormBuilder, SupportStatus, SupportedStandard,
 };
 pub use stream_feature::{StreamFeature, StreamFeatureStage};
-pub use waiting::{WaitingMessage, WaitingMessageHandler};
+pub use waiting::{UndeliveredMessage, UndeliveredMessageHandler};
 
 /// A protocol feature of the server.
 pub trait Feature: Send + Sync {

@@ -15,13 +15,13 @@ use crate::features::{InstalledFeatures, InstalledHandlers, SessionDataReader};
 use crate::filter::StanzaFilter;
 use crate::host_handler::HostStanzaHandler;
 use crate::iq::{
-    EmptyIqHandler, EmptyPayloadIqSpec, ErasedIqHandler, IqAnswer, IqContext, IqHandler,
+    EmptyPayloadIqHandler, EmptyPayloadIqSpec, ErasedIqHandler, IqAnswer, IqContext, IqHandler,
     IqHandlerAdapter, IqRequest,
 };
 use crate::session_data::SessionData;
 use crate::session_events::SessionEventHandler;
 use crate::stream_feature::StreamFeature;
-use crate::waiting::WaitingMessageHandler;
+use crate::waiting::UndeliveredMessageHandler;
 
 /// A conflict between features. Detected only at startup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -104,7 +104,11 @@ impl FeatureRegistry {
         answer: impl Fn(IqContext<'_>) -> IqAnswer + Send + Sync + 'static,
     ) {
         let (namespace, name) = (request.namespace, request.name);
-        self.add_iq_handler(namespace, name, Box::new(EmptyIqHandler(request, answer)));
+        self.add_iq_handler(
+            namespace,
+            name,
+            Box::new(EmptyPayloadIqHandler(request, answer)),
+        );
     }
 
     fn add_iq_handler(
@@ -174,7 +178,7 @@ impl FeatureRegistry {
     }
 
     /// Attaches a handler that notifies clients of pending messages.
-    pub fn waiting_message_handler(&mut self, waiting: impl WaitingMessageHandler) {
+    pub fn waiting_message_handler(&mut self, waiting: impl UndeliveredMessageHandler) {
         self.inner.waiting_message_handlers.push(Box::new(waiting));
     }
 

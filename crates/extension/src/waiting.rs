@@ -7,7 +7,7 @@ use crate::order::FeatureAction;
 
 /// A message that has not yet reached any client that the user is actively using.
 #[derive(Clone, Copy, Debug)]
-pub struct WaitingMessage<'a> {
+pub struct UndeliveredMessage<'a> {
     /// The message as the account received it.
     pub stanza: &'a Stanza,
     /// The approximate number of pending messages with readable content, including this one.
@@ -15,7 +15,7 @@ pub struct WaitingMessage<'a> {
 }
 
 /// Reacts to messages that no active client of the user has received, for example by sending push notifications.
-pub trait WaitingMessageHandler: Send + Sync + 'static {
+pub trait UndeliveredMessageHandler: Send + Sync + 'static {
     /// Handles messages that no reachable client has received, in arrival order. They are in the message log, or
     /// queued in a session that lost its connection.
     ///
@@ -23,7 +23,7 @@ pub trait WaitingMessageHandler: Send + Sync + 'static {
     /// returned actions run immediately. A stored message is not reported again once a feature has acted on it.
     fn on_messages_waiting(
         &self,
-        messages: &[WaitingMessage<'_>],
+        messages: &[UndeliveredMessage<'_>],
         account: AccountView<'_>,
     ) -> Vec<FeatureAction>;
 

@@ -5,7 +5,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery_pubsub::{PubsubEngine, PubsubItem, PubsubNodeChange, all_items};
+use rookery_pubsub::{PubsubItem, PubsubNodeChange, PubsubRequestProcessor, all_items};
 use rookery_stanza::{BareJid, StanzaError};
 use rookery_storage::records::{AccountRecords, to_stanza_error};
 use rookery_xml::Element;
@@ -62,7 +62,7 @@ pub(crate) async fn photo(
 
 /// Returns the changes to the avatar PEP nodes that a new vCard requires. `hash` is the hash of its photo.
 pub(crate) fn changes(
-    service: PubsubEngine<'_>,
+    service: PubsubRequestProcessor<'_>,
     vcard: &Element,
     hash: Option<&PhotoHash>,
     before: Option<&PhotoHash>,

@@ -4,7 +4,9 @@
 //! changes the same bookmarks; other children of its element stay in private storage. Existing legacy bookmarks are
 //! imported on the first request to the node.
 
-use rookery_pubsub::{PubsubEngine, PubsubItem, PubsubNodeChange, PubsubNodeMap, all_items};
+use rookery_pubsub::{
+    PubsubItem, PubsubNodeChange, PubsubNodeMap, PubsubRequestProcessor, all_items,
+};
 use rookery_stanza::{BareJid, Jid, StanzaError};
 use rookery_storage::records::{AccountRecords, to_stanza_error};
 use rookery_xml::Element;
@@ -138,7 +140,7 @@ pub(crate) async fn storage(
 
 /// Begins an update of the bookmarks PEP node. Raises the node's item limit if needed, so that `count` bookmarks fit.
 pub(crate) fn node(
-    service: PubsubEngine<'_>,
+    service: PubsubRequestProcessor<'_>,
     count: usize,
 ) -> Result<PubsubNodeChange, StanzaError> {
     service.ensure_capacity(service.change_as_account(NODE, SETTINGS)?, count)

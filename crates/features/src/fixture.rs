@@ -10,7 +10,7 @@ use rookery_extension::{
     AccountView, ContactAddressKind, EmptyRoster, EmptySessionsView, FeatureAction,
     FeatureRegistry, FeatureStateMap, FilterVerdict, HostContactAddresses, InstalledFeatures,
     IqAddressee, IqAnswer, IqAnswerWithActions, IqContext, IqMethod, PresenceEvent,
-    ResultMessageSink, SenderRelation, VirtualHost, VirtualHosts, WaitingMessage,
+    ResultMessageSink, SenderRelation, UndeliveredMessage, VirtualHost, VirtualHosts,
 };
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
@@ -193,7 +193,7 @@ impl TestHost {
     /// Simulates an undelivered message for juliet. `count` is the number of undelivered messages.
     pub(crate) fn waits(&self, xml: &str, count: u64) {
         let message = stanza(xml);
-        let waiting = WaitingMessage {
+        let waiting = UndeliveredMessage {
             stanza: &message,
             count,
         };

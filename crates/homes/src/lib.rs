@@ -3,7 +3,7 @@
 //! A *key* names an account, a room, a pubsub service, a remote domain or a component. One node is its *owner*.
 //!
 //! 1. Only the owner handles a stanza. The sender looks the owner up first.
-//! 2. A node that is not the owner returns the stanzas that it has not begun to process ([`PendingMessageReturns`]).
+//! 2. A node that is not the owner returns the stanzas that it has not begun to process ([`PeerMessagesToReturn`]).
 //! 3. The sender resends returned and unacknowledged stanzas, in order, before any later one ([`HomeOutbox`]).
 //! 4. A timeout may bounce a stanza, but never lets a later stanza overtake it.
 //!
@@ -19,10 +19,12 @@ mod service_homes;
 mod service_router;
 
 pub use outbox::HomeOutbox;
-pub use returns::PendingMessageReturns;
-pub use scheduler::{FinishedJob, HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction};
+pub use returns::PeerMessagesToReturn;
+pub use scheduler::{
+    FinishedStoreJob, HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction,
+};
 pub use service_homes::{
     LoadedRoomOrPubsub, RoomOrPubsubActorDeps, RoomOrPubsubActors, RoomOrPubsubCloseProgress,
-    RoomOrPubsubMachine, RoomOrPubsubOutput, RoomOrPubsubUsage, StoreFuture,
+    RoomOrPubsubIdleState, RoomOrPubsubOutput, RoomOrPubsubStateMachine, StoreFuture,
 };
-pub use service_router::{RoutedStanzaReporter, ServiceRouter, ServiceRouterDeps};
+pub use service_router::{ServiceRouter, ServiceRouterCallbacks, ServiceRouterDeps};

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_delivery::{
     ClusterNodes, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage,
-    ReturnedMessages, UnprocessedItems,
+    ReturnedPeerMessages, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::BareJid;
 
 /// Collects the unprocessed peer messages that this node returns to their senders.
 #[derive(Debug, Default)]
-pub struct PendingMessageReturns {
+pub struct PeerMessagesToReturn {
     /// The items to return, by sender and recipient, collected until the next [`post`](Self::post).
     batches: BTreeMap<(NodeId, BareJid), ReturnedMessageBatch>,
     /// Pairs of a sending node and a recipient for which a stanza was sent back. All later stanzas are sent back too,
@@ -20,16 +20,16 @@ pub struct PendingMessageReturns {
 
 #[derive(Debug, Default)]
 struct ReturnedMessageBatch {
-    unprocessed: Vec<UnprocessedItems>,
+    unprocessed: Vec<UnprocessedPeerMessageRef>,
     /// The sequence number of the last peer message that this node has either processed or sent back.
     last_examined: u64,
     /// Delays the acknowledgement of the peer messages until their sender has received them back.
     permits: Vec<FlowControlPermit>,
 }
 
-// === impl PendingMessageReturns ===
+// === impl PeerMessagesToReturn ===
 
-impl PendingMessageReturns {
+impl PeerMessagesToReturn {
     /// Whether all messages from `sender` for `key` must be returned, even if this node is the owner again. Otherwise
     /// they would overtake an item that was already returned.
     pub fn is_returning(&self, sender: NodeId, key: &BareJid) -> bool {
@@ -52,7 +52,7 @@ impl PendingMessageReturns {
         batch.permits.extend(permit);
         match batch.unprocessed.last_mut() {
             Some(last) if last.number == number => last.items.push(item),
-            _ => batch.unprocessed.push(UnprocessedItems {
+            _ => batch.unprocessed.push(UnprocessedPeerMessageRef {
                 number,
                 items: vec![item],
             }),
@@ -77,7 +77,7 @@ impl PendingMessageReturns {
     /// Sends the collected returns and recall answers to their nodes.
     pub fn post(&mut self, nodes: &dyn ClusterNodes) {
         while let Some(((node, key), batch)) = self.batches.pop_first() {
-            let message = PeerMessage::Returned(ReturnedMessages {
+            let message = PeerMessage::Returned(ReturnedPeerMessages {
                 key,
                 unprocessed: batch.unprocessed,
                 last_examined: batch.last_examined,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rookery_admin::ClusterControl;
 use rookery_admin::cluster::{Cluster, Node, State};
-use rookery_cluster::{ClusterNode, ClusterSessionTransfer, NodeProgress, ProposeError};
+use rookery_cluster::{ClusterNode, ClusterSessionTransfer, NodeReplicationStatus, ProposeError};
 use rookery_routing::{ClusterMember, MemberId, MemberState, RoutingCommand, RoutingCommandResult};
 use rookery_web::NodeHealth;
 use tokio::time::timeout;
@@ -105,7 +105,7 @@ impl ClusterControl for ClusterAdmin {
     }
 }
 
-fn state(member: &ClusterMember, progress: Option<&NodeProgress>) -> State {
+fn state(member: &ClusterMember, progress: Option<&NodeReplicationStatus>) -> State {
     match (member.state, progress) {
         _ if member.run.is_none() => State::Down,
         (_, None) => State::Silent,

@@ -9,9 +9,9 @@ use rookery_accounts::BindConflictPolicy;
 use rookery_c2s::RunningClientListeners;
 use rookery_cluster::{
     AppliedRaftEntry, ClusterAccountHomes, ClusterError, ClusterNode, ClusterNodeSettings,
-    ClusterSecret, ClusterSessionTransfer, ClusterView, ResourceConflictPolicy,
+    ClusterRouter, ClusterSecret, ClusterSessionTransfer, ResourceConflictPolicy,
 };
-use rookery_delivery::{AccountHomes, ClusterNodes, ServiceDirectory};
+use rookery_delivery::{AccountHomes, ClusterNodes, ComponentRouteRegistrar};
 use rookery_lifecycle::{Lease, TaskScope};
 use rookery_routing::{ClusterRoutingTable, RoutingCommand};
 use rookery_shards::AccountRouter;
@@ -46,7 +46,7 @@ pub(crate) struct ClusterMembership {
     /// This node's Raft member.
     pub(crate) node: Arc<ClusterNode>,
     /// This node's view of which node hosts each account, room and session.
-    view: Arc<ClusterView>,
+    view: Arc<ClusterRouter>,
     scope: TaskScope,
 }
 
@@ -154,7 +154,7 @@ impl ClusterMembership {
     }
 
     /// The cluster's record of which node each external component is connected to.
-    pub(crate) fn service_directory(&self) -> Arc<dyn ServiceDirectory> {
+    pub(crate) fn service_directory(&self) -> Arc<dyn ComponentRouteRegistrar> {
         self.view.clone()
     }
 

@@ -24,7 +24,7 @@ use rookery_config::{
 };
 
 /// A callback that applies a reloaded configuration to a subsystem.
-type ReloadListener = Box<dyn Fn(&RookeryConfig) + Send>;
+type ConfigReloadCallback = Box<dyn Fn(&RookeryConfig) + Send>;
 
 /// The settings of a node. Cheap to clone.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ struct RunningSettingsInner {
     reload_metrics: ReloadMetrics,
     /// Number of changed settings that need a restart.
     pending: Gauge,
-    listeners: Mutex<Vec<ReloadListener>>,
+    listeners: Mutex<Vec<ConfigReloadCallback>>,
     file_hashes: Mutex<WatchedFileHashes>,
 }
 

@@ -7,18 +7,19 @@ use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_delivery::{RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput, RoomOrPubsubUsage, StoreFuture,
+    LoadedRoomOrPubsub, RoomOrPubsubIdleState, RoomOrPubsubOutput, RoomOrPubsubStateMachine,
+    StoreFuture,
 };
 use rookery_pubsub::{
     EmptyOwnerRoster, NODES, NodeCreationPolicy, OWNER, PUBSUB, ParsedPubsubOwnerRequest,
-    ParsedPubsubRequest, PubsubAction, PubsubChangeResult, PubsubEngine, PubsubItemQuery,
-    PubsubLimits, PubsubNodeChange, PubsubNodeMap, PubsubNotification, PubsubRequester,
+    ParsedPubsubRequest, PubsubAction, PubsubChangeResult, PubsubItemQuery, PubsubLimits,
+    PubsubNodeChange, PubsubNodeMap, PubsubNotification, PubsubRequestProcessor, PubsubRequester,
     PubsubServiceKind,
 };
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::records::{self, AccountRecords};
-use rookery_storage::{AccountRecordWrite, FencedEntityWriter, StoreError, removal};
+use rookery_storage::{AccountRecordWrite, FencedStoreWriter, StoreError, removal};
 use rookery_xml::Element;
 
 use crate::{MAX_BYTES, PubsubSharedState};
@@ -29,7 +30,7 @@ const MAX_ADDRESSES: usize = 100_000;
 /// The loaded state of a pubsub domain that this cluster node is responsible for.
 pub(crate) struct LoadedPubsubDomain {
     shared: Arc<PubsubSharedState>,
-    handle: FencedEntityWriter,
+    handle: FencedStoreWriter,
     records: AccountRecords,
     nodes: PubsubNodeMap,
     /// Whether the domain has been created in the store.
@@ -144,7 +145,7 @@ impl LoadedPubsubDomain {
     fn with_engine<T>(
         &mut self,
         from: &Jid,
-        decide: impl FnOnce(PubsubEngine<'_>, &PubsubRequester<'_>) -> Result<T, StanzaError>,
+        decide: impl FnOnce(PubsubRequestProcessor<'_>, &PubsubRequester<'_>) -> Result<T, StanzaError>,
     ) -> Result<T, StanzaError> {
         self.count += 1;
         let now = self.shared.clock.unix_millis();
@@ -156,7 +157,7 @@ impl LoadedPubsubDomain {
             is_account: false,
             may_create: creates && self.shared.hosts.contains(from.domain()),
         };
-        let service = PubsubEngine {
+        let service = PubsubRequestProcessor {
             address: self.handle.entity(),
             profile: PubsubServiceKind::Shared,
             nodes: &self.nodes,
@@ -201,7 +202,7 @@ impl LoadedPubsubDomain {
     }
 }
 
-impl RoomOrPubsubMachine for LoadedPubsubDomain {
+impl RoomOrPubsubStateMachine for LoadedPubsubDomain {
     type Service = PubsubSharedState;
     type Event = Infallible;
     type Step = PubsubDomainAction;
@@ -336,11 +337,11 @@ impl RoomOrPubsubMachine for LoadedPubsubDomain {
         None
     }
 
-    fn usage(&self) -> RoomOrPubsubUsage {
+    fn usage(&self) -> RoomOrPubsubIdleState {
         if self.is_stored {
-            RoomOrPubsubUsage::InUse
+            RoomOrPubsubIdleState::InUse
         } else {
-            RoomOrPubsubUsage::Missing
+            RoomOrPubsubIdleState::Missing
         }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, ServiceHandlingNode, ServiceStanza, UnreachableReason,
 };
 use rookery_homes::{RoomOrPubsubActorDeps, RoomOrPubsubActors};
 use rookery_lifecycle::{Clock, ReloadableSettings};
@@ -117,8 +117,8 @@ impl DomainService for PubsubService {
         running.homes.deliver(&self.shared, domain, outward)
     }
 
-    fn placement(&self, to: &Jid) -> ServicePlacement {
-        domain_of(to).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
+    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
+        domain_of(to).map_or(ServiceHandlingNode::AnyNode, ServiceHandlingNode::Home)
     }
 
     fn nodes_changed(&self) {

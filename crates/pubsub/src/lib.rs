@@ -1,6 +1,6 @@
 //! XEP-0060: Publish-Subscribe.
 //!
-//! One engine for PEP (XEP-0163) and for the standalone pubsub service. [`PubsubEngine::handle`] evaluates a [`ParsedPubsubRequest`]
+//! One engine for PEP (XEP-0163) and for the standalone pubsub service. [`PubsubRequestProcessor::handle`] evaluates a [`ParsedPubsubRequest`]
 //! against the [`PubsubNodeMap`] in memory, with their configuration and affiliations. It returns the remaining [`PubsubAction`]: a
 //! response, a read of items, or a [`PubsubNodeChange`] that must be stored before any notification is sent.
 //!
@@ -31,7 +31,7 @@ pub use config::{NodeCreationPolicy, PubsubConfig, PubsubConfigError, PubsubLimi
 pub use configuration::{AccessModel, PubsubNodeConfig, PubsubServiceKind, SendLastItemPolicy};
 pub use engine::change::{PubsubChangeResult, PubsubNodeChange};
 pub use engine::read::PubsubItemQuery;
-pub use engine::{PubsubAction, PubsubEngine};
+pub use engine::{PubsubAction, PubsubRequestProcessor};
 pub use event::{IMPLICIT, PERSONAL_EVENTING, PubsubNotification, event};
 pub use item::PubsubItem;
 pub use node::PubsubNode;

@@ -10,12 +10,12 @@ use crate::sessions::SessionRef;
 
 #[derive(Clone, PartialEq, Message)]
 struct RoutingCommandResultProto {
-    #[prost(oneof = "AnswerKindMessage", tags = "1, 2, 3, 4, 5")]
-    kind: Option<AnswerKindMessage>,
+    #[prost(oneof = "AnswerKindProto", tags = "1, 2, 3, 4, 5")]
+    kind: Option<AnswerKindProto>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum AnswerKindMessage {
+enum AnswerKindProto {
     #[prost(uint64, tag = "1")]
     Admitted(u64),
     #[prost(uint32, tag = "2")]
@@ -36,12 +36,12 @@ struct ChangeOutcomesProto {
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 struct ChangeOutcomeProto {
-    #[prost(oneof = "OutcomeKindMessage", tags = "1, 2, 3, 4, 5, 6, 7")]
-    kind: Option<OutcomeKindMessage>,
+    #[prost(oneof = "OutcomeKindProto", tags = "1, 2, 3, 4, 5, 6, 7")]
+    kind: Option<OutcomeKindProto>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Oneof)]
-enum OutcomeKindMessage {
+enum OutcomeKindProto {
     #[prost(message, tag = "1")]
     Done(()),
     #[prost(message, tag = "2")]
@@ -103,13 +103,13 @@ impl RoutingCommandResult {
     /// Encodes the command's result as protobuf.
     pub fn encode(&self) -> Vec<u8> {
         let kind = match self {
-            Self::Admitted(member) => AnswerKindMessage::Admitted(member.0),
-            Self::Registered(run) => AnswerKindMessage::Registered(run.0),
-            Self::Done => AnswerKindMessage::Done(()),
-            Self::Changed(outcomes) => AnswerKindMessage::Changed(ChangeOutcomesProto {
+            Self::Admitted(member) => AnswerKindProto::Admitted(member.0),
+            Self::Registered(run) => AnswerKindProto::Registered(run.0),
+            Self::Done => AnswerKindProto::Done(()),
+            Self::Changed(outcomes) => AnswerKindProto::Changed(ChangeOutcomesProto {
                 outcomes: outcomes.iter().map(ChangeOutcomeProto::from).collect(),
             }),
-            Self::Refused(refusal) => AnswerKindMessage::Refused((*refusal).into()),
+            Self::Refused(refusal) => AnswerKindProto::Refused((*refusal).into()),
         };
         RoutingCommandResultProto { kind: Some(kind) }.encode_to_vec()
     }
@@ -125,14 +125,14 @@ impl RoutingCommandResult {
                 .kind
                 .ok_or(unknown)?
             {
-                AnswerKindMessage::Admitted(member) => Self::Admitted(MemberId(member)),
-                AnswerKindMessage::Registered(run) => Self::Registered(NodeProcessId(run)),
-                AnswerKindMessage::Done(()) => Self::Done,
-                AnswerKindMessage::Changed(ChangeOutcomesProto { outcomes }) => {
+                AnswerKindProto::Admitted(member) => Self::Admitted(MemberId(member)),
+                AnswerKindProto::Registered(run) => Self::Registered(NodeProcessId(run)),
+                AnswerKindProto::Done(()) => Self::Done,
+                AnswerKindProto::Changed(ChangeOutcomesProto { outcomes }) => {
                     let outcomes = outcomes.into_iter().map(RouteChangeOutcome::try_from);
                     Self::Changed(outcomes.collect::<Result<_, _>>()?)
                 }
-                AnswerKindMessage::Refused(refusal) => Self::Refused(refusal.try_into()?),
+                AnswerKindProto::Refused(refusal) => Self::Refused(refusal.try_into()?),
             },
         )
     }
@@ -145,14 +145,14 @@ impl From<&RouteChangeOutcome> for ChangeOutcomeProto {
             session: place.session.0,
         };
         let kind = match outcome {
-            RouteChangeOutcome::Done => OutcomeKindMessage::Done(()),
-            RouteChangeOutcome::Pending(owner) => OutcomeKindMessage::Pending(place(owner)),
-            RouteChangeOutcome::Conflict(owner) => OutcomeKindMessage::Conflict(place(owner)),
-            RouteChangeOutcome::Full => OutcomeKindMessage::Full(()),
-            RouteChangeOutcome::Unknown => OutcomeKindMessage::Unknown(()),
-            RouteChangeOutcome::Claimed { epoch } => OutcomeKindMessage::Claimed(*epoch),
+            RouteChangeOutcome::Done => OutcomeKindProto::Done(()),
+            RouteChangeOutcome::Pending(owner) => OutcomeKindProto::Pending(place(owner)),
+            RouteChangeOutcome::Conflict(owner) => OutcomeKindProto::Conflict(place(owner)),
+            RouteChangeOutcome::Full => OutcomeKindProto::Full(()),
+            RouteChangeOutcome::Unknown => OutcomeKindProto::Unknown(()),
+            RouteChangeOutcome::Claimed { epoch } => OutcomeKindProto::Claimed(*epoch),
             RouteChangeOutcome::Elsewhere { owner, epoch } => {
-                OutcomeKindMessage::Elsewhere(RoomOwnerProto {
+                OutcomeKindProto::Elsewhere(RoomOwnerProto {
                     owner: owner.0,
                     epoch: *epoch,
                 })
@@ -172,13 +172,13 @@ impl TryFrom<ChangeOutcomeProto> for RouteChangeOutcome {
         };
         let unknown = CommandDecodeError::Field("unknown kind of outcome");
         Ok(match message.kind.ok_or(unknown)? {
-            OutcomeKindMessage::Done(()) => Self::Done,
-            OutcomeKindMessage::Pending(owner) => Self::Pending(place(owner)),
-            OutcomeKindMessage::Conflict(owner) => Self::Conflict(place(owner)),
-            OutcomeKindMessage::Full(()) => Self::Full,
-            OutcomeKindMessage::Unknown(()) => Self::Unknown,
-            OutcomeKindMessage::Claimed(epoch) => Self::Claimed { epoch },
-            OutcomeKindMessage::Elsewhere(RoomOwnerProto { owner, epoch }) => Self::Elsewhere {
+            OutcomeKindProto::Done(()) => Self::Done,
+            OutcomeKindProto::Pending(owner) => Self::Pending(place(owner)),
+            OutcomeKindProto::Conflict(owner) => Self::Conflict(place(owner)),
+            OutcomeKindProto::Full(()) => Self::Full,
+            OutcomeKindProto::Unknown(()) => Self::Unknown,
+            OutcomeKindProto::Claimed(epoch) => Self::Claimed { epoch },
+            OutcomeKindProto::Elsewhere(RoomOwnerProto { owner, epoch }) => Self::Elsewhere {
                 owner: NodeProcessId(owner),
                 epoch,
             },

@@ -10,7 +10,7 @@ use crate::command::{
     OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingEvent,
 };
 use crate::members::{ClusterMembers, NodeProcessId};
-use crate::sessions::{MAX_SESSIONS_OF_ACCOUNT, RouteList, SessionRef, SessionRoute};
+use crate::sessions::{AccountSessionRoutes, MAX_SESSIONS_OF_ACCOUNT, SessionRef, SessionRoute};
 use crate::table::ClusterRoutingTable;
 
 /// Applies a batch of changes, proposed by one node process, to the routing table.
@@ -162,7 +162,11 @@ impl<'a> RouteBatchApplier<'a> {
     /// Changes an account's session entries, and emits an event if that moves its home to another node.
     ///
     /// The home is on the node of the account's oldest session.
-    fn routes<T>(&mut self, account: &BareJid, change: impl FnOnce(&mut RouteList) -> T) -> T {
+    fn routes<T>(
+        &mut self,
+        account: &BareJid,
+        change: impl FnOnce(&mut AccountSessionRoutes) -> T,
+    ) -> T {
         let (table, members) = (self.table, self.members);
         let mut concerned = false;
         let answer = table.sessions.read().change(account, members, |routes| {
@@ -296,7 +300,7 @@ impl<'a> RouteBatchApplier<'a> {
 
 /// Applies a bind to an account's routes, and returns its outcome and the events for other sessions.
 fn bind(
-    routes: &mut RouteList,
+    routes: &mut AccountSessionRoutes,
     named: &RoutedSessionKey,
     place: SessionRef,
     conflict: OnResourceConflict,

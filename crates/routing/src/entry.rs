@@ -33,12 +33,12 @@ pub enum CommandDecodeError {
 struct LogEntryProto {
     #[prost(uint32, tag = "1")]
     version: u32,
-    #[prost(oneof = "CommandMessage", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
-    command: Option<CommandMessage>,
+    #[prost(oneof = "CommandProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    command: Option<CommandProto>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum CommandMessage {
+enum CommandProto {
     #[prost(message, tag = "2")]
     Admit(NodeCommandProto),
     #[prost(message, tag = "3")]
@@ -83,12 +83,12 @@ struct ChangeBatchProto {
 
 #[derive(Clone, PartialEq, Message)]
 struct RouteChangeProto {
-    #[prost(oneof = "ChangeKindMessage", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
-    kind: Option<ChangeKindMessage>,
+    #[prost(oneof = "ChangeKindProto", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    kind: Option<ChangeKindProto>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum ChangeKindMessage {
+enum ChangeKindProto {
     /// A bind that displaces another session holding the resource.
     #[prost(message, tag = "1")]
     Bind(SessionChangeProto),
@@ -170,7 +170,7 @@ impl RoutingCommand {
     }
 }
 
-impl From<&RoutingCommand> for CommandMessage {
+impl From<&RoutingCommand> for CommandProto {
     fn from(command: &RoutingCommand) -> Self {
         match command {
             RoutingCommand::Found {
@@ -202,33 +202,33 @@ impl From<&RoutingCommand> for CommandMessage {
     }
 }
 
-impl TryFrom<CommandMessage> for RoutingCommand {
+impl TryFrom<CommandProto> for RoutingCommand {
     type Error = CommandDecodeError;
 
-    fn try_from(message: CommandMessage) -> Result<Self, CommandDecodeError> {
+    fn try_from(message: CommandProto) -> Result<Self, CommandDecodeError> {
         Ok(match message {
-            CommandMessage::Found(node) => Self::Found {
+            CommandProto::Found(node) => Self::Found {
                 admission: node.nonce,
                 versions: node.versions(),
                 address: node.address.into(),
             },
-            CommandMessage::Admit(node) => Self::Admit {
+            CommandProto::Admit(node) => Self::Admit {
                 admission: node.nonce,
                 versions: node.versions(),
                 address: node.address.into(),
             },
-            CommandMessage::Register(node) => Self::Register {
+            CommandProto::Register(node) => Self::Register {
                 member: MemberId(node.member),
                 nonce: node.nonce,
                 versions: node.versions(),
                 address: node.address.into(),
             },
-            CommandMessage::Serve(member) => Self::Serve(MemberId(member)),
-            CommandMessage::Drain(member) => Self::Drain(MemberId(member)),
-            CommandMessage::Down(run) => Self::Down(NodeProcessId(run)),
-            CommandMessage::Remove(member) => Self::Remove(MemberId(member)),
-            CommandMessage::Finalize(version) => Self::Finalize(version),
-            CommandMessage::Batch(ChangeBatchProto { by, changes }) => Self::Batch {
+            CommandProto::Serve(member) => Self::Serve(MemberId(member)),
+            CommandProto::Drain(member) => Self::Drain(MemberId(member)),
+            CommandProto::Down(run) => Self::Down(NodeProcessId(run)),
+            CommandProto::Remove(member) => Self::Remove(MemberId(member)),
+            CommandProto::Finalize(version) => Self::Finalize(version),
+            CommandProto::Batch(ChangeBatchProto { by, changes }) => Self::Batch {
                 by: NodeProcessId(by),
                 changes: changes
                     .into_iter()
@@ -262,38 +262,36 @@ impl From<&RouteChange> for RouteChangeProto {
     fn from(change: &RouteChange) -> Self {
         let kind = match change {
             RouteChange::Bind(named, OnResourceConflict::Displace) => {
-                ChangeKindMessage::Bind(named.into())
+                ChangeKindProto::Bind(named.into())
             }
             RouteChange::Bind(named, OnResourceConflict::Yield) => {
-                ChangeKindMessage::BindOrYield(named.into())
+                ChangeKindProto::BindOrYield(named.into())
             }
-            RouteChange::Unbind(named) => ChangeKindMessage::Unbind(named.into()),
+            RouteChange::Unbind(named) => ChangeKindProto::Unbind(named.into()),
             RouteChange::Presence(named, priority) => {
-                ChangeKindMessage::Presence(SessionChangeProto {
+                ChangeKindProto::Presence(SessionChangeProto {
                     priority: priority.map(i32::from),
                     ..named.into()
                 })
             }
             RouteChange::MoveSession(named, custodian) => {
-                ChangeKindMessage::Entrust(SessionChangeProto {
+                ChangeKindProto::Entrust(SessionChangeProto {
                     custodian: custodian.0,
                     ..named.into()
                 })
             }
-            RouteChange::ClaimRoom { room } => {
-                ChangeKindMessage::ClaimRoom(room.as_str().to_owned())
-            }
+            RouteChange::ClaimRoom { room } => ChangeKindProto::ClaimRoom(room.as_str().to_owned()),
             RouteChange::SetStandby { room, standby } => {
-                ChangeKindMessage::SetStandby(RoomChangeProto::of(room, 0, *standby))
+                ChangeKindProto::SetStandby(RoomChangeProto::of(room, 0, *standby))
             }
             RouteChange::ReleaseRoom { room, epoch, to } => {
-                ChangeKindMessage::ReleaseRoom(RoomChangeProto::of(room, *epoch, *to))
+                ChangeKindProto::ReleaseRoom(RoomChangeProto::of(room, *epoch, *to))
             }
             RouteChange::Attach { domain, stream } => {
-                ChangeKindMessage::Attach(ComponentChangeProto::of(domain, *stream))
+                ChangeKindProto::Attach(ComponentChangeProto::of(domain, *stream))
             }
             RouteChange::Detach { domain, stream } => {
-                ChangeKindMessage::Detach(ComponentChangeProto::of(domain, *stream))
+                ChangeKindProto::Detach(ComponentChangeProto::of(domain, *stream))
             }
         };
         Self { kind: Some(kind) }
@@ -308,41 +306,41 @@ impl TryFrom<RouteChangeProto> for RouteChange {
             .kind
             .ok_or(CommandDecodeError::Field("unknown kind of change"))?;
         Ok(match kind {
-            ChangeKindMessage::Bind(named) => {
+            ChangeKindProto::Bind(named) => {
                 Self::Bind(named.try_into()?, OnResourceConflict::Displace)
             }
-            ChangeKindMessage::BindOrYield(named) => {
+            ChangeKindProto::BindOrYield(named) => {
                 Self::Bind(named.try_into()?, OnResourceConflict::Yield)
             }
-            ChangeKindMessage::Unbind(named) => Self::Unbind(named.try_into()?),
-            ChangeKindMessage::Presence(message) => {
+            ChangeKindProto::Unbind(named) => Self::Unbind(named.try_into()?),
+            ChangeKindProto::Presence(message) => {
                 let priority = message.priority.map(i8::try_from).transpose();
                 let priority = priority.map_err(|_| CommandDecodeError::Field("priority"))?;
                 Self::Presence(message.try_into()?, priority)
             }
-            ChangeKindMessage::Entrust(message) => {
+            ChangeKindProto::Entrust(message) => {
                 let custodian = NodeProcessId(message.custodian);
                 Self::MoveSession(message.try_into()?, custodian)
             }
-            ChangeKindMessage::ClaimRoom(room) => Self::ClaimRoom {
+            ChangeKindProto::ClaimRoom(room) => Self::ClaimRoom {
                 room: address(&room)?,
             },
-            ChangeKindMessage::SetStandby(RoomChangeProto { room, run, .. }) => Self::SetStandby {
+            ChangeKindProto::SetStandby(RoomChangeProto { room, run, .. }) => Self::SetStandby {
                 room: address(&room)?,
                 standby: run.map(NodeProcessId),
             },
-            ChangeKindMessage::ReleaseRoom(RoomChangeProto { room, epoch, run }) => {
+            ChangeKindProto::ReleaseRoom(RoomChangeProto { room, epoch, run }) => {
                 Self::ReleaseRoom {
                     room: address(&room)?,
                     epoch,
                     to: run.map(NodeProcessId),
                 }
             }
-            ChangeKindMessage::Attach(ComponentChangeProto { domain, stream }) => Self::Attach {
+            ChangeKindProto::Attach(ComponentChangeProto { domain, stream }) => Self::Attach {
                 domain: domain.into(),
                 stream: SessionId(stream),
             },
-            ChangeKindMessage::Detach(ComponentChangeProto { domain, stream }) => Self::Detach {
+            ChangeKindProto::Detach(ComponentChangeProto { domain, stream }) => Self::Detach {
                 domain: domain.into(),
                 stream: SessionId(stream),
             },

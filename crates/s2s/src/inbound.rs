@@ -8,7 +8,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{InFlightCounter, RoutedPayload, RoutedStanzas, SenderCredit, TrafficLoad};
+use rookery_delivery::{
+    InFlightCounter, RoutedPayload, RoutedStanzas, SenderCredit, StanzaAndByteCount,
+};
 use rookery_lifecycle::{RefillRate, TokenBucket};
 use rookery_stanza::{InvalidStanza, Stanza, ns};
 use rookery_xml::escape_attribute;
@@ -66,7 +68,7 @@ pub(crate) type InboundStanza = Result<Stanza, Box<InvalidStanza>>;
 impl StreamReceiveHalf {
     pub(crate) fn new(context: &Arc<S2sContext>) -> Self {
         let limits = context.settings.get();
-        let in_flight = TrafficLoad {
+        let in_flight = StanzaAndByteCount {
             stanzas: limits.in_flight_stanzas,
             bytes: limits.in_flight_bytes,
         };
@@ -209,7 +211,7 @@ impl StreamReceiveHalf {
                 *id = None;
             }
         }
-        let load = TrafficLoad {
+        let load = StanzaAndByteCount {
             stanzas: brought.len(),
             bytes: brought.iter().map(|(stanza, _)| stanza.size()).sum(),
         };

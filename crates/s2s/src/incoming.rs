@@ -151,13 +151,13 @@ async fn serve(
 }
 
 /// Callback that logs why an inbound stream failed.
-type FailureLogger<'a> = &'a (dyn Fn(&S2sStream, &str) + Sync);
+type LogStreamFailureFn<'a> = &'a (dyn Fn(&S2sStream, &str) + Sync);
 
 /// Runs the plaintext stream until the peer starts TLS; false if it never does.
 async fn run_until_starttls(
     socket: &mut TcpStream,
     stream: &mut S2sStream,
-    log: FailureLogger<'_>,
+    log: LogStreamFailureFn<'_>,
 ) -> bool {
     let mut reading = AdaptiveReadBuffer::default();
     loop {
@@ -178,7 +178,7 @@ async fn apply_effects(
     socket: &mut TcpStream,
     stream: &S2sStream,
     effects: Vec<S2sStreamEffect>,
-    log: FailureLogger<'_>,
+    log: LogStreamFailureFn<'_>,
 ) -> Option<bool> {
     for effect in effects {
         match effect {

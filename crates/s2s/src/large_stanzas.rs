@@ -29,7 +29,7 @@ const REFUSAL_TTL: Duration = Duration::from_secs(600);
 
 /// The peer's stanza size limit, as far as it is known.
 #[derive(Debug, Default)]
-pub(crate) struct LargeStanzaTracker {
+pub(crate) struct PeerStanzaSizeEstimate {
     /// Size of the largest stanza that was written without the peer refusing it.
     accepted: usize,
     /// Size of the largest written stanza that the peer may still refuse; 0 if there is none.
@@ -39,7 +39,7 @@ pub(crate) struct LargeStanzaTracker {
     refused: Option<(usize, Instant)>,
 }
 
-impl LargeStanzaTracker {
+impl PeerStanzaSizeEstimate {
     /// Whether a stanza of this size is too large, because the peer recently rejected one of the same size or smaller.
     pub(crate) fn is_refused(&self, size: usize, now: Instant) -> bool {
         (self.refused).is_some_and(|(refused, until)| size >= refused && now < until)

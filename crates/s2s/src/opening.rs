@@ -13,7 +13,7 @@ use crate::dialback::{self, DialbackAddresses, DialbackVerdict};
 use crate::header::{self, PeerStreamHeader};
 use crate::pair::DomainPair;
 use crate::policy::FederationPolicy;
-use crate::stream::{CertificateCheck, NegotiatedStream, S2sStream, addresses, verdict};
+use crate::stream::{CertificateDomainCheckFn, NegotiatedStream, S2sStream, addresses, verdict};
 
 /// The purpose of an outbound stream.
 #[derive(Clone, Debug)]
@@ -143,7 +143,7 @@ impl OutboundNegotiation {
     }
 
     /// The established stream, if negotiation has finished. `proof` checks the peer's certificate against a domain.
-    pub(crate) fn finish(self, proof: CertificateCheck) -> Option<S2sStream> {
+    pub(crate) fn finish(self, proof: CertificateDomainCheckFn) -> Option<S2sStream> {
         let opened = NegotiatedStream {
             peer_header: self
                 .peer_header

@@ -31,12 +31,12 @@ pub(crate) struct SendQueuedStanzasRequest {
     /// The local domain that has stanzas queued.
     pub(crate) local: String,
     /// Receives the outcome when the stream stops sending for this outbound queue.
-    pub(crate) ended: oneshot::Sender<OutboundStreamEnd>,
+    pub(crate) ended: oneshot::Sender<OutboundStreamOutcome>,
 }
 
 /// How a stream ended, as reported to the task whose queued stanzas it was sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OutboundStreamEnd {
+pub(crate) enum OutboundStreamOutcome {
     /// The queue was empty and this server closed the stream.
     Closed,
     /// The stream ended after the peer had received at least one stanza.
@@ -62,7 +62,7 @@ pub(crate) struct StreamSendHalf {
     dialback_pending_since: Option<Instant>,
     /// When stanzas were last written to the stream.
     pub(crate) last_write_at: Instant,
-    end: OutboundStreamEnd,
+    end: OutboundStreamOutcome,
 }
 
 // === impl StreamSendHalf ===
@@ -89,7 +89,7 @@ impl StreamSendHalf {
             response_pending_since: None,
             dialback_pending_since: None,
             last_write_at: context.clock.now(),
-            end: OutboundStreamEnd::NoProgress,
+            end: OutboundStreamOutcome::NoProgress,
         }
     }
 
@@ -318,7 +318,7 @@ impl StreamSendHalf {
         }
         // Report progress, because the offending stanza is gone. A stream that ends with progress does not use up one
         // of the queue's reconnect attempts.
-        self.end = OutboundStreamEnd::Progress;
+        self.end = OutboundStreamOutcome::Progress;
     }
 
     /// The time at which a large written stanza counts as delivered, unless the peer rejects its size before then.
@@ -427,7 +427,7 @@ impl StreamSendHalf {
     /// Counts these stanzas as delivered.
     fn mark_delivered(&mut self, stanzas: &[ServiceStanza]) {
         if !stanzas.is_empty() {
-            self.end = OutboundStreamEnd::Progress;
+            self.end = OutboundStreamOutcome::Progress;
         }
         let metrics = &self.context.metrics;
         metrics.queued.add(-count(stanzas.len()));
@@ -440,13 +440,13 @@ impl StreamSendHalf {
 
     /// Stops sending, and reports the outcome to the task of the outbound queue. `how` is `Closed` if this server
     /// closed the stream.
-    pub(crate) fn finish(mut self, how: OutboundStreamEnd) {
+    pub(crate) fn finish(mut self, how: OutboundStreamOutcome) {
         self.link(|link| (link.peer, link.is_bidirectional) = (None, false));
         let through = self
             .link(RemoteServerQueue::release_flushed)
             .unwrap_or_default();
         self.mark_delivered(&through);
-        if how == OutboundStreamEnd::Closed {
+        if how == OutboundStreamOutcome::Closed {
             self.end = how;
             self.link(|link| link.resumable = None);
         }

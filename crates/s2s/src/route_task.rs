@@ -13,7 +13,7 @@ use crate::connection::S2sConnection;
 use crate::context::S2sContext;
 use crate::link::{RemoteServerQueue, S2sResumptionState};
 use crate::metrics::{S2sConnectOutcome, S2sDirection};
-use crate::outbound::{OutboundStreamEnd, SendQueuedStanzasRequest};
+use crate::outbound::{OutboundStreamOutcome, SendQueuedStanzasRequest};
 use crate::pair::{DomainPair, OutboundQueueKey};
 use crate::received::settled;
 use crate::servers::{FederationService, FederationState, count};
@@ -41,7 +41,7 @@ impl FederationService {
         let mut retries = None;
         loop {
             let why = match self.send_queued(&context, &route).await {
-                Ok(OutboundStreamEnd::Closed)
+                Ok(OutboundStreamOutcome::Closed)
                     if self.shared().queues.lock().remove_if_done(&route) =>
                 {
                     return;
@@ -50,7 +50,10 @@ impl FederationService {
                     if !self.shared().wait_for_more_stanzas(&route, &wake).await {
                         return;
                     }
-                    if matches!(end, OutboundStreamEnd::Progress | OutboundStreamEnd::Closed) {
+                    if matches!(
+                        end,
+                        OutboundStreamOutcome::Progress | OutboundStreamOutcome::Closed
+                    ) {
                         retries = Some(RETRIES);
                         continue;
                     }
@@ -87,7 +90,7 @@ impl FederationService {
         &self,
         context: &Arc<S2sContext>,
         route: &OutboundQueueKey,
-    ) -> Result<OutboundStreamEnd, UnreachableReason> {
+    ) -> Result<OutboundStreamOutcome, UnreachableReason> {
         let earlier = self
             .shared()
             .with(route, RemoteServerQueue::stream_to_resume)
@@ -102,7 +105,7 @@ impl FederationService {
         };
         let Some(local) = local else {
             self.shared().with(route, |link| link.needs_resume = false);
-            return Ok(OutboundStreamEnd::Closed);
+            return Ok(OutboundStreamOutcome::Closed);
         };
         let pair = DomainPair::new(&local, &route.remote);
         let (told, ended) = oneshot::channel();
@@ -135,10 +138,10 @@ impl FederationService {
         if let Err(order) = carried
             && !self.connect(context, &pair, order).await?
         {
-            return Ok(OutboundStreamEnd::Closed);
+            return Ok(OutboundStreamOutcome::Closed);
         }
         // The outcome channel closes without a value if the node is stopping.
-        Ok(ended.await.unwrap_or(OutboundStreamEnd::NoProgress))
+        Ok(ended.await.unwrap_or(OutboundStreamOutcome::NoProgress))
     }
 
     /// Opens a stream for `pair`. Returns false if the peer rejects only this local domain; the domain's stanzas then

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    DomainService, FederationNotice, RejectedStanza, ServicePlacement, ServiceStanza,
+    DomainService, FederationBlockNotice, RejectedStanza, ServiceHandlingNode, ServiceStanza,
     UnreachableReason,
 };
 use rookery_lifecycle::{DrainSignal, DrainTrigger, ReloadableSettings};
@@ -173,8 +173,8 @@ impl DomainService for FederationService {
     }
 
     /// Chooses the cluster node that sends to a remote domain. One node sends all its stanzas, to keep their order.
-    fn placement(&self, to: &Jid) -> ServicePlacement {
-        BareJid::parse(to.domain()).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
+    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
+        BareJid::parse(to.domain()).map_or(ServiceHandlingNode::AnyNode, ServiceHandlingNode::Home)
     }
 
     fn reveals_unknown_account(&self, message: &Stanza) -> bool {
@@ -193,17 +193,17 @@ impl DomainService for FederationService {
         })
     }
 
-    fn notify(&self, notice: &FederationNotice) {
+    fn notify(&self, notice: &FederationBlockNotice) {
         let Some(context) = self.shared.context.get() else {
             return;
         };
         match notice {
-            FederationNotice::Suspended(name) => {
+            FederationBlockNotice::Suspended(name) => {
                 let suspended = &context.connector.policy.suspended;
                 suspended.suspend(name.as_str(), context.clock.now());
             }
             // Apply the forwarded block list page, but do not request the next one: the forwarding node does that.
-            FederationNotice::BlockList(stanza) => {
+            FederationBlockNotice::BlockList(stanza) => {
                 drop(pubsub_block_lists::apply_stanza(context, stanza));
             }
         }

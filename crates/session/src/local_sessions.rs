@@ -7,8 +7,8 @@ use actix::{Actor, Addr, AsyncContext, Context};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    LocalSessions, NodeId, ReceivedSession, SessionKey, SessionMoveError, SessionMoveReason,
-    SessionPort, SessionQueueByteLimit,
+    LocalSessions, MovedOrRestoredSession, NodeId, SessionDeliverySink, SessionKey,
+    SessionMoveError, SessionMoveReason, SessionQueueByteLimit,
 };
 use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord;
@@ -77,9 +77,9 @@ impl LocalSessions for NodeSessions {
         .boxed()
     }
 
-    fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession> {
+    fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<MovedOrRestoredSession> {
         match SavedSession::from_record(written) {
-            Ok(saved) if saved.key == *session => Some(ReceivedSession {
+            Ok(saved) if saved.key == *session => Some(MovedOrRestoredSession {
                 state: saved.state.clone(),
                 unconfirmed: saved.unconfirmed_rows(),
                 port: SessionActor::restore(saved, &self.0),
@@ -103,7 +103,10 @@ impl LocalSessions for NodeSessions {
 
 impl SessionActor {
     /// Restores a session from another node on this worker thread, as a detached session.
-    fn restore(mut saved: SavedSession, shared: &Arc<SessionContext>) -> Arc<dyn SessionPort> {
+    fn restore(
+        mut saved: SavedSession,
+        shared: &Arc<SessionContext>,
+    ) -> Arc<dyn SessionDeliverySink> {
         let queued = shared.metrics.shared.queued.clone();
         let budget = Arc::new(SessionQueueByteLimit::new(
             shared.config.get().max_outgoing_bytes,

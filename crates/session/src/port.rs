@@ -8,7 +8,7 @@ use actix::Addr;
 use actix::dev::SendError;
 use bytes::Bytes;
 use rookery_delivery::{
-    BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionPort,
+    BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionDeliverySink,
     SessionQueueByteLimit,
 };
 
@@ -56,7 +56,7 @@ impl SessionDeliveryHandle {
     }
 }
 
-impl SessionPort for SessionDeliveryHandle {
+impl SessionDeliverySink for SessionDeliveryHandle {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         if self.budget.is_closed() {
             let why = BatchRejectReason::Gone;

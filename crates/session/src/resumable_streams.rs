@@ -50,7 +50,7 @@ struct ResumableStreamIndex {
 
 /// Waits for a resumable stream to arrive from another node.
 #[derive(Debug)]
-pub(crate) struct StreamArrivalWaiter {
+pub(crate) struct MigratingStreamWaiter {
     registry: Arc<ResumableStreams>,
     id: ResumptionId,
     session: oneshot::Receiver<Addr<SessionActor>>,
@@ -162,11 +162,11 @@ impl ResumableStreams {
     }
 
     /// Starts waiting for a stream from another node.
-    pub(crate) fn expect(self: &Arc<Self>, id: &ResumptionId) -> StreamArrivalWaiter {
+    pub(crate) fn expect(self: &Arc<Self>, id: &ResumptionId) -> MigratingStreamWaiter {
         let (sender, session) = oneshot::channel();
         let mut known = self.index.lock();
         known.expected.entry(id.clone()).or_default().push(sender);
-        StreamArrivalWaiter {
+        MigratingStreamWaiter {
             registry: Arc::clone(self),
             id: id.clone(),
             session,
@@ -291,16 +291,16 @@ impl ResumableStreamIndex {
     }
 }
 
-// === impl StreamArrivalWaiter ===
+// === impl MigratingStreamWaiter ===
 
-impl StreamArrivalWaiter {
+impl MigratingStreamWaiter {
     /// Waits for the session; `None` if it will not arrive.
     pub(crate) async fn session(&mut self) -> Option<Addr<SessionActor>> {
         (&mut self.session).await.ok()
     }
 }
 
-impl Drop for StreamArrivalWaiter {
+impl Drop for MigratingStreamWaiter {
     fn drop(&mut self) {
         self.session.close();
         let mut known = self.registry.index.lock();

@@ -29,7 +29,7 @@ pub struct SavedSession {
     pub ends_on_arrival: bool,
     /// The serialised state that the account's actor kept for this session. Empty if saved by an older version.
     ///
-    /// See [`SessionPort::suspended`](rookery_delivery::SessionPort::suspended).
+    /// See [`SessionDeliverySink::suspended`](rookery_delivery::SessionDeliverySink::suspended).
     pub state: Bytes,
     /// The newest stored messages that were delivered to the session, for dropping duplicates.
     pub positions: LastDeliveredMessageIds,

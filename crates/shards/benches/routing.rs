@@ -13,7 +13,7 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
     AccountHomes, BindParams, BindRequest, RejectedBatch, SenderCredit, SessionCloseReason,
-    SessionDelivery, SessionId, SessionKey, SessionPort, TrafficLoad,
+    SessionDelivery, SessionDeliverySink, SessionId, SessionKey, StanzaAndByteCount,
 };
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, TaskScope};
@@ -36,7 +36,7 @@ struct CountingPort {
     changed: Notify,
 }
 
-impl SessionPort for CountingPort {
+impl SessionDeliverySink for CountingPort {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.stanzas
             .fetch_add(black_box(batch).len(), Ordering::Relaxed);
@@ -126,7 +126,7 @@ impl BenchRouter {
     ) {
         let goal = port.stanzas.load(Ordering::Relaxed) + batch.len();
         let permit = credit.take(
-            TrafficLoad {
+            StanzaAndByteCount {
                 stanzas: batch.len(),
                 bytes: batch.iter().map(Stanza::size).sum(),
             },
@@ -176,7 +176,7 @@ fn routing(criterion: &mut Criterion) {
         let mut bench = BenchRouter::new(2);
         let (romeo, _) = bench.connect(0, 0);
         let (juliet, port) = bench.connect(arbiter, from);
-        let credit = SenderCredit::new(TrafficLoad {
+        let credit = SenderCredit::new(StanzaAndByteCount {
             stanzas: BATCH,
             bytes: 1 << 20,
         });

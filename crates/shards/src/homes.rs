@@ -21,7 +21,7 @@ use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StoredMessageId};
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{AccountDataStore, EntityStorage};
+use rookery_storage::{AccountDataStore, StoreAndMessageLog};
 use rookery_telemetry::{Gauge, MetricRegistry};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot};
 
@@ -130,7 +130,7 @@ impl AccountRouter {
             features: parts.features,
             services: shards.services.clone(),
         });
-        let entities = EntityStorage {
+        let entities = StoreAndMessageLog {
             store: parts.store,
             log: parts.log,
         };

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_delivery::{
-    ClusterHandler, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionKey,
+    ClusterEventHandler, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionKey,
 };
 use rookery_stanza::{BareJid, Jid};
 
@@ -93,7 +93,7 @@ impl AccountRouter {
     }
 }
 
-impl ClusterHandler for AccountRouter {
+impl ClusterEventHandler for AccountRouter {
     fn receive(&self, from: NodeId, messages: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         async move {
             let (services, shards) = self.partition(messages);

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use rookery_accounts::removal_notice;
 use rookery_delivery::{
     AcknowledgeableStanzas, FlowControlPermit, RoutedPayload, RoutedStanzas, SenderCredit,
-    ServiceStanza, TrafficLoad,
+    ServiceStanza, StanzaAndByteCount,
 };
 use rookery_extension::VirtualHosts;
 use rookery_lifecycle::Clock;
@@ -107,7 +107,7 @@ impl RemovalNotifier {
     /// Sends stanzas to the homes of their recipients, and waits until the homes have processed them.
     async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
         let settlements = AcknowledgeableStanzas::new();
-        let load = TrafficLoad {
+        let load = StanzaAndByteCount {
             stanzas: 1,
             bytes: 0,
         };

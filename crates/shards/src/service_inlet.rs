@@ -11,7 +11,7 @@ use rookery_delivery::{
     BindStatus, FlowControlPermit, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceStanza,
     ServiceStanzaSink, UnreachableReason,
 };
-use rookery_homes::RoutedStanzaReporter;
+use rookery_homes::ServiceRouterCallbacks;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaType};
 use tokio::time::timeout;
 
@@ -336,7 +336,7 @@ impl ServiceStanzaSink for AccountRouter {
     }
 }
 
-impl RoutedStanzaReporter for AccountRouter {
+impl ServiceRouterCallbacks for AccountRouter {
     fn received(&self, kind: StanzaType) {
         if let StanzaType::Message(_) = kind {
             self.metrics.count_accepted();

@@ -14,7 +14,7 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
-    MessageLog, MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _,
+    LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _,
     MessageRetention, MessageRow, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{
@@ -178,7 +178,7 @@ async fn a_reopened_log_keeps_its_state() {
         .await
         .unwrap();
     assert_eq!(again, [AppendOutcome::Fenced { epoch: 7 }]);
-    let tail = MessageLogEndSummary {
+    let tail = LastIdAndUndeliveredCount {
         last: Some(delivered),
         owed: 1,
     };
@@ -411,7 +411,7 @@ async fn no_read_waits_for_the_index() {
         let payload = "a tombstone".into();
         let replaced = log.replace(&romeo(), archived[3], payload).await;
         assert_eq!(replaced, Ok(true));
-        let tail = MessageLogEndSummary {
+        let tail = LastIdAndUndeliveredCount {
             last: Some(delivered),
             owed: 1,
         };

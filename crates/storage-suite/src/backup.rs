@@ -12,9 +12,9 @@ use rookery_storage::backup::{
     MessageLogExportPage, MessageRowBackup,
 };
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchivePageQuery, MessageIdDigest, MessageLog,
-    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _, MessageStoragePurpose,
-    PAGE_BYTES, StanzaDedupId, StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, LastIdAndUndeliveredCount, MessageIdDigest,
+    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageStoragePurpose, PAGE_BYTES,
+    StanzaDedupId, StoredMessageId,
 };
 use rookery_storage::{AccountDataStore, WriteFencingToken};
 use rookery_storage::{AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, SearchTerm};
@@ -323,7 +323,7 @@ pub async fn a_restored_log_continues_above_its_last_id(
     from.log.confirm(&romeo(), vec![last]).await?;
     from.log.open(&romeo(), 12).await?;
     copy_log(from, into).await?;
-    let tail = MessageLogEndSummary {
+    let tail = LastIdAndUndeliveredCount {
         last: Some(last),
         owed: 0,
     };
@@ -336,7 +336,7 @@ pub async fn a_restored_log_continues_above_its_last_id(
     assert_eq!(ids, [kept, next]);
     assert!(matches!(
         into.log.open(&romeo(), 1).await?,
-        MessageLogOpenOutcome::Home(MessageLogEndSummary { owed: 0, .. })
+        MessageLogOpenOutcome::Home(LastIdAndUndeliveredCount { owed: 0, .. })
     ));
     Ok(())
 }

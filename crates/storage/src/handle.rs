@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rookery_stanza::BareJid;
 
 use crate::message_log::{
-    AppendOutcome, MessageIdAssigner, MessageLog, MessageLogEndSummary, MessageLogOpenOutcome,
+    AppendOutcome, LastIdAndUndeliveredCount, MessageIdAssigner, MessageLog, MessageLogOpenOutcome,
     MessageToStore, StoredMessageId,
 };
 use crate::{
@@ -26,7 +26,7 @@ pub struct WriteFencingToken(u64);
 
 /// The store and the message log that together hold all accounts, rooms and pubsub services. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct EntityStorage {
+pub struct StoreAndMessageLog {
     /// Credentials, rosters and records.
     pub store: Arc<dyn AccountDataStore>,
     /// The message logs. Each also stores the epoch (fencing token) of the only actor that may write to it.
@@ -38,7 +38,7 @@ pub struct EntityStorage {
 pub enum EntityOpenOutcome {
     /// The account, room or pubsub service exists. Contains its roster, its records and a summary of its message log.
     /// Actors that owned it earlier can no longer change this data.
-    Found(StoredAccountState, MessageLogEndSummary),
+    Found(StoredAccountState, LastIdAndUndeliveredCount),
     /// No account, room or pubsub service has this address. Nothing was written.
     Missing,
     /// A newer actor, usually on another node, has already taken over the account, room or pubsub service.
@@ -51,11 +51,11 @@ pub enum EntityOpenOutcome {
 /// Writes the records and messages of one account, room or pubsub service. Each write carries the fencing token of the
 /// owning actor. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct FencedEntityWriter(Arc<FencedEntityWriterState>);
+pub struct FencedStoreWriter(Arc<FencedStoreWriterState>);
 
 #[derive(Debug)]
-struct FencedEntityWriterState {
-    entities: EntityStorage,
+struct FencedStoreWriterState {
+    entities: StoreAndMessageLog,
     entity: BareJid,
     kind: StoredEntityKind,
     fence: WriteFencingToken,
@@ -82,9 +82,9 @@ impl WriteFencingToken {
     }
 }
 
-// === impl EntityStorage ===
+// === impl StoreAndMessageLog ===
 
-impl EntityStorage {
+impl StoreAndMessageLog {
     /// Locks out the actors that owned `entity` earlier, then reads its roster and its records of the given kinds.
     ///
     /// # Errors
@@ -127,16 +127,16 @@ impl EntityStorage {
     }
 }
 
-// === impl FencedEntityWriter ===
+// === impl FencedStoreWriter ===
 
-impl FencedEntityWriter {
+impl FencedStoreWriter {
     /// Opens the account, room or pubsub service at `entity` for writing. Also returns its stored state, or `None` if
     /// it does not exist yet.
     ///
     /// # Errors
     /// The store fails, a newer actor has taken over, or the address belongs to an entity of another kind.
     pub async fn open(
-        entities: EntityStorage,
+        entities: StoreAndMessageLog,
         entity: BareJid,
         kind: StoredEntityKind,
         fence: WriteFencingToken,
@@ -152,7 +152,7 @@ impl FencedEntityWriter {
             EntityOpenOutcome::Missing => (None, None),
             EntityOpenOutcome::Fenced { .. } => return Err(StoreError::Fenced),
         };
-        let inner = FencedEntityWriterState {
+        let inner = FencedStoreWriterState {
             entities,
             entity,
             kind,
@@ -187,7 +187,7 @@ impl FencedEntityWriter {
     /// The store fails, or a newer actor has taken over the account, room or pubsub service.
     pub async fn destroy(&self) -> Result<(), StoreError> {
         self.renew_fence().await?;
-        let EntityStorage { store, log } = &self.0.entities;
+        let StoreAndMessageLog { store, log } = &self.0.entities;
         log.erase(&self.0.entity).await?;
         self.0.writer.lock().set_epoch(self.0.fence.0);
         store.delete_account(&self.0.entity).await.map(drop)
@@ -253,7 +253,7 @@ impl FencedEntityWriter {
         }
     }
 
-    async fn renew_fence(&self) -> Result<MessageLogEndSummary, StoreError> {
+    async fn renew_fence(&self) -> Result<LastIdAndUndeliveredCount, StoreError> {
         let log = &self.0.entities.log;
         let Some(epoch) = self.0.fence.epoch() else {
             return log.tail(&self.0.entity).await;
@@ -279,25 +279,25 @@ mod tests {
         BareJid::parse("hall@rooms.example").unwrap()
     }
 
-    fn entities() -> EntityStorage {
-        EntityStorage {
+    fn entities() -> StoreAndMessageLog {
+        StoreAndMessageLog {
             store: Arc::new(MemoryStore::new()),
             log: Arc::new(MemoryMessageLog::new()),
         }
     }
 
     async fn open(
-        entities: &EntityStorage,
+        entities: &StoreAndMessageLog,
         fence: WriteFencingToken,
-    ) -> Result<FencedEntityWriter, StoreError> {
+    ) -> Result<FencedStoreWriter, StoreError> {
         Ok(
-            FencedEntityWriter::open(entities.clone(), room(), StoredEntityKind::Room, fence, &[])
+            FencedStoreWriter::open(entities.clone(), room(), StoredEntityKind::Room, fence, &[])
                 .await?
                 .0,
         )
     }
 
-    async fn append(handle: &FencedEntityWriter, count: u64) -> Result<usize, StoreError> {
+    async fn append(handle: &FencedStoreWriter, count: u64) -> Result<usize, StoreError> {
         let message = MessageToStore {
             ingress: StanzaDedupId { session: 1, count },
             received: 1000,

@@ -11,9 +11,9 @@ use rookery_telemetry::{CounterFamily3, HistogramFamily2, MetricLabel, MetricReg
 use tokio::time::Instant;
 
 use crate::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, MessageLog,
-    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult,
-    MessageRetention, MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, LastIdAndUndeliveredCount,
+    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
+    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
 };
 use crate::metrics::{StoreOperationLabel, StoreOperationOutcome};
 use crate::{
@@ -239,7 +239,7 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
         .await
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary> {
+    async fn tail(&self, account: &BareJid) -> Result<LastIdAndUndeliveredCount> {
         self.measure(StoreOperationLabel::ReadLog, self.inner.tail(account))
             .await
     }

@@ -121,14 +121,14 @@ pub struct Sasl2Options {
     /// The mechanism for which the client requests a token (XEP-0484 §"Client performs initial authentication").
     pub token: Option<String>,
     /// Present if the client authenticates with a token.
-    pub fast: Option<FastTokenUse>,
+    pub fast: Option<FastLoginOptions>,
     /// The upgrade tasks that the client supports, in its order (XEP-0480 §"Client requesting SASL upgrades").
     pub upgrades: Vec<String>,
 }
 
 /// How a client uses a token (XEP-0484 §"Client authenticates using FAST").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FastTokenUse {
+pub struct FastLoginOptions {
     /// The replay counter, if the client sends one.
     pub count: Option<u64>,
     /// Whether to invalidate the token after this login.

@@ -32,7 +32,7 @@ mod subprotocol;
 
 pub use config::{ClientStreamConfig, ClientStreamConfigError, StartTlsPolicy};
 pub use effect::{
-    Bind2Options, BindOptions, FastTokenUse, PreAuthRequest, Sasl2Options, SaslRequest,
+    Bind2Options, BindOptions, FastLoginOptions, PreAuthRequest, Sasl2Options, SaslRequest,
     StreamEffect, StreamEndReason,
 };
 pub use failure::stream_error;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid, date, ns};
 use rookery_xml::{Element, XML_NAMESPACE};
 
-use crate::effect::{Bind2Options, FastTokenUse, Sasl2Options};
+use crate::effect::{Bind2Options, FastLoginOptions, Sasl2Options};
 use crate::input::GrantedFastToken;
 use crate::sasl::{SaslCondition, SaslInitialResponse};
 
@@ -143,8 +143,8 @@ impl Bind2Request {
 }
 
 /// Parses the `<fast/>` element of a token login (XEP-0484 §"Client authenticates using FAST").
-fn token_use(fast: &Element) -> FastTokenUse {
-    FastTokenUse {
+fn token_use(fast: &Element) -> FastLoginOptions {
+    FastLoginOptions {
         count: fast
             .attribute("count")
             .and_then(|count| count.trim().parse().ok()),
@@ -324,7 +324,7 @@ mod tests {
             asked.sasl2_options.token.as_deref(),
             Some("HT-SHA-256-ENDP")
         );
-        let fast = FastTokenUse {
+        let fast = FastLoginOptions {
             count: Some(123),
             invalidate: true,
         };

@@ -22,10 +22,10 @@ const AUDIT_TARGET: &str = "rookery_admin";
 ///
 /// The map cannot grow beyond the number of log statements in the binary.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogRateLimit(Arc<Mutex<HashMap<&'static str, LogStatementUsage>>>);
+pub(crate) struct LogRateLimit(Arc<Mutex<HashMap<&'static str, LogCallsiteCounters>>>);
 
 #[derive(Debug, Default)]
-struct LogStatementUsage {
+struct LogCallsiteCounters {
     lines: u64,
     bytes: usize,
     suppressed: u64,

@@ -19,7 +19,7 @@ use crate::pem::{self, PemBlockKind};
 
 /// A certificate chain with its private key.
 #[derive(Debug)]
-pub(crate) struct CertifiedChain {
+pub(crate) struct CertificateChainAndKey {
     pub(crate) certified: Arc<CertifiedKey>,
     /// Details of the leaf certificate.
     pub(crate) leaf: CertificateFields,
@@ -49,9 +49,9 @@ pub(crate) struct CertificateFields {
     public_key: Vec<u8>,
 }
 
-// === impl CertifiedChain ===
+// === impl CertificateChainAndKey ===
 
-impl CertifiedChain {
+impl CertificateChainAndKey {
     /// Parses a certificate chain and its key from the contents of their files, which may be the same file.
     pub(crate) fn make(
         paths: &[PathBuf],

@@ -12,7 +12,7 @@ use rcgen::{
 };
 use rookery_lifecycle::Clock;
 
-use crate::certificate::{CertificateFields, CertifiedChain, chain};
+use crate::certificate::{CertificateChainAndKey, CertificateFields, chain};
 use crate::error::CertificateError;
 use crate::files::FileContents;
 use crate::source::to_ascii_host;
@@ -85,10 +85,10 @@ impl DevelopmentCertificateFiles {
             && is_issuer
     }
 
-    fn pair(&self) -> Result<CertifiedChain, CertificateError> {
+    fn pair(&self) -> Result<CertificateChainAndKey, CertificateError> {
         let paths = [self.certificate.clone(), self.key.clone()];
         let provider = rustls::crypto::aws_lc_rs::default_provider();
-        CertifiedChain::make(&paths, &FileContents::read(&paths)?, &provider)
+        CertificateChainAndKey::make(&paths, &FileContents::read(&paths)?, &provider)
     }
 
     fn authority(&self) -> Option<CertificateFields> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use rookery_lifecycle::Clock;
 
-use crate::certificate::{CertificateFields, CertifiedChain};
+use crate::certificate::{CertificateChainAndKey, CertificateFields};
 use crate::config::{HostTlsConfig, TlsConfig};
 use crate::error::CertificateError;
 use crate::source::{CertificateSource, pair_paths, to_ascii_host};
@@ -107,7 +107,7 @@ pub(crate) fn log(table: &str, findings: &[CertificateWarning]) {
 /// Checks the certificate in `path` for these hosts at `now`, in Unix seconds.
 pub(crate) fn check_certificate(
     path: &Path,
-    pair: &CertifiedChain,
+    pair: &CertificateChainAndKey,
     hosts: &[String],
     now: i64,
 ) -> Vec<CertificateWarning> {
@@ -160,7 +160,10 @@ fn name_mismatch(host: &str, facts: &CertificateFields) -> String {
 /// A missing root CA is normal, and the server cannot know which roots clients trust. So the warning is marked as
 /// certain only if the file contains an unrelated CA, or the certificate has a URL for its issuer. That URL indicates
 /// a public CA, which always issues through an intermediate certificate that the file must contain.
-fn missing_issuer_warning(path: &Path, pair: &CertifiedChain) -> Option<CertificateWarning> {
+fn missing_issuer_warning(
+    path: &Path,
+    pair: &CertificateChainAndKey,
+) -> Option<CertificateWarning> {
     let own = &pair.leaf;
     // The chain is ordered, so the issuer is either the certificate itself or the next one.
     let mut issuers = std::iter::once(own).chain(pair.rest_of_chain.first());

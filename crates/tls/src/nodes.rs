@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use crate::certificate::{CertificateFields, CertifiedChain};
+use crate::certificate::{CertificateChainAndKey, CertificateFields};
 use crate::client_trust::{name_verifier, roots, trust_error};
 use crate::error::CertificateError;
 use crate::files::{FileContents, ReloadableFileValue};
@@ -208,7 +208,8 @@ impl NodeRustlsConfigs {
                 table: TABLE.to_owned(),
             });
         };
-        let pair = CertifiedChain::make(&[certificate.clone(), key.clone()], contents, provider)?;
+        let pair =
+            CertificateChainAndKey::make(&[certificate.clone(), key.clone()], contents, provider)?;
         let wanted = name.to_str();
         if !pair.leaf.covers_host(&wanted) {
             return Err(CertificateError::ClusterNameMissing {
@@ -254,7 +255,7 @@ impl NodeRustlsConfigs {
 
 /// Why a cluster node that trusts these CAs would refuse this certificate. `None` if it would accept it.
 fn refusal(
-    pair: &CertifiedChain,
+    pair: &CertificateChainAndKey,
     authorities: &Arc<RootCertStore>,
     name: &ServerName<'static>,
     provider: &Arc<CryptoProvider>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-use crate::certificate::CertifiedChain;
+use crate::certificate::CertificateChainAndKey;
 use crate::error::CertificateError;
 use crate::files::ReloadableFileValue;
 use crate::findings::{self, CertificateWarning};
@@ -17,7 +17,7 @@ pub(crate) struct CertificateSource {
     pub(crate) table: String,
     /// The hosts that use the certificate, in lower-case ASCII.
     pub(crate) hosts: Vec<String>,
-    pub(crate) pair: ReloadableFileValue<Arc<CertifiedChain>>,
+    pub(crate) pair: ReloadableFileValue<Arc<CertificateChainAndKey>>,
 }
 
 // === impl CertificateSource ===
@@ -30,7 +30,7 @@ impl CertificateSource {
         provider: &CryptoProvider,
     ) -> Result<Self, CertificateError> {
         let pair = ReloadableFileValue::load(paths, |paths, contents| {
-            CertifiedChain::make(paths, contents, provider).map(Arc::new)
+            CertificateChainAndKey::make(paths, contents, provider).map(Arc::new)
         })?;
         Ok(Self { table, hosts, pair })
     }

@@ -13,7 +13,7 @@ use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 
 use crate::acceptor::ClientTlsAcceptor;
-use crate::certificate::CertifiedChain;
+use crate::certificate::CertificateChainAndKey;
 use crate::client_trust::{SharedClientCertVerifier, verifier};
 use crate::config::{HostTlsConfig, MinimumTlsVersion, TlsConfig};
 use crate::error::CertificateError;
@@ -61,7 +61,7 @@ pub struct CertificateReloadReport {
 pub(crate) struct CertificateSnapshot {
     names: Arc<CertificateNameIndex>,
     /// The certificate for clients that send no SNI or an unknown name.
-    fallback: Arc<CertifiedChain>,
+    fallback: Arc<CertificateChainAndKey>,
     client_verifier: SharedClientCertVerifier,
 }
 
@@ -72,9 +72,9 @@ struct CurrentCertificateResolver(Arc<CertificateStore>);
 /// Certificates indexed by host name.
 #[derive(Debug, Default)]
 struct CertificateNameIndex {
-    exact: HashMap<String, Arc<CertifiedChain>>,
+    exact: HashMap<String, Arc<CertificateChainAndKey>>,
     /// Wildcard certificates, keyed by the part of the name after `*.`.
-    wildcard: HashMap<String, Arc<CertifiedChain>>,
+    wildcard: HashMap<String, Arc<CertificateChainAndKey>>,
 }
 
 /// The configured certificate files and their reload state.
@@ -190,7 +190,7 @@ impl CertificateStore {
         let mut report = CertificateReloadReport::default();
         for source in &mut files.sources {
             let refreshed = source.pair.refresh(self.now(), |paths, contents| {
-                CertifiedChain::make(paths, contents, &self.provider).map(Arc::new)
+                CertificateChainAndKey::make(paths, contents, &self.provider).map(Arc::new)
             });
             if matches!(refreshed, Some(Ok(()))) {
                 source.log(self.now());
@@ -295,7 +295,7 @@ impl CertificateStore {
 
 impl CertificateSnapshot {
     /// Selects the certificate for an SNI name: the host's own, then an exact match, then a wildcard, then the default.
-    pub(crate) fn select(&self, sni: Option<&str>) -> &Arc<CertifiedChain> {
+    pub(crate) fn select(&self, sni: Option<&str>) -> &Arc<CertificateChainAndKey> {
         let exact = sni.and_then(|host| self.names.exact.get(host));
         let wildcard = || {
             let (_, parent) = sni?.split_once('.')?;

@@ -32,7 +32,7 @@ pub struct RpcCaller {
 /// gRPC client interceptor that adds the caller's identity and the target's member id. A different node at the
 /// target's address then rejects the call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TargetedRpcCaller {
+pub struct RpcTargetInterceptor {
     /// The calling node.
     pub caller: RpcCaller,
     /// The target member id; 0 for any node.
@@ -132,9 +132,9 @@ pub fn traceparent(metadata: &MetadataMap) -> &str {
         .unwrap_or_default()
 }
 
-// === impl TargetedRpcCaller ===
+// === impl RpcTargetInterceptor ===
 
-impl TargetedRpcCaller {
+impl RpcTargetInterceptor {
     /// Checks that a call is addressed to `member`, or to any node.
     ///
     /// # Errors
@@ -151,7 +151,7 @@ impl TargetedRpcCaller {
     }
 }
 
-impl Interceptor for TargetedRpcCaller {
+impl Interceptor for RpcTargetInterceptor {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let mut request = self.caller.call(request)?;
         request
@@ -220,19 +220,19 @@ mod tests {
         let caller = caller("verona");
         let call = |member| {
             let caller = caller.clone();
-            TargetedRpcCaller { caller, member }
+            RpcTargetInterceptor { caller, member }
                 .call(Request::new(()))
                 .unwrap()
         };
         assert_eq!(
-            TargetedRpcCaller::check_target(9, call(9).metadata()),
+            RpcTargetInterceptor::check_target(9, call(9).metadata()),
             Ok(())
         );
         assert_eq!(
-            TargetedRpcCaller::check_target(9, call(0).metadata()),
+            RpcTargetInterceptor::check_target(9, call(0).metadata()),
             Ok(())
         );
-        let refused = TargetedRpcCaller::check_target(12, call(9).metadata()).unwrap_err();
+        let refused = RpcTargetInterceptor::check_target(12, call(9).metadata()).unwrap_err();
         assert_eq!(
             refused.to_string(),
             "RPC refused: it is for cluster member 9, but this is member 12"

@@ -9,7 +9,9 @@ pub mod caller;
 #[cfg(test)]
 mod tests;
 
-pub use caller::{RpcCaller, RpcCallerError, SameClusterInterceptor, TargetedRpcCaller, VERSION};
+pub use caller::{
+    RpcCaller, RpcCallerError, RpcTargetInterceptor, SameClusterInterceptor, VERSION,
+};
 
 /// Code generated from `proto/rookery/cluster/v1`: `raft.proto` (the replicated log), `forwarding.proto` (peer
 /// messages), `sessions.proto` (session transfer) and `leases.proto`.

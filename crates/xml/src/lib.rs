@@ -12,7 +12,7 @@
 //!
 //! The crate does not know JIDs, stanzas or stream errors. It accepts only well-formed and namespace-well-formed
 //! XML (RFC 6120 §11.3), by the rules that client parsers apply: accepted bytes are forwarded, and anything else
-//! would make the recipient close its own stream. [`StanzaOutline::is_unusual`] flags legal but rare syntax, and
+//! would make the recipient close its own stream. [`ShallowParsedStanza::is_unusual`] flags legal but rare syntax, and
 //! [`write_normalised`] normalises it. [`repair_names`] repairs XML that was stored when more names were allowed.
 
 mod chars;
@@ -45,5 +45,5 @@ pub use plain::write_normalised;
 pub use scanner::{FrameScanner, ScannedFrame};
 pub use skipper::ElementSkipper;
 pub use top::{
-    ChildElementSpan, NamespaceDeclaration, ResolvedAttribute, StanzaOutline, read_outline,
+    ChildElementSpan, NamespaceDeclaration, ResolvedAttribute, ShallowParsedStanza, read_outline,
 };

@@ -14,7 +14,7 @@ use crate::tag::XmlStartTag;
 
 /// The top level of a stanza, which is all that routing needs. Ranges are byte offsets in the stanza.
 #[derive(Clone, Debug)]
-pub struct StanzaOutline<'a> {
+pub struct ShallowParsedStanza<'a> {
     /// Namespace of the element; empty for none.
     pub namespace: Cow<'a, str>,
     /// Local name of the element.
@@ -89,11 +89,11 @@ pub fn read_outline<'a>(
     stanza: &'a [u8],
     namespaces: &'a StreamNamespaces,
     limits: &XmlLimits,
-) -> Result<StanzaOutline<'a>, XmlError> {
+) -> Result<ShallowParsedStanza<'a>, XmlError> {
     let mut reader = StrictXmlReader::new(stanza, namespaces, limits)?;
     let mut tag = XmlStartTag::default();
     reader.advance(&mut tag)?;
-    let mut top = StanzaOutline {
+    let mut top = ShallowParsedStanza {
         is_self_contained: reader.scope.default_namespace() == tag.namespace,
         namespace: tag.namespace,
         name: tag.name,

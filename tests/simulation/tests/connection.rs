@@ -10,7 +10,7 @@ use std::sync::Arc;
 use actix::{Actor, Addr, Context, Handler, Recipient};
 use bytes::Bytes;
 use rookery_delivery::{
-    SenderCredit, SessionCloseReason, SessionDelivery, SessionQueueByteLimit, TrafficLoad,
+    SenderCredit, SessionCloseReason, SessionDelivery, SessionQueueByteLimit, StanzaAndByteCount,
 };
 use rookery_session::stream_management::{
     ResumeRequester, ResumedSessionOrigin, ResumptionId, SmFailure, SmResumeRequest,
@@ -163,7 +163,7 @@ impl Connection {
         let Some(session) = &self.session else {
             return;
         };
-        let load = TrafficLoad {
+        let load = StanzaAndByteCount {
             stanzas: stanzas.len() + asides.len(),
             bytes: stanzas.iter().map(Stanza::size).sum(),
         };

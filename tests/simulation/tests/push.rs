@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_extension::{
-    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, WaitingMessage,
-    WaitingMessageHandler,
+    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, UndeliveredMessage,
+    UndeliveredMessageHandler,
 };
 use rookery_stanza::{Jid, StanzaError};
 
@@ -42,10 +42,10 @@ impl Feature for PushObserver {
     }
 }
 
-impl WaitingMessageHandler for PushObserver {
+impl UndeliveredMessageHandler for PushObserver {
     fn on_messages_waiting(
         &self,
-        messages: &[WaitingMessage<'_>],
+        messages: &[UndeliveredMessage<'_>],
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
         if self.process.is_dead() {

@@ -6,7 +6,7 @@ use rookery_extension::IqAnswerWithActions;
 use rookery_storage::message_log::{AppendOutcome, MessageRow};
 use rookery_storage::{RecordUpdateOutcome, StoreError};
 
-use super::{AccountStoreOperation, MessageLogSummary, StoreResult};
+use super::{AccountStoreOperation, MessageLogSummary, StoreOperationResult};
 
 /// The results of one batch of store reads and writes for an account.
 #[derive(Debug, Default)]
@@ -54,40 +54,40 @@ impl StoreJobResults {
 
     /// Takes the result of the next store operation; call this in the order of the operations. An operation that has
     /// no result counts as failed.
-    pub(crate) fn next(&mut self, change: &AccountStoreOperation) -> StoreResult {
+    pub(crate) fn next(&mut self, change: &AccountStoreOperation) -> StoreOperationResult {
         match change {
             AccountStoreOperation::Roster(_) => match self.roster.take() {
-                Some(Ok(true)) => StoreResult::Done,
-                Some(Ok(false)) => StoreResult::Refused,
-                Some(Err(_)) | None => StoreResult::Failed,
+                Some(Ok(true)) => StoreOperationResult::Done,
+                Some(Ok(false)) => StoreOperationResult::Refused,
+                Some(Err(_)) | None => StoreOperationResult::Failed,
             },
             AccountStoreOperation::Append(_) => match self.appended.next() {
-                Some(AppendOutcome::Stored(row)) => StoreResult::Appended(row),
-                Some(AppendOutcome::Duplicate(row)) => StoreResult::Duplicate(row),
-                Some(AppendOutcome::Fenced { .. }) => StoreResult::Fenced,
-                Some(AppendOutcome::OutOfOrder { .. }) | None => StoreResult::Failed,
+                Some(AppendOutcome::Stored(row)) => StoreOperationResult::Appended(row),
+                Some(AppendOutcome::Duplicate(row)) => StoreOperationResult::Duplicate(row),
+                Some(AppendOutcome::Fenced { .. }) => StoreOperationResult::Fenced,
+                Some(AppendOutcome::OutOfOrder { .. }) | None => StoreOperationResult::Failed,
             },
             AccountStoreOperation::Data(_) => match self.data.pop_front() {
                 // The account was removed before the write. That counts as success, because its records are not needed.
                 Some(Ok(RecordUpdateOutcome::Done | RecordUpdateOutcome::NoSuchAccount)) => {
-                    StoreResult::Done
+                    StoreOperationResult::Done
                 }
-                Some(Ok(RecordUpdateOutcome::QuotaExceeded)) => StoreResult::Refused,
-                Some(Err(_)) | None => StoreResult::Failed,
+                Some(Ok(RecordUpdateOutcome::QuotaExceeded)) => StoreOperationResult::Refused,
+                Some(Err(_)) | None => StoreOperationResult::Failed,
             },
             AccountStoreOperation::FeatureRequest(_) => match self.outcome.take() {
-                Some(outcome) => StoreResult::Outcome(outcome),
-                None => StoreResult::Failed,
+                Some(outcome) => StoreOperationResult::Outcome(outcome),
+                None => StoreOperationResult::Failed,
             },
-            AccountStoreOperation::AwaitConfirmations => StoreResult::Done,
+            AccountStoreOperation::AwaitConfirmations => StoreOperationResult::Done,
             AccountStoreOperation::Read(_) => match self.page.take() {
-                Some(Ok(page)) => StoreResult::Page(page),
-                Some(Err(_)) | None => StoreResult::Failed,
+                Some(Ok(page)) => StoreOperationResult::Page(page),
+                Some(Err(_)) | None => StoreOperationResult::Failed,
             },
             AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
                 match self.log_summary.take() {
-                    Some(Ok(survey)) => StoreResult::LogSummary(survey),
-                    Some(Err(_)) | None => StoreResult::Failed,
+                    Some(Ok(survey)) => StoreOperationResult::LogSummary(survey),
+                    Some(Err(_)) | None => StoreOperationResult::Failed,
                 }
             }
         }

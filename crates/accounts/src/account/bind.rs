@@ -7,7 +7,7 @@ use rookery_delivery::{
 use rookery_stanza::{ClientId, Condition, Jid, StanzaError, StanzaErrorType, ns};
 
 use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
-use super::{Account, AccountContext, AccountExistence, ResourceBind};
+use super::{Account, AccountContext, AccountExistence, ResourceBindRequest};
 use crate::config::BindConflictPolicy;
 
 /// A bind request that waits for the resource's current session to end.
@@ -22,7 +22,7 @@ impl Account {
     /// Handles a request to bind a resource (RFC 6120 §7.6, §7.7).
     pub(super) fn bind(
         &mut self,
-        bind: ResourceBind,
+        bind: ResourceBindRequest,
         cx: &AccountContext<'_>,
         step: &mut AccountActionsAndWrites,
     ) {
@@ -60,7 +60,7 @@ impl Account {
     /// Chooses the full JID for a binding client. Also returns any session that holds this JID and must end first.
     fn choose_resource(
         &mut self,
-        bind: ResourceBind,
+        bind: ResourceBindRequest,
         cx: &AccountContext<'_>,
         out: &mut AccountEffects,
     ) -> Result<(Jid, Option<SessionId>), StanzaError> {

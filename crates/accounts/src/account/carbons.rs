@@ -3,7 +3,7 @@
 //! A carbon is sent together with its message. It may be lost, because the client can find the message in the
 //! archive.
 
-use rookery_archive::copied::RecentCarbonCopies;
+use rookery_archive::copied::CarbonCopiedMessageHashes;
 use rookery_archive::{CarbonEligibility, ConversationSide, MessageHandling};
 use rookery_delivery::{SessionDelivery, SessionId, StanzaRecoveryMode};
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
@@ -85,7 +85,7 @@ impl Account {
         }
         let copied = self
             .copied
-            .get_or_insert_with(|| Box::new(RecentCarbonCopies::new(MAX_COPIED_MESSAGES)));
+            .get_or_insert_with(|| Box::new(CarbonCopiedMessageHashes::new(MAX_COPIED_MESSAGES)));
         let StanzaType::Message(kind) = message.kind else {
             return;
         };

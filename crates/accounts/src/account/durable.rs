@@ -7,11 +7,12 @@ use rookery_storage::message_log::MessageRow;
 
 use super::effect::{AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWrite};
 use super::log_summary::MessageLogSummary;
+use super::store_requests::PendingMessageAppend;
 use super::{Account, AccountContext};
 
 /// The store's result for one operation of an account.
 #[derive(Debug)]
-pub(crate) enum StoreResult {
+pub(crate) enum StoreOperationResult {
     /// The write is durable.
     Done,
     /// The message is durable in the message log under this id.
@@ -37,7 +38,7 @@ impl Account {
     pub(crate) fn stored(
         &mut self,
         write: AccountWrite,
-        answer: StoreResult,
+        answer: StoreOperationResult,
         cx: &AccountContext<'_>,
         step: &mut AccountActionsAndWrites,
     ) {
@@ -48,51 +49,67 @@ impl Account {
             on_failure: failed,
         } = write;
         match (change, answer) {
-            (AccountStoreOperation::Read(_), StoreResult::Page(page)) => {
+            (AccountStoreOperation::Read(_), StoreOperationResult::Page(page)) => {
                 self.deliver_page(page, cx, step);
             }
             (AccountStoreOperation::Read(_), _) => self.page_failed(),
-            (AccountStoreOperation::SummarizeLog(session), StoreResult::LogSummary(survey)) => {
+            (
+                AccountStoreOperation::SummarizeLog(session),
+                StoreOperationResult::LogSummary(survey),
+            ) => {
                 self.finish_bind(session, *survey, step);
             }
-            (AccountStoreOperation::Offline(request), StoreResult::LogSummary(survey)) => {
+            (AccountStoreOperation::Offline(request), StoreOperationResult::LogSummary(survey)) => {
                 self.answer_offline(request, survey.owed, cx, step);
             }
-            (AccountStoreOperation::Append(append), StoreResult::Duplicate(row))
-                if append.is_distinct_from(row) =>
-            {
-                self.append_with_new_id(*append, step);
+            (AccountStoreOperation::Append(append), answer) => {
+                self.finish_append(*append, answer, cx, step)
             }
-            (AccountStoreOperation::Append(append), StoreResult::Duplicate(row))
-                if self.has_delivered(&append, row) =>
-            {
+            (AccountStoreOperation::Roster(update), StoreOperationResult::Done) => {
+                self.push_to_components(&update, cx, step.next_effects());
+                self.roster.apply(update);
+                step.append(then);
+            }
+            (
+                AccountStoreOperation::FeatureRequest(asking),
+                StoreOperationResult::Outcome(outcome),
+            ) => {
+                self.finish_request(*asking.request, *outcome, cx, step);
+            }
+            (
+                AccountStoreOperation::Data(update),
+                StoreOperationResult::Refused | StoreOperationResult::Failed,
+            ) => {
+                tracing::warn!(account = %update.account, "a background update of an account's stored data may be lost: the store refused or failed the write");
+            }
+            (_, StoreOperationResult::Refused) => step.append(refused),
+            (_, StoreOperationResult::Done) => step.append(then),
+            (_, _) => step.append(failed),
+        }
+    }
+
+    /// Applies the store's result for one appended message.
+    fn finish_append(
+        &mut self,
+        append: PendingMessageAppend,
+        answer: StoreOperationResult,
+        cx: &AccountContext<'_>,
+        step: &mut AccountActionsAndWrites,
+    ) {
+        match answer {
+            StoreOperationResult::Duplicate(row) if append.is_distinct_from(row) => {
+                self.append_with_new_id(append, step)
+            }
+            StoreOperationResult::Duplicate(row) if self.has_delivered(&append, row) => {
                 step.next_effects().settled(
                     append.parts().0.kind,
                     crate::labels::RoutingOutcome::Dropped,
                 );
             }
-            (AccountStoreOperation::Append(append), StoreResult::Appended(row)) => {
-                self.appended(*append, row, false, cx, step);
-            }
-            (AccountStoreOperation::Append(append), StoreResult::Duplicate(row)) => {
-                self.appended(*append, row, true, cx, step);
-            }
-            (AccountStoreOperation::Append(append), StoreResult::Fenced) => append.fenced(step),
-            (AccountStoreOperation::Append(append), _) => append.failed(step.next_effects()),
-            (AccountStoreOperation::Roster(update), StoreResult::Done) => {
-                self.push_to_components(&update, cx, step.next_effects());
-                self.roster.apply(update);
-                step.append(then);
-            }
-            (AccountStoreOperation::FeatureRequest(asking), StoreResult::Outcome(outcome)) => {
-                self.finish_request(*asking.request, *outcome, cx, step);
-            }
-            (AccountStoreOperation::Data(update), StoreResult::Refused | StoreResult::Failed) => {
-                tracing::warn!(account = %update.account, "a background update of an account's stored data may be lost: the store refused or failed the write");
-            }
-            (_, StoreResult::Refused) => step.append(refused),
-            (_, StoreResult::Done) => step.append(then),
-            (_, _) => step.append(failed),
+            StoreOperationResult::Appended(row) => self.appended(append, row, false, cx, step),
+            StoreOperationResult::Duplicate(row) => self.appended(append, row, true, cx, step),
+            StoreOperationResult::Fenced => append.fenced(step),
+            _ => append.failed(step.next_effects()),
         }
     }
 }
@@ -110,7 +127,7 @@ impl Account {
             redo: None,
         };
         for (write, after) in asked.writes {
-            self.stored(write, StoreResult::Failed, cx, &mut step);
+            self.stored(write, StoreOperationResult::Failed, cx, &mut step);
             step.append(after);
         }
         // Handling a failed write never adds a new write, so only the actions need to be returned.

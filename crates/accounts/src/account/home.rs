@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use rookery_extension::FeatureStateMap;
 use rookery_homes::HomeScheduler;
 use rookery_storage::StoredAccountState;
-use rookery_storage::message_log::MessageLogEndSummary;
+use rookery_storage::message_log::LastIdAndUndeliveredCount;
 
 use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::subscription::removed_contacts;
@@ -25,7 +25,7 @@ pub type AccountInputBatch = rookery_homes::HomeInputBatch<(AccountActionsAndWri
 pub type AccountNextAction = rookery_homes::SchedulerAction<(AccountActionsAndWrites, InputOrigin)>;
 /// A finished batch of an account's store reads and writes, with its results.
 pub type FinishedAccountJob =
-    rookery_homes::FinishedJob<(AccountActionsAndWrites, InputOrigin), StoreJobResults>;
+    rookery_homes::FinishedStoreJob<(AccountActionsAndWrites, InputOrigin), StoreJobResults>;
 
 /// An account with its queued inputs and pending writes.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub struct AccountPanic;
 
 /// The work that an account has left to do after a batch of its store operations has finished.
 #[derive(Debug)]
-pub struct AccountWorkAfterStoreJob {
+pub struct StoreJobFollowUp {
     /// The actions and further writes that follow from the store's results.
     pub steps: StepsAwaitingStore,
     /// The actions and writes that need another store job. The writes of `steps` are queued after them.
@@ -75,7 +75,11 @@ impl AccountHome {
     /// Initialises the account from the store.
     pub fn loaded(
         &mut self,
-        stored: Option<(StoredAccountState, FeatureStateMap, MessageLogEndSummary)>,
+        stored: Option<(
+            StoredAccountState,
+            FeatureStateMap,
+            LastIdAndUndeliveredCount,
+        )>,
         owed_summary: UnconfirmedMessageSummary,
     ) {
         if let Some((state, ..)) = &stored {
@@ -255,7 +259,7 @@ impl AccountHome {
         &mut self,
         done: FinishedAccountJob,
         cx: &AccountContext<'_>,
-    ) -> AccountWorkAfterStoreJob {
+    ) -> StoreJobFollowUp {
         let FinishedAccountJob {
             steps,
             answer: mut answers,
@@ -290,7 +294,7 @@ impl AccountHome {
                 }
             }
         }
-        AccountWorkAfterStoreJob {
+        StoreJobFollowUp {
             steps: next,
             turn: AccountInputBatch::closed(retries),
             has_panicked: is_broken,

@@ -17,7 +17,7 @@ use rookery_storage::message_log::StanzaDedupId;
 #[derive(Debug)]
 pub enum AccountInput {
     /// A client asks for a resource.
-    Bind(ResourceBind),
+    Bind(ResourceBindRequest),
     /// A stanza from one of the account's own clients.
     Sent {
         /// The session that sent the stanza.
@@ -92,7 +92,7 @@ pub struct CrashedSessionPresence {
 
 /// A client asks for a resource (RFC 6120 §7).
 #[derive(Clone, Debug)]
-pub struct ResourceBind {
+pub struct ResourceBindRequest {
     /// The session that requests the resource.
     pub session: SessionId,
     /// The resource that the client asked for.

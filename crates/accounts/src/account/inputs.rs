@@ -209,7 +209,7 @@ impl InputQueue {
 mod tests {
     use std::time::Duration;
 
-    use rookery_delivery::{BatchRejectReason, SenderCredit, TrafficLoad};
+    use rookery_delivery::{BatchRejectReason, SenderCredit, StanzaAndByteCount};
     use rookery_stanza::{MessageType, Stanza};
 
     use super::*;
@@ -220,14 +220,14 @@ mod tests {
         reason = "the test needs an arbitrary instant and never sleeps"
     )]
     fn take_overdue_removes_only_overdue_stanzas() {
-        let credit = SenderCredit::new(TrafficLoad {
+        let credit = SenderCredit::new(StanzaAndByteCount {
             stanzas: 10,
             bytes: 1000,
         });
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
         let message = || AccountInput::Received(Stanza::message(MessageType::Chat), None);
-        let load = TrafficLoad {
+        let load = StanzaAndByteCount {
             stanzas: 1,
             bytes: 1,
         };
@@ -272,7 +272,7 @@ mod tests {
     fn a_bounced_message_is_never_overdue() {
         let (now, load) = (
             Instant::now(),
-            TrafficLoad {
+            StanzaAndByteCount {
                 stanzas: 1,
                 bytes: 1,
             },

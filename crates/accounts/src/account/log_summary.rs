@@ -6,7 +6,7 @@
 use rookery_archive::query::metadata;
 use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::StoredMessageId;
-use rookery_storage::message_log::{ArchiveIdRange, MessageLogEndSummary, MessageRowHeader};
+use rookery_storage::message_log::{ArchiveIdRange, LastIdAndUndeliveredCount, MessageRowHeader};
 
 use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWrite};
 use super::session::AccountSession;
@@ -60,7 +60,7 @@ impl Account {
             if !archived.is_empty() {
                 self.confirmed(archived.into_iter().map(|row| row.id).collect(), step);
             }
-            self.owed.update_from_tail(MessageLogEndSummary {
+            self.owed.update_from_tail(LastIdAndUndeliveredCount {
                 last: None,
                 owed: others.len() as u64,
             });

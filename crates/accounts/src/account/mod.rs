@@ -58,26 +58,26 @@ mod tests;
 mod undelivered;
 mod unlogged;
 
-use rookery_archive::copied::RecentCarbonCopies;
+use rookery_archive::copied::CarbonCopiedMessageHashes;
 use rookery_delivery::SessionId;
 use rookery_extension::{FeatureStateMap, InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoredAccountState;
-use rookery_storage::message_log::{MessageIdAssigner, MessageLogEndSummary};
+use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageIdAssigner};
 
 pub use answers::StoreJobResults;
 pub use appending::DeduplicationIdGenerator;
 pub(crate) use backlog::PAGE_ROWS;
 pub(crate) use directed::DIRECTED;
-pub(crate) use durable::StoreResult;
+pub(crate) use durable::StoreOperationResult;
 pub(crate) use effect::AccountStoreOperation;
 pub use effect::{AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWrite, IqResult};
 pub use home::{
-    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, AccountWorkAfterStoreJob,
-    FinishedAccountJob, StepsAwaitingStore,
+    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, FinishedAccountJob,
+    StepsAwaitingStore, StoreJobFollowUp,
 };
-pub use input::{AccountInput, CrashedSessionPresence, ResourceBind, messages};
+pub use input::{AccountInput, CrashedSessionPresence, ResourceBindRequest, messages};
 pub use inputs::{InputOrigin, InputQueue, QueuedInput};
 pub use owed::UnconfirmedMessageSummary;
 pub use registration::decode_legacy_sessions;
@@ -143,7 +143,7 @@ pub struct Account {
     owed: OfflineMessageState,
     directed: directed::DirectedPresence,
     /// Recent messages that were sent as carbons. Allocated on first use.
-    copied: Option<Box<RecentCarbonCopies>>,
+    copied: Option<Box<CarbonCopiedMessageHashes>>,
     ingress: DeduplicationIdGenerator,
     /// Assigns ids to the entries that the account appends to its message log. Also holds this node's epoch (fencing
     /// number) for the account, with which the log rejects writes of earlier owners.
@@ -187,7 +187,11 @@ impl Account {
     /// Loads the account's stored state; `None` if there is no such account.
     pub fn load(
         &mut self,
-        stored: Option<(StoredAccountState, FeatureStateMap, MessageLogEndSummary)>,
+        stored: Option<(
+            StoredAccountState,
+            FeatureStateMap,
+            LastIdAndUndeliveredCount,
+        )>,
     ) {
         let is_removed = stored.is_none() && self.existence == AccountExistence::Stored;
         self.existence = match (&stored, self.existence) {

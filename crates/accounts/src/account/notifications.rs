@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 
 use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
-use rookery_extension::WaitingMessage;
+use rookery_extension::UndeliveredMessage;
 use rookery_stanza::{
     Condition, IqType, Jid, Stanza, StanzaError, StanzaType, StoredMessageId, ns,
 };
@@ -46,7 +46,7 @@ impl Account {
         // Avoid allocating in the usual case: a single message that needs no push notification.
         let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), SmallVec::<[_; 1]>::new());
         for (stanza, row) in messages.iter().filter(is_new) {
-            told.push(WaitingMessage {
+            told.push(UndeliveredMessage {
                 stanza,
                 count: *count,
             });

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rookery_delivery::SessionId;
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
-use rookery_storage::message_log::{MessageLogEndSummary, MessageRow};
+use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageRow};
 
 use super::effect::{AccountActionsAndWrites, AccountEffect};
 use super::session::AccountSession;
@@ -106,7 +106,7 @@ impl UnconfirmedMessageSummary {
 
 impl OfflineMessageState {
     /// Updates the number of offline messages and the newest id from the tail of the message log.
-    pub(super) fn update_from_tail(&mut self, tail: MessageLogEndSummary) {
+    pub(super) fn update_from_tail(&mut self, tail: LastIdAndUndeliveredCount) {
         if self.last.is_none() {
             self.last_at_open = tail.last;
         }

@@ -14,11 +14,11 @@ const RESOURCE_BYTES: usize = 9;
 
 /// The server secret from which client ids, XMPP resources and FAST tokens are derived. It is equal on all nodes and
 /// stable across restarts.
-pub(super) struct ClientDerivationSecret(Zeroizing<[u8; 32]>);
+pub(super) struct ClientIdAndTokenSecret(Zeroizing<[u8; 32]>);
 
-// === impl ClientDerivationSecret ===
+// === impl ClientIdAndTokenSecret ===
 
-impl ClientDerivationSecret {
+impl ClientIdAndTokenSecret {
     pub(super) fn new(secret: [u8; 32]) -> Self {
         Self(Zeroizing::new(secret))
     }
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn derived_ids_and_tokens_depend_on_every_input() {
-        let client_secret = ClientDerivationSecret::new([1; 32]);
+        let client_secret = ClientIdAndTokenSecret::new([1; 32]);
         let juliet = BareJid::parse("juliet@example.com").unwrap();
         let romeo = BareJid::parse("romeo@example.com").unwrap();
         let client = client_secret.client(&juliet, "a");
@@ -84,7 +84,7 @@ mod tests {
         assert_ne!(client, client_secret.client(&juliet, "b"));
         assert_ne!(
             client,
-            ClientDerivationSecret::new([2; 32]).client(&juliet, "a")
+            ClientIdAndTokenSecret::new([2; 32]).client(&juliet, "a")
         );
         let resource = client_secret.resource(&juliet, "a");
         assert_eq!(resource.len(), 12);

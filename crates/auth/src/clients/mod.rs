@@ -24,7 +24,7 @@ use rookery_stream::{GrantedFastToken, Sasl2Options, Sasl2SuccessDetails};
 use rookery_telemetry::CounterFamily;
 use tokio::sync::{Mutex, MutexGuard};
 
-use self::identity::ClientDerivationSecret;
+use self::identity::ClientIdAndTokenSecret;
 pub use self::listing::{KnownClient, RevokeClientAccessResult};
 use self::tokens::{FastTokenParams, FastTokenRejection, FastTokenSlot, SLOTS};
 use crate::config::AuthConfig;
@@ -46,7 +46,7 @@ pub struct ClientRegistry {
 
 struct ClientRegistryState {
     store: Arc<dyn AccountDataStore>,
-    client_secret: ClientDerivationSecret,
+    client_secret: ClientIdAndTokenSecret,
     clock: Clock,
     settings: ReloadableSettings<AuthConfig>,
     events: CounterFamily<TokenEvent>,
@@ -107,7 +107,7 @@ impl ClientRegistry {
     ) -> Self {
         let inner = ClientRegistryState {
             store,
-            client_secret: ClientDerivationSecret::new(secret),
+            client_secret: ClientIdAndTokenSecret::new(secret),
             clock,
             settings,
             events,

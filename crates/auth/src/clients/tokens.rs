@@ -4,7 +4,7 @@
 //! (§"Server-side handling of multiple active tokens").
 
 use rookery_storage::{StoredClient, StoredFastToken};
-use rookery_stream::FastTokenUse;
+use rookery_stream::FastLoginOptions;
 
 use crate::config::FastConfig;
 
@@ -57,7 +57,7 @@ pub(crate) fn token_in_slot<'a>(
 pub(crate) fn validate_and_use(
     client: &mut StoredClient,
     slot: FastTokenSlot,
-    used: FastTokenUse,
+    used: FastLoginOptions,
     salt: &[u8],
     now: u64,
 ) -> Result<(), FastTokenRejection> {
@@ -165,7 +165,7 @@ mod tests {
         slot: FastTokenSlot,
         now: u64,
     ) -> Result<(), FastTokenRejection> {
-        validate_and_use(client, slot, FastTokenUse::default(), SALT, now)
+        validate_and_use(client, slot, FastLoginOptions::default(), SALT, now)
     }
 
     #[test]
@@ -200,7 +200,7 @@ mod tests {
             use_token(&mut late, FastTokenSlot::Fresh, 100),
             Err(FastTokenRejection::Expired)
         );
-        let used = FastTokenUse::default();
+        let used = FastLoginOptions::default();
         let mut changed = client.clone();
         let refused = validate_and_use(&mut changed, FastTokenSlot::Fresh, used, b"other", 1);
         assert_eq!(refused, Err(FastTokenRejection::Expired));
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn replay_counter_must_increase_s_client_authenticates_using_fast() {
         let mut client = client();
-        let count = |count| FastTokenUse {
+        let count = |count| FastLoginOptions {
             count: Some(count),
             invalidate: false,
         };
@@ -234,7 +234,7 @@ mod tests {
         let mut client = client();
         use_token(&mut client, FastTokenSlot::Fresh, 1).unwrap();
         issue_token(&mut client, 2, 2);
-        let out = FastTokenUse {
+        let out = FastLoginOptions {
             count: None,
             invalidate: true,
         };

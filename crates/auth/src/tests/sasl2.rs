@@ -11,7 +11,7 @@ use rookery_storage::{
     AccountRecordStore as _, AccountStore as _, ScramCredentials, ScramHash, StoreError,
 };
 use rookery_stream::{
-    FastTokenUse, GrantedFastToken, Sasl2Options, Sasl2SuccessDetails, SaslCondition,
+    FastLoginOptions, GrantedFastToken, Sasl2Options, Sasl2SuccessDetails, SaslCondition,
 };
 use rookery_telemetry::MetricRegistry;
 use rookery_xml::Element;
@@ -115,7 +115,7 @@ impl Server {
     }
 
     /// Logs in by token.
-    async fn fast(&self, mechanism: &str, token: &str, used: FastTokenUse) -> LoginReply {
+    async fn fast(&self, mechanism: &str, token: &str, used: FastLoginOptions) -> LoginReply {
         let wishes = Sasl2Options {
             fast: Some(used),
             ..agent()
@@ -166,12 +166,12 @@ fn condition(reply: LoginReply) -> SaslCondition {
     }
 }
 
-fn default_use() -> FastTokenUse {
-    FastTokenUse::default()
+fn default_use() -> FastLoginOptions {
+    FastLoginOptions::default()
 }
 
-fn count(count: u64) -> FastTokenUse {
-    FastTokenUse {
+fn count(count: u64) -> FastLoginOptions {
+    FastLoginOptions {
         count: Some(count),
         invalidate: false,
     }
@@ -347,7 +347,7 @@ async fn an_old_token_is_replaced_when_the_new_one_is_used_xep_0484() {
 async fn a_client_can_log_out_and_gets_no_token_then_xep_0484() {
     let server = Server::with(|config| config.fast.rotation_seconds = 0).await;
     let GrantedFastToken { token, .. } = server.token(UNBOUND).await;
-    let out = FastTokenUse {
+    let out = FastLoginOptions {
         count: None,
         invalidate: true,
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{CheckAccount, CheckTlsOptions};
+use super::{CheckTlsOptions, LoginCheckCredentials};
 use crate::error::BenchError;
 
 /// Details of a successful login.
@@ -26,7 +26,7 @@ pub struct LoginCheckResult {
 /// # Errors
 /// The step that failed.
 pub async fn login(
-    account: &CheckAccount,
+    account: &LoginCheckCredentials,
     security: &CheckTlsOptions,
     servers: &[SocketAddr],
 ) -> Result<LoginCheckResult, BenchError> {

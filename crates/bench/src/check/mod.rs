@@ -14,7 +14,7 @@ pub use script::run_script;
 
 /// The credentials of an existing account that a check logs in with.
 #[derive(Clone)]
-pub struct CheckAccount {
+pub struct LoginCheckCredentials {
     /// The localpart of the account's JID.
     pub user: String,
     /// The domain, which is also the name that the certificate must have.
@@ -32,9 +32,9 @@ pub struct CheckTlsOptions {
     pub ca: Option<String>,
 }
 
-// === impl CheckAccount ===
+// === impl LoginCheckCredentials ===
 
-impl CheckAccount {
+impl LoginCheckCredentials {
     /// Builds a benchmark harness that logs in as this account.
     fn harness(&self, security: &CheckTlsOptions) -> Result<BenchHarness, BenchError> {
         BenchHarness::new(BenchOptions {

@@ -6,13 +6,13 @@ use std::time::Duration;
 use memchr::memmem;
 use tokio::time::{Instant, sleep_until};
 
-use super::{CheckAccount, CheckTlsOptions};
+use super::{CheckTlsOptions, LoginCheckCredentials};
 use crate::error::BenchError;
 use crate::harness::BenchHarness;
 use crate::latency::{LatencyHistogram, LatencyPercentiles};
 use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::session::{BenchSession, quote};
-use crate::stamp::StanzaStamp;
+use crate::stamp::BenchStanzaPayload;
 
 /// Messages that each client sends per round. A round ends when both clients have received all of the other's messages.
 const MESSAGES_PER_ROUND: u64 = 10;
@@ -54,7 +54,7 @@ struct CrossNodeCheckClient {
 /// # Errors
 /// When a login or a connection fails. Lost, duplicate and reordered messages are reported in the result.
 pub async fn exchange(
-    accounts: [&CheckAccount; 2],
+    accounts: [&LoginCheckCredentials; 2],
     security: &CheckTlsOptions,
     nodes: [SocketAddr; 2],
 ) -> Result<[CrossNodeDeliveryResult; 2], BenchError> {
@@ -108,8 +108,8 @@ async fn all_received(
 impl CrossNodeCheckClient {
     /// Logs in and waits until the session is available.
     async fn log_in(
-        own: &CheckAccount,
-        other: &CheckAccount,
+        own: &LoginCheckCredentials,
+        other: &LoginCheckCredentials,
         security: &CheckTlsOptions,
         node: SocketAddr,
     ) -> Result<Self, BenchError> {
@@ -139,7 +139,7 @@ impl CrossNodeCheckClient {
         for number in self.sent..self.sent + MESSAGES_PER_ROUND {
             let out = &mut self.session.output;
             out.extend_from_slice(self.head.as_bytes());
-            let stamp = StanzaStamp {
+            let stamp = BenchStanzaPayload {
                 run_id: clock.run_id,
                 sender: 0,
                 number,
@@ -163,7 +163,7 @@ impl CrossNodeCheckClient {
                 let error = String::from_utf8_lossy(stanza);
                 return Err(BenchError::Unexpected("a message", quote(&error)));
             }
-            if let Some(stamp) = StanzaStamp::find(stanza, b"<body>", clock.run_id) {
+            if let Some(stamp) = BenchStanzaPayload::find(stanza, b"<body>", clock.run_id) {
                 self.received.receive(stamp.number);
                 self.delay.record(clock.since(stamp.nanoseconds, now));
             }

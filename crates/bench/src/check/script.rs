@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tokio::time::timeout;
 
-use super::{CheckAccount, CheckTlsOptions};
+use super::{CheckTlsOptions, LoginCheckCredentials};
 use crate::error::BenchError;
 
 /// Logs in, sends the stanzas in order, and logs out. Returns the error responses. Each IQ must have `id='script'`; the
@@ -13,7 +13,7 @@ use crate::error::BenchError;
 /// # Errors
 /// When the login or the connection fails, or the server does not answer.
 pub async fn run_script(
-    account: &CheckAccount,
+    account: &LoginCheckCredentials,
     security: &CheckTlsOptions,
     server: SocketAddr,
     stanzas: &[String],

@@ -13,7 +13,7 @@ use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::options::{BenchCommand, BenchScenario};
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-use crate::stamp::{self, StanzaStamp};
+use crate::stamp::{self, BenchStanzaPayload};
 
 /// If the load generator sends a message more than this behind schedule, latency is measured from the scheduled time
 /// instead of the actual one. Smaller delays come from the timer, whose resolution is one millisecond.
@@ -201,7 +201,7 @@ impl ChatPair {
     fn append_message(&mut self, at: Instant) {
         let out = &mut self.sender.output;
         out.extend_from_slice(&self.head);
-        let stamp = StanzaStamp {
+        let stamp = BenchStanzaPayload {
             run_id: self.harness.run_id,
             sender: 0,
             number: self.sent,
@@ -232,7 +232,7 @@ impl ChatPair {
         let now = Instant::now();
         let before = found.done;
         self.receiver.stanzas(|stanza| {
-            if let Some(stamp) = StanzaStamp::find(stanza, b"<body>", harness.run_id) {
+            if let Some(stamp) = BenchStanzaPayload::find(stanza, b"<body>", harness.run_id) {
                 ledger.receive(stamp.number);
                 if window.contains(now) {
                     found.done += 1;

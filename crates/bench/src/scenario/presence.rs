@@ -16,7 +16,7 @@ use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::options::BenchCommand;
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-use crate::stamp::StanzaStamp;
+use crate::stamp::BenchStanzaPayload;
 
 /// Counts deliveries of one sender's status updates, and wakes that sender when the count changes.
 #[derive(Debug, Default)]
@@ -154,7 +154,7 @@ impl PresenceBenchClient {
     fn append_status(&mut self, now: Instant) {
         let out = &mut self.session.output;
         out.extend_from_slice(b"<presence><status>");
-        let stamp = StanzaStamp {
+        let stamp = BenchStanzaPayload {
             run_id: self.harness.run_id,
             sender: self.index,
             number: self.sent,
@@ -181,7 +181,7 @@ impl PresenceBenchClient {
         let now = Instant::now();
         let before = *done;
         self.session.stanzas(|stanza| {
-            let stamp = StanzaStamp::find(stanza, b"<status>", harness.run_id);
+            let stamp = BenchStanzaPayload::find(stanza, b"<status>", harness.run_id);
             let stamp = stamp.filter(|stamp| stamp.sender != *index);
             let Some(stamp) = stamp else { return Ok(()) };
             ledgers

@@ -16,7 +16,7 @@ use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::options::BenchCommand;
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-use crate::stamp::StanzaStamp;
+use crate::stamp::BenchStanzaPayload;
 
 /// The options of the `rooms` scenario.
 #[derive(Clone, Copy, Debug)]
@@ -192,7 +192,7 @@ impl BenchOccupant {
         out.extend_from_slice(
             format!("<message type='groupchat' to='{}'><body>", self.room).as_bytes(),
         );
-        let stamp = StanzaStamp {
+        let stamp = BenchStanzaPayload {
             run_id: self.harness.run_id,
             sender: self.index,
             number,
@@ -215,7 +215,7 @@ impl BenchOccupant {
         } = self;
         let (now, before) = (Instant::now(), *done);
         self.session.stanzas(|stanza| {
-            let Some(stamp) = StanzaStamp::find(stanza, b"<body>", harness.run_id) else {
+            let Some(stamp) = BenchStanzaPayload::find(stanza, b"<body>", harness.run_id) else {
                 return Ok(());
             };
             ledger.receive(stamp.number);

@@ -14,7 +14,7 @@ use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::options::BenchCommand;
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-use crate::stamp::StanzaStamp;
+use crate::stamp::BenchStanzaPayload;
 
 /// The interval between the sender's batches of messages.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
@@ -118,7 +118,7 @@ async fn write(
             let to = accounts::jid(harness.options(), u32::try_from(index).unwrap_or_default());
             let head = format!("<message to='{to}' type='chat'><body>");
             writer.output.extend_from_slice(head.as_bytes());
-            let stamp = StanzaStamp {
+            let stamp = BenchStanzaPayload {
                 run_id: harness.run_id,
                 sender: 0,
                 number,
@@ -204,7 +204,7 @@ impl ResumingClient {
     fn read(&mut self) -> Result<(), BenchError> {
         let (run, ledger) = (self.harness.run_id, &mut self.ledger);
         self.session.stanzas(|stanza| {
-            if let Some(stamp) = StanzaStamp::find(stanza, b"<body>", run) {
+            if let Some(stamp) = BenchStanzaPayload::find(stanza, b"<body>", run) {
                 ledger.receive(stamp.number);
             }
             Ok(())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actix::{Addr, AsyncContext};
 use rookery_delivery::{
     BindParams, BindRefused, SenderCredit, SessionCloseReason, SessionDelivery, SessionId,
-    SessionQueueByteLimit, TrafficLoad,
+    SessionQueueByteLimit, StanzaAndByteCount,
 };
 use rookery_session::{
     ConnectionClosed, ConnectionId, SessionActor, SessionBindRequest, SessionBindSuccess,
@@ -53,7 +53,7 @@ impl AttachedSession {
             session,
             connection_id: link,
             budget,
-            credit: SenderCredit::new(TrafficLoad {
+            credit: SenderCredit::new(StanzaAndByteCount {
                 stanzas: limits.max_in_flight_stanzas,
                 bytes: limits.max_in_flight_bytes,
             }),

@@ -1,7 +1,7 @@
 //! Executes the actions that the stream negotiation requests, such as writing bytes or starting TLS.
 
 use actix::ActorContext;
-use rookery_delivery::TrafficLoad;
+use rookery_delivery::StanzaAndByteCount;
 use rookery_session::{ClientInputBatch, NonStanzaInputWithIndex, NonzaOrRejectedStanza};
 use rookery_stanza::{InvalidStanza, Stanza, StreamCondition, StreamError};
 use rookery_stream::{StreamEffect, StreamEndReason, StreamInput};
@@ -119,7 +119,7 @@ impl C2sConnection {
         let Some(attached) = &self.attached else {
             return;
         };
-        let load = TrafficLoad {
+        let load = StanzaAndByteCount {
             stanzas: stanzas.len() + asides.len(),
             bytes: stanzas.iter().map(Stanza::size).sum(),
         };

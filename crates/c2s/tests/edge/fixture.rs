@@ -23,7 +23,7 @@ use rookery_c2s::{
 };
 use rookery_delivery::{
     AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, FlowControlPermit,
-    LocalSessions, SessionDelivery, SessionKey, SessionPort, SessionTransfer,
+    LocalSessions, SessionDelivery, SessionDeliverySink, SessionKey, SessionTransfer,
 };
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, DrainTrigger, Lease, TaskScope};
@@ -51,7 +51,7 @@ const PASSWORD: &str = "wherefore";
 
 /// An event that the fake homes received.
 pub(crate) enum Event {
-    Bound(Arc<dyn SessionPort>),
+    Bound(Arc<dyn SessionDeliverySink>),
     Submitted(Vec<Stanza>),
     Confirmed(Vec<StoredMessageId>),
     Unbound(Vec<SessionDelivery>),
@@ -294,7 +294,7 @@ impl Fixture {
     }
 
     /// The port of the session that was bound last.
-    pub(crate) fn port(&self) -> Arc<dyn SessionPort> {
+    pub(crate) fn port(&self) -> Arc<dyn SessionDeliverySink> {
         self.wait_for(|event| match event {
             Event::Bound(port) => Some(port),
             _ => None,

@@ -12,8 +12,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    LocalSessions, NodeId, SessionCloseReason, SessionDelivery, SessionKey, SessionMoveError,
-    SessionMoveReason, SessionPort, SessionTransfer,
+    LocalSessions, NodeId, SessionCloseReason, SessionDelivery, SessionDeliverySink, SessionKey,
+    SessionMoveError, SessionMoveReason, SessionTransfer,
 };
 use rookery_stanza::BareJid;
 
@@ -37,9 +37,9 @@ struct FakeCluster {
 /// Delivers stanzas to the session's node, and buffers them during a transfer.
 #[derive(Debug, Default)]
 struct Home {
-    port: Option<Arc<dyn SessionPort>>,
+    port: Option<Arc<dyn SessionDeliverySink>>,
     /// The port of the suspended session, during a transfer.
-    former: Option<Arc<dyn SessionPort>>,
+    former: Option<Arc<dyn SessionDeliverySink>>,
     waiting: Vec<SessionDelivery>,
 }
 
@@ -75,7 +75,7 @@ impl FakeCluster {
     }
 
     /// Delivers to the new location from now on.
-    fn arrive(&self, port: Arc<dyn SessionPort>) {
+    fn arrive(&self, port: Arc<dyn SessionDeliverySink>) {
         let mut home = self.home.lock();
         home.port = Some(port);
         for delivery in std::mem::take(&mut home.waiting) {
@@ -149,7 +149,7 @@ impl TwoNodes {
         self.cluster.deliver(delivery);
     }
 
-    fn set_port(&self, port: Arc<dyn SessionPort>) {
+    fn set_port(&self, port: Arc<dyn SessionDeliverySink>) {
         self.cluster.home.lock().port = Some(port);
     }
 }

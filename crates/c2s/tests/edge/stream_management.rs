@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{SessionCloseReason, SessionDelivery, SessionPort, StanzaRecoveryMode};
+use rookery_delivery::{
+    SessionCloseReason, SessionDelivery, SessionDeliverySink, StanzaRecoveryMode,
+};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{MessageType, Stanza, StanzaType, StoredMessageId};
 use rookery_xml::Element;
@@ -32,7 +34,7 @@ pub(crate) fn owed(id: &str, order: u64) -> SessionDelivery {
 }
 
 /// Logs in and enables stream management. Returns the client, its session's port and the resumption id.
-pub(crate) fn managed_client(fixture: &Fixture) -> (Client, Arc<dyn SessionPort>, String) {
+pub(crate) fn managed_client(fixture: &Fixture) -> (Client, Arc<dyn SessionDeliverySink>, String) {
     let mut client = fixture.client();
     client.authenticate_as_juliet();
     client.bind();

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use rookery_bench::BenchError;
 use rookery_bench::check::{
-    CheckAccount, CheckTlsOptions, CrossNodeDeliveryResult, exchange, login,
+    CheckTlsOptions, CrossNodeDeliveryResult, LoginCheckCredentials, exchange, login,
 };
 use rookery_stanza::BareJid;
 use tokio::runtime::Runtime;
@@ -124,7 +124,7 @@ async fn check_login(server: Option<String>, client: &CheckClientArgs) -> Result
 
 async fn check_nodes(
     nodes: &[SocketAddr],
-    [one, other]: &[CheckAccount; 2],
+    [one, other]: &[LoginCheckCredentials; 2],
     within: u32,
     client: &CheckClientArgs,
 ) -> Result<String, CliError> {
@@ -191,14 +191,14 @@ fn failed(place: &str, error: BenchError) -> CliError {
 
 impl CheckClientArgs {
     /// Reads the first `COUNT` accounts from the `--accounts` file.
-    fn accounts<const COUNT: usize>(&self) -> Result<[CheckAccount; COUNT], CliError> {
-        let account = |(jid, password): (BareJid, String)| CheckAccount {
+    fn accounts<const COUNT: usize>(&self) -> Result<[LoginCheckCredentials; COUNT], CliError> {
+        let account = |(jid, password): (BareJid, String)| LoginCheckCredentials {
             user: jid.local().unwrap_or_default().to_owned(),
             domain: jid.domain().to_owned(),
             password,
         };
         let listed = import::accounts(&self.accounts)?.into_iter();
-        let accounts: Vec<CheckAccount> = listed.take(COUNT).map(account).collect();
+        let accounts: Vec<LoginCheckCredentials> = listed.take(COUNT).map(account).collect();
         accounts.try_into().map_err(|_| {
             let file = self.accounts.display();
             CliError::Usage(format!(

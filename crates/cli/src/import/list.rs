@@ -22,13 +22,13 @@ pub(super) struct ImportParseOptions {
 
 /// An account as written in the file.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct ListedAccount {
+pub(super) struct ImportedJidAndPassword {
     pub(super) jid: String,
     pub(super) password: String,
 }
 
 /// A line number in the account list, with the result of parsing that line. Comment lines are left out.
-pub(super) type AccountListLine = (usize, Result<ListedAccount, ImportLineError>);
+pub(super) type AccountListLine = (usize, Result<ImportedJidAndPassword, ImportLineError>);
 
 /// Why a line is rejected. No message quotes the line, since any part of it may be a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -93,7 +93,10 @@ pub(super) fn is_ignorable(line: &str) -> bool {
     line.is_empty() || line.starts_with('#') || line.trim_matches('"').starts_with("sep=")
 }
 
-fn read_line(line: &str, options: &ImportParseOptions) -> Result<ListedAccount, ImportLineError> {
+fn read_line(
+    line: &str,
+    options: &ImportParseOptions,
+) -> Result<ImportedJidAndPassword, ImportLineError> {
     let separator = separator(line).ok_or(ImportLineError::NoPassword)?;
     if options.format == Some(ImportFormat::Lines)
         || options.format.is_none() && separator.is_whitespace()
@@ -110,7 +113,7 @@ fn read_line(line: &str, options: &ImportParseOptions) -> Result<ListedAccount, 
         return Err(ImportLineError::Quotes);
     }
     match (row.get(0), row.get(1), row.len()) {
-        (Some(jid), Some(password), 2) => Ok(ListedAccount {
+        (Some(jid), Some(password), 2) => Ok(ImportedJidAndPassword {
             jid: jid.trim().to_owned(),
             password: table::password(password, options.blanks)?,
         }),
@@ -119,7 +122,10 @@ fn read_line(line: &str, options: &ImportParseOptions) -> Result<ListedAccount, 
 }
 
 /// Parses the `lines` format: an address, whitespace, and a password that may contain spaces.
-fn parse_plain_line(line: &str, is_certain: bool) -> Result<ListedAccount, ImportLineError> {
+fn parse_plain_line(
+    line: &str,
+    is_certain: bool,
+) -> Result<ImportedJidAndPassword, ImportLineError> {
     let (jid, password) = line
         .split_once(char::is_whitespace)
         .ok_or(ImportLineError::NoPassword)?;
@@ -133,7 +139,7 @@ fn parse_plain_line(line: &str, is_certain: bool) -> Result<ListedAccount, Impor
             return Err(ImportLineError::BetweenBlanks);
         }
     }
-    Ok(ListedAccount {
+    Ok(ImportedJidAndPassword {
         jid: jid.to_owned(),
         password: password.to_owned(),
     })
@@ -155,7 +161,7 @@ pub(super) mod tests {
     pub(in crate::import) type ParsedLine = (usize, Result<(String, String), ImportLineError>);
 
     pub(in crate::import) fn said(text: &str, options: &ImportParseOptions) -> Vec<ParsedLine> {
-        let pair = |account: ListedAccount| (account.jid, account.password);
+        let pair = |account: ImportedJidAndPassword| (account.jid, account.password);
         let lines = read(text, options).into_iter();
         lines.map(|(line, it)| (line, it.map(pair))).collect()
     }

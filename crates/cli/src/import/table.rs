@@ -5,7 +5,7 @@ use csv::{ReaderBuilder, StringRecord};
 use super::PasswordWhitespace;
 use super::columns::{ImportColumn, ImportColumns};
 use super::list::{
-    self, AccountListLine, ImportLineError, ImportParseOptions, ListedAccount, SEPARATORS,
+    self, AccountListLine, ImportLineError, ImportParseOptions, ImportedJidAndPassword, SEPARATORS,
 };
 
 /// How many lines are searched for the header. Titles and export metadata may precede it.
@@ -87,7 +87,7 @@ impl AccountTable {
         row: &StringRecord,
         written: &str,
         options: &ImportParseOptions,
-    ) -> Result<Option<ListedAccount>, ImportLineError> {
+    ) -> Result<Option<ImportedJidAndPassword>, ImportLineError> {
         if written.starts_with('#') {
             let is_row = row.len() >= self.columns.count();
             return if is_row {
@@ -119,7 +119,7 @@ impl AccountTable {
         } else {
             self.keys(row)
         };
-        Ok(Some(ListedAccount { jid, password }))
+        Ok(Some(ImportedJidAndPassword { jid, password }))
     }
 
     /// Formats a row's SCRAM keys as in RFC 5803 §2. The server validates them.

@@ -32,7 +32,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use parking_lot::{Mutex, RwLock};
-use rookery_delivery::{ClusterHandler, NodeId, PeerEnvelope, UnprocessedItems};
+use rookery_delivery::{ClusterEventHandler, NodeId, PeerEnvelope, UnprocessedPeerMessageRef};
 use rookery_lifecycle::TaskScope;
 use rookery_routing::NodeProcessId;
 use rookery_telemetry::{MetricRegistry, Tracer};
@@ -89,7 +89,7 @@ struct PeerForwarderState {
     /// The queue to each peer. A `Vec`, because there are few peers and it is searched for every message.
     queues: RwLock<Vec<Arc<PeerQueue>>>,
     inboxes: Mutex<HashMap<NodeId, PeerInbox>>,
-    handler: SetOnce<Arc<dyn ClusterHandler>>,
+    handler: SetOnce<Arc<dyn ClusterEventHandler>>,
     stopped_acknowledging: Arc<AtomicBool>,
     tracer: Tracer,
 }
@@ -135,7 +135,7 @@ impl PeerForwarder {
     }
 
     /// Starts dispatching incoming peer messages to `handler`.
-    pub fn open(&self, handler: Arc<dyn ClusterHandler>) {
+    pub fn open(&self, handler: Arc<dyn ClusterEventHandler>) {
         if self.shared.handler.set(handler).is_err() {
             tracing::error!(
                 "bug: a handler for peer messages was registered twice; the second is ignored"
@@ -183,7 +183,11 @@ impl PeerForwarder {
     }
 
     /// Removes and returns the queued messages that node `from` has reported it will not process.
-    pub fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope> {
+    pub fn take_back(
+        &self,
+        from: NodeId,
+        unbegun: &[UnprocessedPeerMessageRef],
+    ) -> Vec<PeerEnvelope> {
         let queue = self.existing_queue(from);
         queue.map_or_else(Vec::new, |queue| queue.take_back(unbegun))
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::collections::vec_deque::Drain;
 
-use rookery_delivery::{PeerEnvelope, PeerMessage, UnprocessedItems};
+use rookery_delivery::{PeerEnvelope, PeerMessage, UnprocessedPeerMessageRef};
 use rookery_wire::forwarding as wire;
 use tokio::time::Instant;
 
@@ -175,10 +175,10 @@ impl SendWindow {
     /// queue entries that became empty.
     pub(super) fn take_back(
         &mut self,
-        unbegun: &[UnprocessedItems],
+        unbegun: &[UnprocessedPeerMessageRef],
     ) -> (Vec<PeerEnvelope>, Vec<QueuedPeerMessage>) {
         let (mut back, mut done) = (Vec::with_capacity(unbegun.len()), Vec::new());
-        for UnprocessedItems { number, items } in unbegun {
+        for UnprocessedPeerMessageRef { number, items } in unbegun {
             let index = self.index(*number);
             let Some(place) = self.messages.get_mut(index) else {
                 continue;

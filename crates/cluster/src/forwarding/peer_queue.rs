@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::{Mutex, MutexGuard};
-use rookery_delivery::{NodeId, PeerEnvelope, UnprocessedItems};
+use rookery_delivery::{NodeId, PeerEnvelope, UnprocessedPeerMessageRef};
 use rookery_wire::forwarding as wire;
 use tokio::sync::Notify;
 
@@ -155,7 +155,7 @@ impl PeerQueue {
     }
 
     /// Removes and returns the messages that the peer has reported as unprocessed, and so will never acknowledge.
-    pub(super) fn take_back(&self, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope> {
+    pub(super) fn take_back(&self, unbegun: &[UnprocessedPeerMessageRef]) -> Vec<PeerEnvelope> {
         let mut outstanding = self.outstanding.lock();
         let (back, done) = outstanding.take_back(unbegun);
         self.release_entries(outstanding, done);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_delivery::{
     AcknowledgeableStanzas, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit,
-    TrafficLoad,
+    StanzaAndByteCount,
 };
 use rookery_stanza::Jid;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -22,7 +22,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The placeholder JID that probes carry as their sender.
 pub(super) const PROBE_SENDER: &str = "probe.invalid";
 
-const NO_LOAD: TrafficLoad = TrafficLoad {
+const NO_LOAD: StanzaAndByteCount = StanzaAndByteCount {
     stanzas: 0,
     bytes: 0,
 };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use rookery_delivery::{
-    FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, SenderCredit, TrafficLoad,
+    FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, SenderCredit, StanzaAndByteCount,
 };
 use rookery_telemetry::Tracer;
 use rookery_wire::forwarding as wire;
@@ -102,7 +102,7 @@ impl PeerForwarderState {
             from,
             receive_state: Arc::clone(&record),
             metrics: self.metrics.peer(&caller.address),
-            credit: SenderCredit::new(TrafficLoad {
+            credit: SenderCredit::new(StanzaAndByteCount {
                 stanzas: usize::MAX,
                 bytes: usize::MAX,
             }),
@@ -217,7 +217,7 @@ impl PeerMessageDispatcher {
 }
 
 /// Received peer messages count as zero towards flow control, because the sending node already limits their number.
-const NO_LOAD: TrafficLoad = TrafficLoad {
+const NO_LOAD: StanzaAndByteCount = StanzaAndByteCount {
     stanzas: 0,
     bytes: 0,
 };

@@ -10,7 +10,7 @@ use rookery_delivery::{
 use rookery_routing::MemberState;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::{ClusterSessionTransfer, ClusterView, node_id};
+use super::{ClusterRouter, ClusterSessionTransfer, node_id};
 
 /// Minimum number of sessions that a draining node moves per [`TICK`], which makes 500 a second.
 ///
@@ -114,7 +114,7 @@ impl ClusterSessionTransfer {
     }
 }
 
-impl ClusterView {
+impl ClusterRouter {
     /// The other nodes that are alive, whether they serve or not.
     pub(super) fn alive_peers(&self) -> Vec<NodeId> {
         let members = self.table.members();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{
-    ClusterHandler, ClusterNodes as _, DomainServices, HomeToSessionMessage, PeerMessage,
+    ClusterEventHandler, ClusterNodes as _, DomainServices, HomeToSessionMessage, PeerMessage,
     SessionCloseReason, SessionKey,
 };
 use rookery_routing::{ClusterRoutingTable, NodeProcessId, RoutingEvent, SessionRef};
@@ -12,7 +12,7 @@ use rookery_stanza::{BareJid, Jid};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::{ClusterView, node_id};
+use super::{ClusterRouter, node_id};
 use crate::raft::machine::AppliedRaftEntry;
 
 /// Pause after removing dead nodes' sessions from one partition of the routing table.
@@ -20,12 +20,12 @@ use crate::raft::machine::AppliedRaftEntry;
 /// Sending unavailable presence for them loads their accounts from the store. The pause avoids overloading it.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
 
-impl ClusterView {
+impl ClusterRouter {
     /// Processes the events of applied Raft log entries until the node is stopped.
     pub(super) async fn process_events(
         self: Arc<Self>,
         mut events: mpsc::Receiver<AppliedRaftEntry>,
-        homes: Arc<dyn ClusterHandler>,
+        homes: Arc<dyn ClusterEventHandler>,
         services: DomainServices,
     ) {
         // Catch up on changes from before this task started.
@@ -78,7 +78,7 @@ impl ClusterView {
     async fn handle_event(
         &self,
         event: RoutingEvent,
-        homes: &dyn ClusterHandler,
+        homes: &dyn ClusterEventHandler,
         services: &DomainServices,
     ) {
         match event {
@@ -149,7 +149,12 @@ impl ClusterView {
     }
 
     /// Asks a session, on any node, to close because another session has claimed its resource.
-    async fn displace(&self, account: &BareJid, place: SessionRef, homes: &dyn ClusterHandler) {
+    async fn displace(
+        &self,
+        account: &BareJid,
+        place: SessionRef,
+        homes: &dyn ClusterEventHandler,
+    ) {
         let routes = self.table.routes(account);
         let Some(route) = routes.iter().find(|route| route.session_ref == place) else {
             return;
@@ -178,7 +183,7 @@ impl ClusterView {
         &self,
         session: SessionKey,
         to: NodeProcessId,
-        homes: &dyn ClusterHandler,
+        homes: &dyn ClusterEventHandler,
     ) {
         if to != self.run {
             return homes.session_left(session).await;

@@ -21,7 +21,7 @@ use rookery_stanza::{
 use rookery_telemetry::span;
 use tokio::sync::oneshot;
 
-use super::{ClusterView, session_name};
+use super::{ClusterRouter, session_name};
 use crate::proposals::RouteChangeError;
 
 /// Delay before retrying an unbind that the account's actor refused because its mailbox was full.
@@ -43,7 +43,7 @@ pub enum ResourceConflictPolicy {
 /// Lets this node's sessions reach the actor of their account, on whichever node it runs.
 #[derive(Clone, Debug)]
 pub struct ClusterAccountHomes {
-    view: Arc<ClusterView>,
+    view: Arc<ClusterRouter>,
     /// The actors on this node that host account homes, or route to homes on other nodes.
     shards: Arc<dyn AccountHomes>,
     conflict_policy: ResourceConflictPolicy,
@@ -57,7 +57,7 @@ impl ClusterAccountHomes {
     ///
     /// Binds run on tasks of `scope`, and complete even if the client disconnects.
     pub fn new(
-        view: Arc<ClusterView>,
+        view: Arc<ClusterRouter>,
         shards: Arc<dyn AccountHomes>,
         contest: ResourceConflictPolicy,
         scope: TaskScope,

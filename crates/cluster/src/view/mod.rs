@@ -1,6 +1,6 @@
 //! The cluster as seen by this node's sessions and *homes* (the actors that each handle one account or room).
 //!
-//! * [`ClusterView`] connects homes to other nodes: it looks up homes in the routing table and queues peer messages;
+//! * [`ClusterRouter`] connects homes to other nodes: it looks up homes in the routing table and queues peer messages;
 //! * [`ClusterAccountHomes`] connects sessions to homes: the log grants a resource before the home binds it, and frees it
 //!   after the home releases the session;
 //! * [`ClusterSessionTransfer`] moves sessions between nodes; `service` handles the peers' requests, `draining` moves all
@@ -20,8 +20,8 @@ mod service;
 use std::sync::Arc;
 
 use rookery_delivery::{
-    ClusterHandler, ClusterNodes, DomainServices, LocalSessions, NodeId, PeerEnvelope,
-    ServiceDirectory, SessionId, SessionKey, UnprocessedItems,
+    ClusterEventHandler, ClusterNodes, ComponentRouteRegistrar, DomainServices, LocalSessions,
+    NodeId, PeerEnvelope, SessionId, SessionKey, UnprocessedPeerMessageRef,
 };
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_routing::{
@@ -42,9 +42,9 @@ pub use homes::{ClusterAccountHomes, ResourceConflictPolicy};
 pub use peer_sessions::ClusterSessionTransfer;
 pub use service::SessionTransferService;
 
-/// The parts from which a node builds its [`ClusterView`].
+/// The parts from which a node builds its [`ClusterRouter`].
 #[derive(Debug)]
-pub struct ClusterViewDependencies {
+pub struct ClusterRouterDependencies {
     /// This node's member id.
     pub member: MemberId,
     /// The id under which this node process is registered in the cluster.
@@ -65,7 +65,7 @@ pub struct ClusterViewDependencies {
 
 /// Finds the node that owns an account or room, or hosts a session, and sends messages to that node.
 #[derive(Debug)]
-pub struct ClusterView {
+pub struct ClusterRouter {
     own: MemberId,
     run: NodeProcessId,
     first_epoch: u64,
@@ -79,11 +79,11 @@ pub struct ClusterView {
     own_state: watch::Sender<MemberState>,
 }
 
-// === impl ClusterView ===
+// === impl ClusterRouter ===
 
-impl ClusterView {
+impl ClusterRouter {
     /// Creates this node's view of the cluster.
-    pub fn new(run: ClusterViewDependencies) -> Arc<Self> {
+    pub fn new(run: ClusterRouterDependencies) -> Arc<Self> {
         run.table.set_own_member(run.member);
         Arc::new(Self {
             own: run.member,
@@ -105,7 +105,7 @@ impl ClusterView {
     /// When the node is being stopped.
     pub fn open(
         self: &Arc<Self>,
-        homes: Arc<dyn ClusterHandler>,
+        homes: Arc<dyn ClusterEventHandler>,
         services: DomainServices,
         events: mpsc::Receiver<AppliedRaftEntry>,
         scope: &TaskScope,
@@ -148,7 +148,7 @@ impl ClusterView {
     }
 }
 
-impl ClusterNodes for ClusterView {
+impl ClusterNodes for ClusterRouter {
     fn own_id(&self) -> NodeId {
         node_id(self.run)
     }
@@ -219,7 +219,7 @@ impl ClusterNodes for ClusterView {
         self.forwarder.settled(by)
     }
 
-    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope> {
+    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedPeerMessageRef]) -> Vec<PeerEnvelope> {
         self.forwarder.take_back(from, unbegun)
     }
 
@@ -231,7 +231,7 @@ impl ClusterNodes for ClusterView {
     }
 }
 
-impl ServiceDirectory for ClusterView {
+impl ComponentRouteRegistrar for ClusterRouter {
     fn attached(&self, domain: &str, stream: u64) {
         let (domain, stream) = (domain.into(), SessionId(stream));
         self.proposals

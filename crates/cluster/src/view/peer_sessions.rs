@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
-    ClusterNodes as _, HttpSessions, NodeId, SessionId, SessionKey, SessionMoveError,
+    ClusterNodes as _, ForwardedBoshHandler, NodeId, SessionId, SessionKey, SessionMoveError,
     SessionRestorePeers, SessionTransfer,
 };
 use rookery_routing::{
@@ -21,7 +21,7 @@ use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, TakeRequest};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use super::{ClusterView, run_of, session_name};
+use super::{ClusterRouter, run_of, session_name};
 use crate::proposals::RouteChangeError;
 
 /// How long to keep asking for a session that is moving between nodes.
@@ -39,14 +39,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Session transfer to and from the other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ClusterSessionTransfer {
-    pub(super) view: Arc<ClusterView>,
+    pub(super) view: Arc<ClusterRouter>,
 }
 
 // === impl ClusterSessionTransfer ===
 
 impl ClusterSessionTransfer {
     /// Creates the session transfer handle from a node's cluster view.
-    pub fn new(view: Arc<ClusterView>) -> Self {
+    pub fn new(view: Arc<ClusterRouter>) -> Self {
         Self { view }
     }
 
@@ -69,7 +69,7 @@ impl ClusterSessionTransfer {
     }
 
     /// Registers this node's BOSH sessions, so that other nodes can forward HTTP requests to them.
-    pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
+    pub fn open_http(&self, over_http: Arc<dyn ForwardedBoshHandler>) {
         self.view.sessions_service.open_http(over_http);
     }
 
@@ -159,7 +159,7 @@ impl ClusterSessionTransfer {
         to: NodeId,
         written: Bytes,
     ) -> Result<(), SessionMoveError> {
-        let ClusterView {
+        let ClusterRouter {
             table,
             proposals,
             peers,
@@ -253,7 +253,7 @@ impl SessionRestorePeers for ClusterSessionTransfer {
     }
 
     fn has_incoming_sessions(&self) -> bool {
-        let ClusterView {
+        let ClusterRouter {
             table,
             run,
             sessions_service: exit,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    HttpSessions, LocalSessions, NodeId, SessionId, SessionMoveError, SessionMoveReason,
+    ForwardedBoshHandler, LocalSessions, NodeId, SessionId, SessionMoveError, SessionMoveReason,
 };
 use rookery_stanza::{BareJid, Jid};
 use rookery_wire::RpcCaller;
@@ -22,7 +22,7 @@ use super::rebalancing::RebalanceState;
 pub struct SessionTransferService {
     local_sessions: Arc<SetOnce<Arc<dyn LocalSessions>>>,
     pub(super) arriving: Arc<MigratingSessions>,
-    http_sessions: Arc<SetOnce<Arc<dyn HttpSessions>>>,
+    http_sessions: Arc<SetOnce<Arc<dyn ForwardedBoshHandler>>>,
     pub(crate) rebalancing: Arc<RebalanceState>,
 }
 
@@ -39,7 +39,7 @@ impl SessionTransferService {
     }
 
     /// Registers this node's BOSH sessions, so that other nodes can forward HTTP requests to them.
-    pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
+    pub fn open_http(&self, over_http: Arc<dyn ForwardedBoshHandler>) {
         if self.http_sessions.set(over_http).is_err() {
             tracing::error!(
                 "bug: the HTTP sessions were registered twice; the second registration is ignored"

@@ -8,7 +8,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_cluster::{PeerForwarder, PeerQueueLimits};
 use rookery_delivery::{
-    ClusterHandler, HomeToSessionMessage, NodeId, PeerEnvelope, PeerMessage, SessionId, SessionKey,
+    ClusterEventHandler, HomeToSessionMessage, NodeId, PeerEnvelope, PeerMessage, SessionId,
+    SessionKey,
 };
 use rookery_routing::{
     ClusterRoutingTable, OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey,
@@ -29,7 +30,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug)]
 struct DiscardingHandler;
 
-impl ClusterHandler for DiscardingHandler {
+impl ClusterEventHandler for DiscardingHandler {
     fn receive(&self, _: NodeId, _: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         async {}.boxed()
     }

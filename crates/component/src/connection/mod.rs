@@ -16,7 +16,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_delivery::{SenderCredit, TrafficLoad, UnreachableReason};
+use rookery_delivery::{SenderCredit, StanzaAndByteCount, UnreachableReason};
 use rookery_stanza::{InvalidStanza, Jid, Stanza, StreamCondition, StreamError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -216,7 +216,7 @@ impl ComponentConnection {
         for stanza in &stanzas {
             metrics.count_stanza(component, ComponentStanzaDirection::In, stanza.kind);
         }
-        let load = TrafficLoad {
+        let load = StanzaAndByteCount {
             stanzas: stanzas.len(),
             bytes: stanzas.iter().map(Stanza::size).sum(),
         };

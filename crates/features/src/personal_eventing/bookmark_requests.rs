@@ -7,8 +7,8 @@
 use futures_util::FutureExt;
 use rookery_extension::{IqAnswer, IqAnswerWithActions, IqContext};
 use rookery_pubsub::{
-    OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction, PubsubEngine,
-    PubsubNodeChange, PubsubRequester, PubsubServiceKind, all_items,
+    OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction,
+    PubsubNodeChange, PubsubRequestProcessor, PubsubRequester, PubsubServiceKind, all_items,
 };
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_storage::records::to_stanza_error;
@@ -204,8 +204,11 @@ impl BookmarkRequest {
         outcome.answer
     }
 
-    fn decide<T>(&self, decide: impl FnOnce(PubsubEngine<'_>, &PubsubRequester<'_>) -> T) -> T {
-        let service = PubsubEngine {
+    fn decide<T>(
+        &self,
+        decide: impl FnOnce(PubsubRequestProcessor<'_>, &PubsubRequester<'_>) -> T,
+    ) -> T {
+        let service = PubsubRequestProcessor {
             address: &self.account,
             profile: PubsubServiceKind::Personal,
             nodes: &self.state.nodes,

@@ -23,7 +23,7 @@ use rookery_extension::{
 use rookery_lifecycle::ReloadableSettings;
 use rookery_pubsub::{
     OWNER, OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction,
-    PubsubEngine, PubsubLimits, PubsubNodeChange, PubsubNodeMap, PubsubNotification,
+    PubsubLimits, PubsubNodeChange, PubsubNodeMap, PubsubNotification, PubsubRequestProcessor,
     PubsubRequester, PubsubServiceKind,
 };
 use rookery_stanza::{Jid, StanzaError};
@@ -178,10 +178,10 @@ impl PepFeature {
     pub(crate) fn with_service<T>(
         &self,
         account: AccountView<'_>,
-        look: impl FnOnce(PubsubEngine<'_>) -> T,
+        look: impl FnOnce(PubsubRequestProcessor<'_>) -> T,
     ) -> T {
         let fresh = random_id();
-        look(PubsubEngine {
+        look(PubsubRequestProcessor {
             address: account.jid,
             profile: PubsubServiceKind::Personal,
             nodes: &nodes(account),
@@ -195,7 +195,10 @@ impl PepFeature {
     fn answer(
         &self,
         context: IqContext<'_>,
-        decide: impl FnOnce(PubsubEngine<'_>, &PubsubRequester<'_>) -> Result<PubsubAction, StanzaError>,
+        decide: impl FnOnce(
+            PubsubRequestProcessor<'_>,
+            &PubsubRequester<'_>,
+        ) -> Result<PubsubAction, StanzaError>,
     ) -> IqAnswer {
         let asker = requester(&context);
         match self.with_service(context.account, |service| decide(service, &asker)) {
@@ -343,8 +346,9 @@ impl IqHandler for PepRequestHandler {
             return IqAnswer::Later(async move { vcard4::items(&records, &account).await }.boxed());
         }
         let eventing = self.0.for_node(request.node());
-        let decide =
-            |service: PubsubEngine<'_>, asker: &PubsubRequester<'_>| service.handle(request, asker);
+        let decide = |service: PubsubRequestProcessor<'_>, asker: &PubsubRequester<'_>| {
+            service.handle(request, asker)
+        };
         eventing.answer(context, decide)
     }
 }
@@ -359,7 +363,7 @@ impl IqHandler for PepOwnerRequestHandler {
         context: IqContext<'_>,
     ) -> IqAnswer {
         let eventing = self.0.for_node(request.node());
-        let decide = |service: PubsubEngine<'_>, asker: &PubsubRequester<'_>| {
+        let decide = |service: PubsubRequestProcessor<'_>, asker: &PubsubRequester<'_>| {
             service.handle_owner(request, asker)
         };
         eventing.answer(context, decide)

@@ -10,8 +10,8 @@ use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
     FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope,
-    IqMethod, IqRequest, SenderRelation, SupportStatus, SupportedStandard, WaitingMessage,
-    WaitingMessageHandler,
+    IqMethod, IqRequest, SenderRelation, SupportStatus, SupportedStandard, UndeliveredMessage,
+    UndeliveredMessageHandler,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::data_form::{DataForm, FormType};
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::{FeaturesConfigError, chat_notifications};
 use notification::{PendingPushNotifications, empty_summary, publish, summary};
 use rookery_storage::records::AccountRecords;
-use services::{PushDevice, PushPublishOptions, PushServices, PushTarget};
+use services::{PushDevice, PushPublishOptions, PushServiceAddress, PushServices};
 
 const NAMESPACE: &str = "urn:xmpp:push:0";
 const PUBLISH_OPTIONS: &str = "http://jabber.org/protocol/pubsub#publish-options";
@@ -100,7 +100,7 @@ struct PushNotifier {
 
 /// `<enable/>`.
 struct EnablePushRequest {
-    target: PushTarget,
+    target: PushServiceAddress,
     options: PushPublishOptions,
 }
 
@@ -236,7 +236,7 @@ impl IqHandler for DisablePushHandler {
         for target in &gone {
             services.disable(target);
         }
-        let writes = gone.iter().map(PushTarget::disable).collect();
+        let writes = gone.iter().map(PushServiceAddress::disable).collect();
         change(&self.records, context, writes, services)
     }
 }
@@ -288,7 +288,7 @@ impl IqRequest for EnablePushRequest {
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         method.must_be(IqMethod::Set)?;
         Ok(Self {
-            target: PushTarget {
+            target: PushServiceAddress {
                 jid: service(payload)?,
                 node: payload.attribute("node").unwrap_or_default().to_owned(),
             },
@@ -377,16 +377,16 @@ impl PushNotifier {
     }
 }
 
-impl WaitingMessageHandler for PushNotifier {
+impl UndeliveredMessageHandler for PushNotifier {
     /// Sends each offline device one push notification, about the newest message for it. A groupchat message is only
     /// for the device whose session has joined that room.
     fn on_messages_waiting(
         &self,
-        messages: &[WaitingMessage<'_>],
+        messages: &[UndeliveredMessage<'_>],
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
         self.notify(account, |device| {
-            let message = messages.iter().rfind(|WaitingMessage { stanza, .. }| {
+            let message = messages.iter().rfind(|UndeliveredMessage { stanza, .. }| {
                 let is_for_device = stanza.kind != StanzaType::Message(MessageType::Groupchat)
                     || stanza.to.as_ref().is_some_and(|to| device.has_session(to));
                 is_for_device

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use prost::Message;
 use rookery_archive::MessageContentKind;
-use rookery_extension::{SessionData, WaitingMessage};
+use rookery_extension::{SessionData, UndeliveredMessage};
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza, ns};
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_xml::Element;
 
-use super::services::{PushPublishOptions, PushTarget};
+use super::services::{PushPublishOptions, PushServiceAddress};
 use super::{NAMESPACE, PushConfig};
 
 const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
@@ -27,9 +27,9 @@ const MAX_FAILING_MS: u64 = 7 * 24 * 3_600_000;
 /// Notifications that await a reply, oldest first.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingPushNotifications {
-    awaiting_reply: VecDeque<(String, PushTarget)>,
+    awaiting_reply: VecDeque<(String, PushServiceAddress)>,
     /// The currently unreachable push services, each with its failure count and the time of its first failure.
-    failing: BTreeMap<PushTarget, (u32, u64)>,
+    failing: BTreeMap<PushServiceAddress, (u32, u64)>,
 }
 
 // === impl PendingPushNotifications ===
@@ -91,7 +91,7 @@ impl VersionedRecord for PendingPushNotifications {
     fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
         let PendingPushProto { asked, failing } = PendingPushProto::decode(body)?;
         let target = |service: &str, node| match Jid::parse(service) {
-            Ok(jid) => Ok(PushTarget { jid, node }),
+            Ok(jid) => Ok(PushServiceAddress { jid, node }),
             Err(_) => Err(RecordDecodeError::Field("invalid push service JID")),
         };
         let asked = asked.into_iter();
@@ -109,7 +109,7 @@ impl SessionData for PendingPushNotifications {}
 
 impl PendingPushNotifications {
     /// Tracks a sent notification. Returns whether the oldest was dropped to make room.
-    pub(super) fn track(&mut self, id: String, target: PushTarget) -> bool {
+    pub(super) fn track(&mut self, id: String, target: PushServiceAddress) -> bool {
         let is_full = self.awaiting_reply.len() >= MAX_PENDING;
         if is_full {
             self.awaiting_reply.pop_front();
@@ -120,19 +120,20 @@ impl PendingPushNotifications {
 
     /// Matches an IQ reply to the pending notification with this id: removes it and returns its push service. `None`
     /// if the reply does not come from that service.
-    pub(super) fn take_answered(&mut self, from: &Jid, id: &str) -> Option<PushTarget> {
-        let is_asked = |(asked, target): &(String, PushTarget)| asked == id && target.jid == *from;
+    pub(super) fn take_answered(&mut self, from: &Jid, id: &str) -> Option<PushServiceAddress> {
+        let is_asked =
+            |(asked, target): &(String, PushServiceAddress)| asked == id && target.jid == *from;
         let at = self.awaiting_reply.iter().position(is_asked)?;
         self.awaiting_reply.remove(at).map(|(_, target)| target)
     }
 
     /// Resets the failure count of a service that was reached or disabled.
-    pub(super) fn reset_failures(&mut self, target: &PushTarget) {
+    pub(super) fn reset_failures(&mut self, target: &PushServiceAddress) {
         self.failing.remove(target);
     }
 
     /// Counts a failure. Returns whether the service has failed for long enough to be disabled.
-    pub(super) fn record_failure(&mut self, target: &PushTarget, now: u64) -> bool {
+    pub(super) fn record_failure(&mut self, target: &PushServiceAddress, now: u64) -> bool {
         let (times, since) = self.failing.entry(target.clone()).or_insert((0, now));
         *times = times.saturating_add(1);
         let is_over = *times >= MAX_FAILURES && now.saturating_sub(*since) >= MAX_FAILING_MS;
@@ -151,7 +152,7 @@ impl PendingPushNotifications {
 pub(super) fn publish(
     id: &str,
     account: &BareJid,
-    target: &PushTarget,
+    target: &PushServiceAddress,
     options: &PushPublishOptions,
     summary: &Element,
 ) -> Stanza {
@@ -172,7 +173,7 @@ pub(super) fn publish(
 }
 
 /// Builds the summary: the message count and the details that the operator allows (§9).
-pub(super) fn summary(message: WaitingMessage<'_>, config: &PushConfig) -> Element {
+pub(super) fn summary(message: UndeliveredMessage<'_>, config: &PushConfig) -> Element {
     let count = FormField::new("message-count").with_value(message.count.to_string());
     let mut form = DataForm::of_kind(FormType::Submit, SUMMARY).with_field(count);
     if config.tell_sender
@@ -202,8 +203,8 @@ pub(super) fn empty_summary() -> Element {
 mod tests {
     use super::*;
 
-    fn target() -> PushTarget {
-        PushTarget {
+    fn target() -> PushServiceAddress {
+        PushServiceAddress {
             jid: Jid::parse("push.example.net").unwrap(),
             node: "n".to_owned(),
         }

@@ -14,7 +14,7 @@ const KIND: &str = "push";
 
 /// Identifies a push service by address and node, which are unique within an account (§5).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct PushTarget {
+pub(super) struct PushServiceAddress {
     /// The JID of the push service.
     pub(super) jid: Jid,
     /// The pubsub node at the push service; empty if the client named none.
@@ -27,7 +27,7 @@ pub(super) type PushPublishOptions = Option<Element>;
 /// The push services that one account has enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PushServices {
-    enabled: BTreeMap<PushTarget, PushDevice>,
+    enabled: BTreeMap<PushServiceAddress, PushDevice>,
 }
 
 /// The client device that enabled a push service.
@@ -46,9 +46,9 @@ struct PushDeviceProto {
     resource: String,
 }
 
-// === impl PushTarget ===
+// === impl PushServiceAddress ===
 
-impl PushTarget {
+impl PushServiceAddress {
     /// The record name. A newline is a safe separator because a JID cannot contain one.
     fn name(&self) -> String {
         format!("{}\n{}", self.jid, self.node)
@@ -89,27 +89,27 @@ impl PushServices {
     }
 
     /// Iterates over the services and their devices.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&PushTarget, &PushDevice)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&PushServiceAddress, &PushDevice)> {
         self.enabled.iter()
     }
 
-    pub(super) fn contains(&self, target: &PushTarget) -> bool {
+    pub(super) fn contains(&self, target: &PushServiceAddress) -> bool {
         self.enabled.contains_key(target)
     }
 
     /// Enables a service, or updates its options (§5).
-    pub(super) fn enable(&mut self, target: PushTarget, device: PushDevice) {
+    pub(super) fn enable(&mut self, target: PushServiceAddress, device: PushDevice) {
         self.enabled.insert(target, device);
     }
 
     /// Disables a service.
-    pub(super) fn disable(&mut self, target: &PushTarget) {
+    pub(super) fn disable(&mut self, target: &PushServiceAddress) {
         self.enabled.remove(target);
     }
 
     /// Returns the enabled push services that have this JID and, if given, this pubsub node (§6).
-    pub(super) fn of(&self, jid: &Jid, node: Option<&str>) -> Vec<PushTarget> {
-        let is_meant = |target: &&PushTarget| {
+    pub(super) fn of(&self, jid: &Jid, node: Option<&str>) -> Vec<PushServiceAddress> {
+        let is_meant = |target: &&PushServiceAddress| {
             target.jid == *jid && node.is_none_or(|node| target.node == node)
         };
         self.enabled.keys().filter(is_meant).cloned().collect()
@@ -127,7 +127,7 @@ impl AccountData for PushServices {
     fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
         let mut services = Self::default();
         for datum in records {
-            let target = PushTarget::read(&datum.name)
+            let target = PushServiceAddress::read(&datum.name)
                 .ok_or_else(|| StoreError::Corrupt("invalid push service JID".to_owned()))?;
             services.enable(target, PushDevice::from_record(&datum.value)?);
         }
@@ -179,8 +179,8 @@ impl VersionedRecord for PushDevice {
 mod tests {
     use super::*;
 
-    fn target(node: &str) -> PushTarget {
-        PushTarget {
+    fn target(node: &str) -> PushServiceAddress {
+        PushServiceAddress {
             jid: Jid::parse("push.example.net").unwrap(),
             node: node.to_owned(),
         }

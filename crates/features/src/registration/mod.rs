@@ -86,13 +86,13 @@ pub struct RegistrationConfig {
 /// Creates, changes and removes accounts.
 #[derive(Debug)]
 pub struct RegistrationFeature {
-    changes: AccountChangeHandler,
+    changes: PasswordAndRemovalHandler,
     signup: SignupHandler,
 }
 
 /// Handles password changes and account removal for authenticated users.
 #[derive(Clone, Debug)]
-struct AccountChangeHandler {
+struct PasswordAndRemovalHandler {
     settings: ReloadableSettings<crate::FeaturesConfig>,
     accounts: AccountManager,
     store: Arc<dyn AccountDataStore>,
@@ -186,7 +186,7 @@ impl RegistrationFeature {
         );
         Self {
             signup: SignupHandler::new(settings, records, parts, counted.clone()),
-            changes: AccountChangeHandler {
+            changes: PasswordAndRemovalHandler {
                 settings: settings.clone(),
                 accounts: parts.accounts.clone(),
                 store: parts.store.clone(),
@@ -207,9 +207,9 @@ fn requesting_client(context: &IqContext<'_>) -> Option<ClientId> {
     client
 }
 
-// === impl AccountChangeHandler ===
+// === impl PasswordAndRemovalHandler ===
 
-impl AccountChangeHandler {
+impl PasswordAndRemovalHandler {
     /// Changes the password (§3.3) and ends all other sessions. An account's requests run one at a time, so one
     /// user cannot fill the password hashing queue.
     fn change_password(&self, context: &IqContext<'_>, submission: RegistrationFields) -> IqAnswer {
@@ -377,9 +377,9 @@ impl Feature for RegistrationFeature {
     }
 }
 
-// === impl AccountChangeHandler ===
+// === impl PasswordAndRemovalHandler ===
 
-impl IqHandler for AccountChangeHandler {
+impl IqHandler for PasswordAndRemovalHandler {
     type Request = RegistrationRequest;
     // §3.2: addressed to the host, or without `to`, which means the account.
     const SCOPE: IqHandlerScope = IqHandlerScope {

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::{FinishedJob, ScheduledStep};
+use super::{FinishedStoreJob, ScheduledStep};
 
 /// Maximum concurrent store jobs of one home. Later inputs wait, and are then batched into one job.
 const MAX_JOBS: usize = 4;
@@ -92,7 +92,7 @@ impl<S: ScheduledStep, A> RunningStoreJobs<S, A> {
     }
 
     /// Removes the oldest job if it is done.
-    pub(super) fn take_done(&mut self) -> Option<FinishedJob<S, A>> {
+    pub(super) fn take_done(&mut self) -> Option<FinishedStoreJob<S, A>> {
         let answer = self.running.front_mut()?.answer.take()?;
         let steps = self.running.pop_front()?.steps;
         let unblocked = if self.is_empty() {
@@ -100,7 +100,7 @@ impl<S: ScheduledStep, A> RunningStoreJobs<S, A> {
         } else {
             Vec::new()
         };
-        Some(FinishedJob {
+        Some(FinishedStoreJob {
             steps,
             answer,
             retries: std::mem::take(&mut self.retries),

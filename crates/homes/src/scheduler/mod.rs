@@ -84,7 +84,7 @@ pub enum SchedulerAction<S> {
 
 /// A job that the store has finished.
 #[derive(Debug)]
-pub struct FinishedJob<S, A> {
+pub struct FinishedStoreJob<S, A> {
     /// The steps whose writes the job performed.
     pub steps: Vec<S>,
     /// The store's answer.
@@ -205,7 +205,7 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     }
 
     /// Removes the oldest job if it is done.
-    pub fn take_done(&mut self) -> Option<FinishedJob<S, A>> {
+    pub fn take_done(&mut self) -> Option<FinishedStoreJob<S, A>> {
         let StoreAccessPhase::Writing(jobs) = &mut self.phase else {
             return None;
         };

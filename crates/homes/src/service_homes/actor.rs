@@ -1,4 +1,4 @@
-//! The actor of one room or pubsub service: it runs a [`RoomOrPubsubMachine`] on the [`HomeScheduler`], and does the I/O.
+//! The actor of one room or pubsub service: it runs a [`RoomOrPubsubStateMachine`] on the [`HomeScheduler`], and does the I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler,
 use futures_util::FutureExt;
 use rookery_delivery::{InputSource, ServiceStanza, UnreachableReason};
 use rookery_stanza::BareJid;
-use rookery_storage::{FencedEntityWriter, StoreError, WriteFencingToken};
+use rookery_storage::{FencedStoreWriter, StoreError, WriteFencingToken};
 
 use super::input::{DeliverStanza, NodesChanged, RoomOrPubsubActorInput};
 use super::{
-    LoadedRoomOrPubsub, RoomOrPubsubActors, RoomOrPubsubCloseProgress, RoomOrPubsubMachine,
-    RoomOrPubsubOutput, RoomOrPubsubUsage,
+    LoadedRoomOrPubsub, RoomOrPubsubActors, RoomOrPubsubCloseProgress, RoomOrPubsubIdleState,
+    RoomOrPubsubOutput, RoomOrPubsubStateMachine,
 };
 use crate::{HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction};
 
@@ -35,9 +35,9 @@ const MAX_DEFERRED: usize = 10_000;
 const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A step, with the stanza that caused it.
-type StepWithInputStanza<E> = (<E as RoomOrPubsubMachine>::Step, Option<ServiceStanza>);
+type StepWithInputStanza<E> = (<E as RoomOrPubsubStateMachine>::Step, Option<ServiceStanza>);
 
-pub(super) struct RoomOrPubsubActor<E: RoomOrPubsubMachine> {
+pub(super) struct RoomOrPubsubActor<E: RoomOrPubsubStateMachine> {
     homes: Arc<RoomOrPubsubActors<E>>,
     service: Arc<E::Service>,
     key: BareJid,
@@ -57,7 +57,7 @@ pub(super) struct RoomOrPubsubActor<E: RoomOrPubsubMachine> {
     timer: Option<SpawnHandle>,
 }
 
-impl<E: RoomOrPubsubMachine> RoomOrPubsubActor<E> {
+impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
     pub(super) fn new(
         homes: Arc<RoomOrPubsubActors<E>>,
         service: Arc<E::Service>,
@@ -207,7 +207,7 @@ impl<E: RoomOrPubsubMachine> RoomOrPubsubActor<E> {
                 Some(epoch) => WriteFencingToken::at(epoch.ok_or(StoreError::Fenced)?),
             };
             let (handle, state) =
-                FencedEntityWriter::open(environment.entities, key, E::KIND, fence, E::RECORDS)
+                FencedStoreWriter::open(environment.entities, key, E::KIND, fence, E::RECORDS)
                     .await?;
             let opened = LoadedRoomOrPubsub {
                 handle,
@@ -336,7 +336,7 @@ impl<E: RoomOrPubsubMachine> RoomOrPubsubActor<E> {
         if self.homes.is_stopping() {
             return self.close(context);
         }
-        if self.usage() == RoomOrPubsubUsage::Missing {
+        if self.usage() == RoomOrPubsubIdleState::Missing {
             (self.entity, self.scheduler.is_stale) = (None, true);
             self.is_done = true;
         }
@@ -380,7 +380,7 @@ impl<E: RoomOrPubsubMachine> RoomOrPubsubActor<E> {
     fn check_idle(&mut self, context: &mut Context<Self>) {
         let is_quiet =
             std::mem::replace(&mut self.received_at_check, self.received) == self.received;
-        let is_needed = self.scheduler.is_busy() || self.usage() == RoomOrPubsubUsage::InUse;
+        let is_needed = self.scheduler.is_busy() || self.usage() == RoomOrPubsubIdleState::InUse;
         if is_quiet && !is_needed && self.deferred.is_empty() {
             self.end(context);
         }
@@ -396,10 +396,10 @@ impl<E: RoomOrPubsubMachine> RoomOrPubsubActor<E> {
         }
     }
 
-    fn usage(&self) -> RoomOrPubsubUsage {
+    fn usage(&self) -> RoomOrPubsubIdleState {
         self.entity
             .as_ref()
-            .map_or(RoomOrPubsubUsage::Missing, E::usage)
+            .map_or(RoomOrPubsubIdleState::Missing, E::usage)
     }
 
     fn has_stanzas(&self) -> bool {
@@ -418,7 +418,7 @@ impl<E: RoomOrPubsubMachine> RoomOrPubsubActor<E> {
     }
 }
 
-impl<E: RoomOrPubsubMachine> Actor for RoomOrPubsubActor<E> {
+impl<E: RoomOrPubsubStateMachine> Actor for RoomOrPubsubActor<E> {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
@@ -426,7 +426,7 @@ impl<E: RoomOrPubsubMachine> Actor for RoomOrPubsubActor<E> {
     }
 }
 
-impl<E: RoomOrPubsubMachine> Handler<DeliverStanza> for RoomOrPubsubActor<E> {
+impl<E: RoomOrPubsubStateMachine> Handler<DeliverStanza> for RoomOrPubsubActor<E> {
     type Result = ();
 
     fn handle(&mut self, DeliverStanza(stanza): DeliverStanza, context: &mut Self::Context) {
@@ -443,7 +443,7 @@ impl<E: RoomOrPubsubMachine> Handler<DeliverStanza> for RoomOrPubsubActor<E> {
     }
 }
 
-impl<E: RoomOrPubsubMachine> Handler<NodesChanged> for RoomOrPubsubActor<E> {
+impl<E: RoomOrPubsubStateMachine> Handler<NodesChanged> for RoomOrPubsubActor<E> {
     type Result = ();
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use rookery_delivery::{RoutedStanzas, ServiceStanza};
 use rookery_stanza::BareJid;
-use rookery_storage::{FencedEntityWriter, StoreError, StoredAccountState};
+use rookery_storage::{FencedStoreWriter, StoreError, StoredAccountState};
 use tokio::time::{Instant, sleep};
 
 use crate::ScheduledStep;
@@ -19,7 +19,7 @@ pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 /// store and sends the stanzas.
 ///
 /// An entity may change its memory before the write is durable: after a failed write it is dropped and opened again.
-pub trait RoomOrPubsubMachine: Sized + Unpin + 'static {
+pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
     /// State that all rooms or pubsub domains of the service share.
     type Service: Send + Sync + 'static;
     /// The value that one of the entity's timers or background tasks produces.
@@ -81,7 +81,7 @@ pub trait RoomOrPubsubMachine: Sized + Unpin + 'static {
     ) -> Option<ServiceStanza>;
 
     /// Whether the home must stay open while it has no queued input.
-    fn usage(&self) -> RoomOrPubsubUsage;
+    fn usage(&self) -> RoomOrPubsubIdleState;
 
     /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it
     /// returns [`RoomOrPubsubCloseProgress::Done`].
@@ -97,7 +97,7 @@ pub trait RoomOrPubsubMachine: Sized + Unpin + 'static {
 #[derive(Debug)]
 pub struct LoadedRoomOrPubsub {
     /// The handle through which the room or pubsub service writes to the store.
-    pub handle: FencedEntityWriter,
+    pub handle: FencedStoreWriter,
     /// The stored state; `None` if the room or pubsub service does not exist in the store.
     pub state: Option<StoredAccountState>,
     /// When the home began to load the stored state.
@@ -106,7 +106,7 @@ pub struct LoadedRoomOrPubsub {
 
 /// Whether the home of a room or pubsub service is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RoomOrPubsubUsage {
+pub enum RoomOrPubsubIdleState {
     /// The home is in use and stays open.
     InUse,
     /// The home is unused, and closes after a while without input.
@@ -115,7 +115,7 @@ pub enum RoomOrPubsubUsage {
     Missing,
 }
 
-/// The progress of [`RoomOrPubsubMachine::close`].
+/// The progress of [`RoomOrPubsubStateMachine::close`].
 #[derive(Debug)]
 pub enum RoomOrPubsubCloseProgress<S> {
     /// These steps must run before closing continues.
@@ -127,7 +127,7 @@ pub enum RoomOrPubsubCloseProgress<S> {
 }
 
 /// The outgoing stanzas and background tasks of a room or pubsub service.
-pub struct RoomOrPubsubOutput<E: RoomOrPubsubMachine> {
+pub struct RoomOrPubsubOutput<E: RoomOrPubsubStateMachine> {
     /// Stanzas to send, in order.
     pub stanzas: Vec<RoutedStanzas>,
     /// The room or pubsub service must be reloaded from the store before its next input.
@@ -137,7 +137,7 @@ pub struct RoomOrPubsubOutput<E: RoomOrPubsubMachine> {
 
 // === impl RoomOrPubsubOutput ===
 
-impl<E: RoomOrPubsubMachine> RoomOrPubsubOutput<E> {
+impl<E: RoomOrPubsubStateMachine> RoomOrPubsubOutput<E> {
     /// Runs a background task, which is cancelled if the home stops. The task's result is handled as an event.
     pub fn spawn(&mut self, task: impl Future<Output = Option<E::Event>> + Send + 'static) {
         self.tasks.push(task.boxed());
@@ -152,7 +152,7 @@ impl<E: RoomOrPubsubMachine> RoomOrPubsubOutput<E> {
     }
 }
 
-impl<E: RoomOrPubsubMachine> Default for RoomOrPubsubOutput<E> {
+impl<E: RoomOrPubsubStateMachine> Default for RoomOrPubsubOutput<E> {
     fn default() -> Self {
         Self {
             stanzas: Vec::new(),
@@ -162,7 +162,7 @@ impl<E: RoomOrPubsubMachine> Default for RoomOrPubsubOutput<E> {
     }
 }
 
-impl<E: RoomOrPubsubMachine> std::fmt::Debug for RoomOrPubsubOutput<E> {
+impl<E: RoomOrPubsubStateMachine> std::fmt::Debug for RoomOrPubsubOutput<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RoomOrPubsubOutput")
             .field("stanzas", &self.stanzas.len())

@@ -20,13 +20,13 @@ use rookery_delivery::{
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
-use rookery_storage::EntityStorage;
+use rookery_storage::StoreAndMessageLog;
 use tokio::time::sleep;
 
 use actor::RoomOrPubsubActor;
 pub use entity::{
-    LoadedRoomOrPubsub, RoomOrPubsubCloseProgress, RoomOrPubsubMachine, RoomOrPubsubOutput,
-    RoomOrPubsubUsage, StoreFuture,
+    LoadedRoomOrPubsub, RoomOrPubsubCloseProgress, RoomOrPubsubIdleState, RoomOrPubsubOutput,
+    RoomOrPubsubStateMachine, StoreFuture,
 };
 use input::{DeliverStanza, NodesChanged};
 
@@ -37,7 +37,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug)]
 pub struct RoomOrPubsubActorDeps {
     /// The store and message log of rooms and pubsub services.
-    pub entities: EntityStorage,
+    pub entities: StoreAndMessageLog,
     /// The worker threads that run the homes' actors. If empty, they run on the caller's thread.
     pub arbiters: Vec<ArbiterHandle>,
     /// The entry point through which the homes send their stanzas.
@@ -49,19 +49,19 @@ pub struct RoomOrPubsubActorDeps {
 }
 
 /// The homes on this node of either the rooms or the pubsub domains: one actor for each that is in use.
-pub struct RoomOrPubsubActors<E: RoomOrPubsubMachine> {
+pub struct RoomOrPubsubActors<E: RoomOrPubsubStateMachine> {
     environment: RoomOrPubsubActorDeps,
     homes: Mutex<BTreeMap<BareJid, RoomOrPubsubActorEntry<E>>>,
     is_stopping: AtomicBool,
 }
 
-struct RoomOrPubsubActorEntry<E: RoomOrPubsubMachine> {
+struct RoomOrPubsubActorEntry<E: RoomOrPubsubStateMachine> {
     address: Addr<RoomOrPubsubActor<E>>,
     /// The number of messages sent to the actor, which does not stop before it has received them all.
     sent: u64,
 }
 
-impl<E: RoomOrPubsubMachine> RoomOrPubsubActors<E> {
+impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActors<E> {
     /// Creates an empty set of homes. Each home starts when its first stanza arrives.
     pub fn new(environment: RoomOrPubsubActorDeps) -> Arc<Self> {
         Arc::new(Self {
@@ -174,7 +174,7 @@ impl<E: RoomOrPubsubMachine> RoomOrPubsubActors<E> {
     }
 }
 
-impl<E: RoomOrPubsubMachine> fmt::Debug for RoomOrPubsubActors<E> {
+impl<E: RoomOrPubsubStateMachine> fmt::Debug for RoomOrPubsubActors<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.homes.lock().keys()).finish()
     }

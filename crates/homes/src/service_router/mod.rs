@@ -15,26 +15,26 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
     ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, InputSource, NodeId,
-    PeerEnvelope, PeerMessage, RejectedStanza, SenderCredit, ServicePlacement, ServiceStanza,
-    TrafficLoad, UnreachableReason,
+    PeerEnvelope, PeerMessage, RejectedStanza, SenderCredit, ServiceHandlingNode, ServiceStanza,
+    StanzaAndByteCount, UnreachableReason,
 };
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, Jid, StanzaType};
 use rookery_telemetry::{Counter, Gauge};
 use tokio::time::Instant;
 
-use crate::{HomeOutbox, PendingMessageReturns};
+use crate::{HomeOutbox, PeerMessagesToReturn};
 
 /// The number of outboxes (one for each recipient room or domain) below which the router does not drop idle ones.
 const MIN_ROUTES: usize = 1024;
 
-const NO_LOAD: TrafficLoad = TrafficLoad {
+const NO_LOAD: StanzaAndByteCount = StanzaAndByteCount {
     stanzas: 0,
     bytes: 0,
 };
 
 /// Counts the stanzas that the service router receives and forwards, and bounces those that it cannot deliver.
-pub trait RoutedStanzaReporter: Send + Sync + fmt::Debug {
+pub trait ServiceRouterCallbacks: Send + Sync + fmt::Debug {
     /// Counts a stanza that another node sent or returned to this node.
     fn received(&self, kind: StanzaType);
 
@@ -65,7 +65,7 @@ pub struct ServiceRouterDeps {
 /// Routes this node's stanzas to rooms, pubsub services, remote domains and components, with one outbox for each.
 pub struct ServiceRouter {
     deps: ServiceRouterDeps,
-    accounting: OnceLock<Arc<dyn RoutedStanzaReporter>>,
+    accounting: OnceLock<Arc<dyn ServiceRouterCallbacks>>,
     /// Issues flow-control permits for stanzas that have none, because in-flight stanzas are counted by their permits.
     credit: Arc<SenderCredit>,
     /// Locked while a stanza is sent, which keeps stanzas in order. So services must not call the router from
@@ -86,7 +86,7 @@ struct ServiceRouterState {
     is_watched: bool,
     /// The sequence number of the last stanza that was sent to a home on this node.
     last_local: u64,
-    returns: PendingMessageReturns,
+    returns: PeerMessagesToReturn,
     /// Rejected stanzas that the polling task has yet to bounce.
     refused: Vec<RejectedStanza>,
 }
@@ -133,7 +133,7 @@ impl ServiceRouter {
     }
 
     /// Sets the handler that counts and bounces stanzas.
-    pub fn open(&self, accounting: Arc<dyn RoutedStanzaReporter>) {
+    pub fn open(&self, accounting: Arc<dyn ServiceRouterCallbacks>) {
         self.accounting.get_or_init(|| accounting);
     }
 
@@ -160,9 +160,9 @@ impl ServiceRouter {
     fn key_of(&self, stanza: &ServiceStanza) -> Option<BareJid> {
         let to = stanza.stanza.to.as_ref()?;
         match self.deps.services.placement(to) {
-            ServicePlacement::AnyNode => None,
-            ServicePlacement::Home(key) => Some(key),
-            ServicePlacement::Connection { .. } => BareJid::parse(to.domain()).ok(),
+            ServiceHandlingNode::AnyNode => None,
+            ServiceHandlingNode::Home(key) => Some(key),
+            ServiceHandlingNode::Connection { .. } => BareJid::parse(to.domain()).ok(),
         }
     }
 
@@ -171,9 +171,11 @@ impl ServiceRouter {
     fn owner(&self, key: &BareJid) -> NodeId {
         let (nodes, jid): (_, &Jid) = (&self.deps.nodes, key.as_jid());
         let other = match self.deps.services.placement(jid) {
-            ServicePlacement::AnyNode | ServicePlacement::Connection { is_here: true } => None,
-            ServicePlacement::Connection { is_here: false } => nodes.component(key.domain()),
-            ServicePlacement::Home(_) => nodes.home(key),
+            ServiceHandlingNode::AnyNode | ServiceHandlingNode::Connection { is_here: true } => {
+                None
+            }
+            ServiceHandlingNode::Connection { is_here: false } => nodes.component(key.domain()),
+            ServiceHandlingNode::Home(_) => nodes.home(key),
         };
         other.unwrap_or_else(|| nodes.own_id())
     }
@@ -264,7 +266,7 @@ impl ServiceRouter {
         }
     }
 
-    fn count(&self, count: impl FnOnce(&dyn RoutedStanzaReporter)) {
+    fn count(&self, count: impl FnOnce(&dyn ServiceRouterCallbacks)) {
         if let Some(accounting) = self.accounting.get() {
             count(&**accounting);
         }

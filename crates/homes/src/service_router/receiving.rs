@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    FederationNotice, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage,
-    RejectedStanza, ReturnedMessages, RoutedPayload, ServiceStanza, UnreachableReason,
+    FederationBlockNotice, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage,
+    RejectedStanza, ReturnedPeerMessages, RoutedPayload, ServiceStanza, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
 
@@ -20,7 +20,7 @@ impl ServiceRouter {
             PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => {
                 stanza.to.as_ref().map(Jid::domain)
             }
-            PeerMessage::Recall(key) | PeerMessage::Returned(ReturnedMessages { key, .. }) => {
+            PeerMessage::Recall(key) | PeerMessage::Returned(ReturnedPeerMessages { key, .. }) => {
                 Some(key.domain())
             }
             _ => None,
@@ -98,7 +98,7 @@ impl ServiceRouter {
             from.domain() == to.domain() && services.is_remote_domain(to.domain())
         });
         if is_notice {
-            services.notify(&FederationNotice::from_stanza(stanza.stanza));
+            services.notify(&FederationBlockNotice::from_stanza(stanza.stanza));
             return Ok(());
         }
         self.count(|it| it.received(stanza.stanza.kind));
@@ -110,7 +110,7 @@ impl ServiceRouter {
     }
 
     /// Handles the unprocessed stanzas that a home's former node has sent back, unasked or on request.
-    fn take_back(self: &Arc<Self>, from: NodeId, returned: &ReturnedMessages) {
+    fn take_back(self: &Arc<Self>, from: NodeId, returned: &ReturnedPeerMessages) {
         let (state, key) = (&mut *self.state.lock(), &returned.key);
         for envelope in self.deps.nodes.take_back(from, &returned.unprocessed) {
             let number = envelope.number;

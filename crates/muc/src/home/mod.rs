@@ -26,7 +26,7 @@ const CHECKPOINT_MESSAGES: usize = 100;
 
 /// A loaded room, with the state needed to store its changes and to track which of its stanzas were delivered.
 #[derive(Debug)]
-pub(crate) struct HostedRoom {
+pub(crate) struct LoadedRoom {
     pub(crate) room: Room,
     /// The room is not in the store yet.
     is_new: bool,
@@ -143,9 +143,9 @@ impl rookery_homes::ScheduledStep for RoomWritesAndActions {
     }
 }
 
-// === impl HostedRoom ===
+// === impl LoadedRoom ===
 
-impl HostedRoom {
+impl LoadedRoom {
     /// Wraps a room. `holder` is the non-zero id of this node process, which is stored with the room to show which
     /// node hosts it.
     pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {

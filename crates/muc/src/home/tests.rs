@@ -20,7 +20,7 @@ fn stanza(from: &str, xml: &str) -> Stanza {
 
 /// A room with the steps that it has not written yet.
 struct TestRoomHome {
-    home: HostedRoom,
+    home: LoadedRoom,
     steps: Vec<RoomWritesAndActions>,
 }
 
@@ -51,7 +51,7 @@ fn new_home() -> TestRoomHome {
         secret: vec![7; 32],
     };
     let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
-    let (home, steps) = (HostedRoom::new(room, true, 1), Vec::new());
+    let (home, steps) = (LoadedRoom::new(room, true, 1), Vec::new());
     TestRoomHome { home, steps }
 }
 
@@ -86,7 +86,7 @@ fn reopened(
         messages_to_resend: repeated,
         newest: Some(row_at(newest)),
     };
-    let (home, steps) = HostedRoom::reopened(stored, &[], 2);
+    let (home, steps) = LoadedRoom::reopened(stored, &[], 2);
     TestRoomHome { home, steps }
 }
 

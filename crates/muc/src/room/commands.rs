@@ -7,9 +7,9 @@ use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
 use rookery_xml::Element;
 
-use super::erasure::EraseCommand;
+use super::erasure::EraseUserMessagesCommand;
 use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 
 /// The ad-hoc commands (XEP-0050) that every room offers.
@@ -93,7 +93,7 @@ impl Room {
         from: &Jid,
         now: u64,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let command = AdHocCommandPayload::parse(command).map_err(StanzaError::from)?;
         let Some(known) = RoomCommand::from_node(&command.node) else {
             return refuse(Condition::ItemNotFound);
@@ -111,7 +111,7 @@ impl Room {
                     None => AdHocCommandStage::NeedsForm(super::erasure::form(from)),
                     Some(form) => {
                         let done = command.answer(AdHocCommandStatus::Completed, &session, None);
-                        let erasure = EraseCommand {
+                        let erasure = EraseUserMessagesCommand {
                             form,
                             request,
                             response_payload: done,

@@ -10,7 +10,7 @@ use super::presence::{self, MucPresenceAnnotations, status, status_element};
 use super::record::RoomConfigRecord;
 use super::settings::{AdminAndOwnerLists, RoomSettings};
 use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -39,7 +39,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);
         }
@@ -69,7 +69,7 @@ impl Room {
         form: &DataForm,
         request: &Stanza,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let mut settings = self.settings.clone();
         let people = settings.apply_form(form)?;
         let changes = self.affiliation_changes(&people)?;

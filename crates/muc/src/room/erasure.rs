@@ -8,7 +8,7 @@ use rookery_xml::Element;
 use super::commands::bad_payload;
 use super::moderation::{moderated_by, notice, tombstone};
 use super::step::{MessageErasureRequest, ModerationRequest, RoomEffect, RoomStateTransition};
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 
 /// The node of the ad-hoc command that erases a user's messages.
@@ -20,7 +20,7 @@ const AUTHOR_FIELD: &str = "jid";
 const MAX_ANNOUNCED_RETRACTIONS: usize = 100;
 
 /// A submitted command to erase a user's messages.
-pub(super) struct EraseCommand<'a> {
+pub(super) struct EraseUserMessagesCommand<'a> {
     pub(super) form: &'a DataForm,
     pub(super) request: &'a Stanza,
     /// The payload with which `request` is answered on completion.
@@ -41,11 +41,11 @@ impl Room {
     /// Starts to erase a user's archived messages.
     pub(super) fn erase(
         &mut self,
-        command: EraseCommand<'_>,
+        command: EraseUserMessagesCommand<'_>,
         from: &Jid,
         now: u64,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let own = self.affiliation(from);
         let account = command
             .form

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 use super::affiliations::AffiliationEntry;
 use super::presence::user;
 use super::step::RoomStateTransition;
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -20,7 +20,7 @@ impl Room {
         stanza: &Stanza,
         from: &Jid,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         if let Ok(Some(x)) = stanza.child("x", ns::USER) {
             let invitations: Vec<&Element> = x
                 .children()
@@ -46,7 +46,7 @@ impl Room {
         from: &Jid,
         invitations: &[&Element],
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let inviter = self.occupant(from)?.clone();
         let affiliation = self.affiliations.of(&inviter.account);
         let access = &self.settings.access;
@@ -109,7 +109,7 @@ impl Room {
         from: &Jid,
         decline: &Element,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let Some(Ok(inviter)) = decline.attribute("to").map(Jid::parse) else {
             return refuse(Condition::JidMalformed);
         };

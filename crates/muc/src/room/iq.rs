@@ -5,7 +5,7 @@ use rookery_stanza::payload::command::AdHocCommandPayload;
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns as names};
 
 use super::step::{RoomEffect, RoomStateTransition};
-use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
@@ -14,7 +14,7 @@ impl Room {
         &mut self,
         incoming: IncomingRoomStanza<'_>,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let IncomingRoomStanza { stanza, from, .. } = incoming;
         if incoming.to.is_full() {
             return self.iq_to_occupant(incoming, step);
@@ -68,7 +68,7 @@ impl Room {
         stanza: &Stanza,
         from: &Jid,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         if !self.discloses_archive_to(from) {
             return refuse(Condition::Forbidden);
         }
@@ -85,7 +85,7 @@ impl Room {
         &self,
         incoming: IncomingRoomStanza<'_>,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let IncomingRoomStanza { stanza, from, .. } = incoming;
         let is_request = stanza.kind.is_request();
         let nick = incoming.to.resource().unwrap_or_default();

@@ -7,11 +7,11 @@ use super::affiliations::AffiliationEntry;
 use super::history::HistoryLimits;
 use super::occupants::{Occupant, OccupantClient};
 use super::presence::{
-    self, MucPresenceAnnotations, OccupantPresenceSource, PresenceRecipient, status,
+    self, MucPresenceAnnotations, OccupantPresenceDetails, PresenceRecipient, status,
 };
 use super::record::{OccupantRecord, RoomDeliveryProgressRecord};
 use super::step::{RoomEffect, RoomStateTransition};
-use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -31,7 +31,7 @@ impl Room {
         &mut self,
         incoming: IncomingRoomStanza<'_>,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let IncomingRoomStanza {
             stanza,
             from,
@@ -139,7 +139,7 @@ impl Room {
     }
 
     /// Checks whether the user may join with this nickname.
-    fn check_may_join(&self, from: &Jid, nick: &str, x: &Element) -> StanzaResult {
+    fn check_may_join(&self, from: &Jid, nick: &str, x: &Element) -> StanzaHandlingResult {
         let account = from.bare();
         let affiliation = self.affiliations.of(&account);
         if affiliation == Affiliation::Outcast {
@@ -241,7 +241,7 @@ impl Room {
             {
                 let note = MucPresenceAnnotations::default();
                 let recipient = PresenceRecipient::Other { sees_jids };
-                let source = OccupantPresenceSource::present(other, client);
+                let source = OccupantPresenceDetails::present(other, client);
                 let presence = self.presence(source, &note, recipient);
                 step.send(presence.with_to(to.clone()));
             }
@@ -259,7 +259,7 @@ impl Room {
             ..MucPresenceAnnotations::default()
         };
         if let Some(client) = own.clients.iter().find(|it| it.jid == *to) {
-            let source = OccupantPresenceSource::present(own, client);
+            let source = OccupantPresenceDetails::present(own, client);
             let presence = self.presence(source, &note, PresenceRecipient::Own);
             step.send(presence.with_to(to.clone()));
         }

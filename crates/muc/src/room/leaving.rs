@@ -5,7 +5,7 @@ use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as nam
 use super::Room;
 use super::occupants::OccupantClient;
 use super::presence::{
-    self, MucPresenceAnnotations, OccupantPresenceSource, PresenceRecipient, status,
+    self, MucPresenceAnnotations, OccupantPresenceDetails, PresenceRecipient, status,
 };
 use super::record::{OccupantRecord, RoomDeliveryProgressRecord};
 use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
@@ -92,7 +92,7 @@ impl Room {
             step.effects.append(&mut rest.effects);
         } else {
             // The occupant's other clients stay under the same nickname.
-            let source = OccupantPresenceSource::leaving(&left, &last);
+            let source = OccupantPresenceDetails::leaving(&left, &last);
             let own = self.presence(source, note, PresenceRecipient::Own);
             step.send(own.with_to(from.clone()));
             if let Some(shown) = left.displayed_client()

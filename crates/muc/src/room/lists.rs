@@ -10,7 +10,7 @@ use super::occupants::Occupant;
 use super::presence::{MucPresenceAnnotations, status};
 use super::record::AffiliationRecord;
 use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -95,7 +95,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let actor = self.occupants.of(from).map(|it| it.nick().to_owned());
         let items = query.children().filter(|it| it.is("item", ns::ADMIN));
         let changes = items.map(|item| {
@@ -151,7 +151,7 @@ impl Room {
         from: &BareJid,
         account: &BareJid,
         affiliation: Affiliation,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let (own, other) = (
             self.affiliation(from.as_jid()),
             self.affiliations.of(account),

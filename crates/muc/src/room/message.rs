@@ -12,7 +12,7 @@ use rookery_stanza::{
 use super::occupants::Occupant;
 use super::presence::{is_reserved_namespace, occupant_id, user};
 use super::step::{MessageRetraction, RoomArchiveEntry, RoomEffect, RoomStateTransition};
-use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 
 /// An occupant may send a burst of this many seconds' worth of `muc.messages_per_second`.
@@ -28,7 +28,7 @@ impl Room {
         &mut self,
         incoming: IncomingRoomStanza<'_>,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let IncomingRoomStanza {
             stanza,
             from,
@@ -54,7 +54,7 @@ impl Room {
         from: &Jid,
         now: u64,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let sender = self.occupant(from)?.clone();
         let is_subject = stanza.has("subject", names::CLIENT)
             && !stanza.has("body", names::CLIENT)
@@ -137,7 +137,7 @@ impl Room {
     }
 
     /// Enforces `muc.messages_per_second`.
-    fn check_message_rate(&mut self, sender: &Occupant, now: u64) -> StanzaResult {
+    fn check_message_rate(&mut self, sender: &Occupant, now: u64) -> StanzaHandlingResult {
         let most = self.shared_config.config.get().messages_per_second;
         let Some(cost) = 1000_u64.checked_div(most.into()) else {
             return Ok(());

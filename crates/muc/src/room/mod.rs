@@ -283,7 +283,7 @@ impl Room {
         kind: PresenceType,
         incoming: IncomingRoomStanza<'_>,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let IncomingRoomStanza {
             stanza,
             from,
@@ -389,7 +389,7 @@ pub struct RoomOverview {
 }
 
 /// Success, or the error with which to answer the stanza.
-type StanzaResult = Result<(), Box<StanzaError>>;
+type StanzaHandlingResult = Result<(), Box<StanzaError>>;
 
 fn refuse<T>(condition: Condition) -> Result<T, Box<StanzaError>> {
     Err(Box::new(condition.into()))

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::presence::occupant_id;
 use super::step::{MessageRetraction, ModerationRequest, RoomEffect, RoomStateTransition};
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
 
@@ -18,7 +18,7 @@ impl Room {
         from: &Jid,
         now: u64,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let moderator = self.occupant(from)?;
         if moderator.role != Role::Moderator {
             return refuse(Condition::Forbidden);

@@ -5,14 +5,18 @@ use rookery_stanza::{BareJid, Condition};
 use super::join::write_occupant;
 use super::occupants::{Occupant, OccupantClient};
 use super::presence::{
-    self, MucPresenceAnnotations, OccupantPresenceSource, PresenceRecipient, status,
+    self, MucPresenceAnnotations, OccupantPresenceDetails, PresenceRecipient, status,
 };
 use super::step::RoomStateTransition;
-use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 
 impl Room {
     /// Checks that no other account uses or has reserved the nickname.
-    pub(super) fn check_nick_available(&self, account: &BareJid, nick: &str) -> StanzaResult {
+    pub(super) fn check_nick_available(
+        &self,
+        account: &BareJid,
+        nick: &str,
+    ) -> StanzaHandlingResult {
         let present = self.occupants.named(nick).map(|it| &it.account);
         let reserved = self.affiliations.nick_owner(nick);
         if present.into_iter().chain(reserved).any(|it| it != account) {
@@ -28,7 +32,7 @@ impl Room {
         incoming: IncomingRoomStanza<'_>,
         is_joining: bool,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let IncomingRoomStanza {
             stanza,
             from,
@@ -70,7 +74,7 @@ impl Room {
             self.announce_to_others(occupant, client, &note, step);
             let mut own = occupant.jids();
             own.retain(|jid| !is_joining || jid != from);
-            let source = OccupantPresenceSource::present(occupant, client);
+            let source = OccupantPresenceDetails::present(occupant, client);
             let presence = self.presence(source, &note, PresenceRecipient::Own);
             step.fan_out(presence, own);
         }

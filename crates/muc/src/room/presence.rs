@@ -45,7 +45,7 @@ pub(crate) struct MucPresenceAnnotations {
 
 /// The occupant and client that a presence describes, and the role that it shows.
 #[derive(Clone, Copy)]
-pub(crate) struct OccupantPresenceSource<'a> {
+pub(crate) struct OccupantPresenceDetails<'a> {
     occupant: &'a Occupant,
     client: &'a OccupantClient,
     role: Role,
@@ -60,9 +60,9 @@ pub(crate) enum PresenceRecipient {
     Other { sees_jids: bool },
 }
 
-// === impl OccupantPresenceSource ===
+// === impl OccupantPresenceDetails ===
 
-impl<'a> OccupantPresenceSource<'a> {
+impl<'a> OccupantPresenceDetails<'a> {
     /// Describes a client that is in the room, so that its presence shows the occupant's current role.
     pub(crate) fn present(occupant: &'a Occupant, client: &'a OccupantClient) -> Self {
         Self {
@@ -109,11 +109,11 @@ impl Room {
     /// Builds an occupant's presence, with the real JID if the recipient may see it.
     pub(crate) fn presence(
         &self,
-        source: OccupantPresenceSource<'_>,
+        source: OccupantPresenceDetails<'_>,
         note: &MucPresenceAnnotations,
         recipient: PresenceRecipient,
     ) -> Stanza {
-        let OccupantPresenceSource {
+        let OccupantPresenceDetails {
             occupant,
             client,
             role,
@@ -175,7 +175,7 @@ impl Room {
         note: &MucPresenceAnnotations,
         step: &mut RoomStateTransition,
     ) {
-        let source = OccupantPresenceSource::present(occupant, client);
+        let source = OccupantPresenceDetails::present(occupant, client);
         let own = self.presence(source, note, PresenceRecipient::Own);
         step.fan_out(own, occupant.jids());
     }
@@ -190,14 +190,14 @@ impl Room {
         if !self.is_announced(occupant.role) {
             return;
         }
-        let source = OccupantPresenceSource::present(occupant, client);
+        let source = OccupantPresenceDetails::present(occupant, client);
         self.send_to_others(source, note, step);
     }
 
     /// Sends the presence to all other occupants.
     fn send_to_others(
         &self,
-        source: OccupantPresenceSource<'_>,
+        source: OccupantPresenceDetails<'_>,
         note: &MucPresenceAnnotations,
         step: &mut RoomStateTransition,
     ) {
@@ -229,7 +229,7 @@ impl Room {
                 presence: goodbye.clone(),
                 ..client.clone()
             };
-            let source = OccupantPresenceSource::leaving(occupant, &last);
+            let source = OccupantPresenceDetails::leaving(occupant, &last);
             let own = self.presence(source, note, PresenceRecipient::Own);
             split.main.send(own.with_to(client.jid.clone()));
         }
@@ -240,7 +240,7 @@ impl Room {
                 presence: goodbye.clone(),
                 ..client.clone()
             };
-            let source = OccupantPresenceSource::leaving(occupant, &last);
+            let source = OccupantPresenceDetails::leaving(occupant, &last);
             self.send_to_others(source, note, split.deferred);
         }
     }

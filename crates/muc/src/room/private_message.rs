@@ -4,7 +4,7 @@ use rookery_stanza::{Condition, MessageType, StanzaType};
 use rookery_xml::Element;
 
 use super::step::RoomStateTransition;
-use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::ns;
 
 impl Room {
@@ -12,7 +12,7 @@ impl Room {
         &mut self,
         incoming: IncomingRoomStanza<'_>,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let IncomingRoomStanza { stanza, from, .. } = incoming;
         if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
             return refuse(Condition::BadRequest);

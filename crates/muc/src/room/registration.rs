@@ -7,7 +7,7 @@ use rookery_xml::Element;
 use super::affiliations::AffiliationEntry;
 use super::lists::ActorAndReason;
 use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
@@ -68,7 +68,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let account = from.bare();
         let affiliation = self.affiliations.of(&account);
         self.may_register(from)?;
@@ -107,7 +107,7 @@ impl Room {
     }
 
     /// Refuses users who may not register. Members may always reserve a nickname.
-    fn may_register(&self, from: &Jid) -> StanzaResult {
+    fn may_register(&self, from: &Jid) -> StanzaHandlingResult {
         let access = &self.settings.access;
         let knows_password = access.password.is_none() || self.occupants.of(from).is_some();
         match self.affiliation(from) {
@@ -153,7 +153,7 @@ impl Room {
         account: &BareJid,
         request: &Stanza,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let entry = self.affiliations.get(account);
         if entry.affiliation < Affiliation::Member {
             return refuse(Condition::RegistrationRequired);
@@ -221,7 +221,7 @@ impl Room {
         form: &DataForm,
         from: &Jid,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         if self.affiliation(from) < Affiliation::Admin {
             return refuse(Condition::Forbidden);
         }

@@ -9,7 +9,7 @@ use super::occupants::Occupant;
 use super::presence::{self, MucPresenceAnnotations, status};
 use super::record::OccupantRecord;
 use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -37,7 +37,7 @@ impl Room {
     }
 
     /// Checks whether `from` may give an occupant this role.
-    pub(super) fn may_set_role(&self, from: &Jid, nick: &str, role: Role) -> StanzaResult {
+    pub(super) fn may_set_role(&self, from: &Jid, nick: &str, role: Role) -> StanzaHandlingResult {
         if self.role(from) != Role::Moderator {
             return refuse(Condition::Forbidden);
         }

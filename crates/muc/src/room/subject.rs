@@ -7,7 +7,7 @@ use rookery_xml::Element;
 use super::occupants::Occupant;
 use super::record::SubjectRecord;
 use super::step::{RoomEffect, RoomStateTransition};
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 
 /// The subject of a room.
@@ -26,7 +26,7 @@ impl Room {
         sender: &Occupant,
         now: u64,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let is_free = self.settings.messaging.anybody_changes_subject;
         let needed = if is_free {
             Role::Participant

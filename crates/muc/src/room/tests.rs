@@ -7,7 +7,7 @@ use rookery_xml::{StreamNamespaces, XmlLimits};
 
 use super::join::write_occupant;
 use super::*;
-use crate::home::{HostedRoom, RoomActionAfterWrite};
+use crate::home::{LoadedRoom, RoomActionAfterWrite};
 
 const ROOM: &str = "cave@rooms.example";
 
@@ -43,7 +43,7 @@ fn the_id_of_a_relayed_iq_does_not_reveal_a_real_jid_s17_4() {
 
 /// A room, and the state of its occupants' clients.
 pub(super) struct TestRoom {
-    home: HostedRoom,
+    home: LoadedRoom,
     /// For each client in the room, the nicknames that it has seen present.
     seen: BTreeMap<String, BTreeSet<String>>,
     rows: u64,
@@ -62,7 +62,7 @@ impl TestRoom {
         };
         let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
         Self {
-            home: HostedRoom::new(room, true, 1),
+            home: LoadedRoom::new(room, true, 1),
             seen: BTreeMap::new(),
             rows: 0,
             is_destroyed: false,

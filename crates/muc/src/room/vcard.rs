@@ -8,7 +8,7 @@ use sha1::{Digest, Sha1};
 use super::presence::status;
 use super::record::RoomVCardRecord;
 use super::step::RoomStateTransition;
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
@@ -39,7 +39,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);
         }

@@ -4,7 +4,7 @@ use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, For
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
 use super::step::RoomStateTransition;
-use super::{Room, StanzaResult, refuse};
+use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
 
@@ -41,7 +41,7 @@ impl Room {
         form: &DataForm,
         from: &Jid,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         let asker = self.occupant(from)?;
         if form.value(ROLE) != Some(Role::Participant.as_str()) {
             return refuse(Condition::BadRequest);
@@ -86,7 +86,7 @@ impl Room {
         form: &DataForm,
         from: &Jid,
         step: &mut RoomStateTransition,
-    ) -> StanzaResult {
+    ) -> StanzaHandlingResult {
         if self.role(from) != Role::Moderator {
             return refuse(Condition::Forbidden);
         }

@@ -1,4 +1,4 @@
-//! Implements [`RoomOrPubsubMachine`] for a room. The actor type that rooms and pubsub domains share then queues the
+//! Implements [`RoomOrPubsubStateMachine`] for a room. The actor type that rooms and pubsub domains share then queues the
 //! room's inputs, stores its writes and sends its stanzas.
 
 use std::hash::{BuildHasher, RandomState};
@@ -8,19 +8,19 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rookery_delivery::{BindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    LoadedRoomOrPubsub, RoomOrPubsubCloseProgress, RoomOrPubsubMachine, RoomOrPubsubOutput,
-    RoomOrPubsubUsage, StoreFuture,
+    LoadedRoomOrPubsub, RoomOrPubsubCloseProgress, RoomOrPubsubIdleState, RoomOrPubsubOutput,
+    RoomOrPubsubStateMachine, StoreFuture,
 };
 use rookery_stanza::{
     BareJid, Condition, Jid, MessageType, PresenceType, Stanza, StanzaDedupId, StanzaError,
     StanzaType, StoredMessageId,
 };
-use rookery_storage::{FencedEntityWriter, StoreError};
+use rookery_storage::{FencedStoreWriter, StoreError};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
 use super::{RoomContext, erasure, opening};
-use crate::home::{HostedRoom, RoomActionAfterWrite, RoomWritesAndActions};
+use crate::home::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
 use crate::metrics::RoomGaugeContribution;
 use crate::ns;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
@@ -36,9 +36,9 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The state of the actor that serves one room address on this node. The room itself may not exist yet.
 pub(super) struct RoomActorState {
     context: Arc<RoomContext>,
-    handle: FencedEntityWriter,
+    handle: FencedStoreWriter,
     /// The loaded room; `None` while the room does not exist.
-    home: Option<Box<HostedRoom>>,
+    home: Option<Box<LoadedRoom>>,
     /// When the room, which is being unloaded, began to wait for its stanzas to be delivered.
     closing_since: Option<Instant>,
     has_checkpoint_timer: bool,
@@ -65,7 +65,7 @@ pub(super) enum RoomActorEvent {
 
 impl RoomActorState {
     /// Creates the room if the stanza is a join from a user who may create rooms.
-    fn create(&self, stanza: &Stanza) -> Result<Box<HostedRoom>, Condition> {
+    fn create(&self, stanza: &Stanza) -> Result<Box<LoadedRoom>, Condition> {
         if !is_join(stanza) {
             return Err(Condition::ItemNotFound);
         }
@@ -78,7 +78,7 @@ impl RoomActorState {
             Arc::clone(&self.context.shared_config),
         );
         room.created = self.context.shared.clock.unix_millis();
-        Ok(Box::new(HostedRoom::new(room, true, self.context.holder())))
+        Ok(Box::new(LoadedRoom::new(room, true, self.context.holder())))
     }
 
     /// Starts an action of the room. Returns the stanzas to send, or spawns a task if the action needs the archive.
@@ -127,7 +127,7 @@ impl RoomActorState {
     }
 }
 
-impl RoomOrPubsubMachine for RoomActorState {
+impl RoomOrPubsubStateMachine for RoomActorState {
     type Service = RoomContext;
     type Event = RoomActorEvent;
     type Step = RoomWritesAndActions;
@@ -298,11 +298,11 @@ impl RoomOrPubsubMachine for RoomActorState {
         Some(arrived)
     }
 
-    fn usage(&self) -> RoomOrPubsubUsage {
+    fn usage(&self) -> RoomOrPubsubIdleState {
         match &self.home {
-            None => RoomOrPubsubUsage::Missing,
-            Some(home) if home.room.occupants() == 0 => RoomOrPubsubUsage::Idle,
-            Some(_) => RoomOrPubsubUsage::InUse,
+            None => RoomOrPubsubIdleState::Missing,
+            Some(home) if home.room.occupants() == 0 => RoomOrPubsubIdleState::Idle,
+            Some(_) => RoomOrPubsubIdleState::InUse,
         }
     }
 
@@ -321,7 +321,7 @@ impl RoomOrPubsubMachine for RoomActorState {
     }
 
     fn moved(self) {
-        if self.usage() == RoomOrPubsubUsage::InUse {
+        if self.usage() == RoomOrPubsubIdleState::InUse {
             self.context.wake(self.handle.entity());
         }
     }

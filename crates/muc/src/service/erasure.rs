@@ -6,7 +6,7 @@ use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageL
 use rookery_xml::Element;
 
 use super::store::RoomStore;
-use crate::home::{HostedRoom, RoomWritesAndActions};
+use crate::home::{LoadedRoom, RoomWritesAndActions};
 use crate::ns;
 use crate::room::{MessageErasureRequest, MessageRetraction, ModerationRequest, is_sent_by};
 
@@ -15,7 +15,7 @@ const PAGE_SIZE: usize = 500;
 
 /// Handles the result of a moderator's retraction: whether the message was found.
 pub(super) fn moderated(
-    home: &mut HostedRoom,
+    home: &mut LoadedRoom,
     row: StoredMessageId,
     found: &Result<bool, StoreError>,
     moderation: ModerationRequest,
@@ -34,7 +34,7 @@ pub(super) fn moderated(
 
 /// Handles the result of erasing a user's messages.
 pub(super) fn erased(
-    home: &mut HostedRoom,
+    home: &mut LoadedRoom,
     rows: Result<Vec<StoredMessageId>, StoreError>,
     erasure: MessageErasureRequest,
 ) -> Vec<RoomWritesAndActions> {

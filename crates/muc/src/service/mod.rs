@@ -14,13 +14,13 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterNodes, DomainService, FlowControlPermit, RejectedStanza, SenderCredit, ServicePlacement,
-    ServiceStanza, ServiceStanzaSink, TrafficLoad, UnreachableReason,
+    ClusterNodes, DomainService, FlowControlPermit, RejectedStanza, SenderCredit,
+    ServiceHandlingNode, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount, UnreachableReason,
 };
 use rookery_homes::{RoomOrPubsubActorDeps, RoomOrPubsubActors};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::Jid;
-use rookery_storage::EntityStorage;
+use rookery_storage::StoreAndMessageLog;
 use rookery_telemetry::MetricRegistry;
 
 use crate::config::{MucConfig, RoomCreationPolicy};
@@ -30,7 +30,7 @@ pub use administration::RoomAdminError;
 use entity::RoomActorState;
 use store::RoomStore;
 
-const NO_LOAD: TrafficLoad = TrafficLoad {
+const NO_LOAD: StanzaAndByteCount = StanzaAndByteCount {
     stanzas: 0,
     bytes: 0,
 };
@@ -121,7 +121,7 @@ impl MucService {
     /// Starts to accept stanzas. `scope` runs the tasks that answer requests to the MUC domain. `secret` is the
     /// cluster-wide key from which occupant ids are derived.
     pub fn open(&self, environment: RoomOrPubsubActorDeps, scope: TaskScope, secret: Vec<u8>) {
-        let EntityStorage { store, log } = environment.entities.clone();
+        let StoreAndMessageLog { store, log } = environment.entities.clone();
         let config = self.shared.config.clone();
         let context = Arc::new(RoomContext {
             shared: Arc::clone(&self.shared),
@@ -198,10 +198,10 @@ impl DomainService for MucService {
         running.homes.deliver(&running.context, to.bare(), outward)
     }
 
-    fn placement(&self, to: &Jid) -> ServicePlacement {
+    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
         match to.local() {
-            Some(_) => ServicePlacement::Home(to.bare()),
-            None => ServicePlacement::AnyNode,
+            Some(_) => ServiceHandlingNode::Home(to.bare()),
+            None => ServiceHandlingNode::AnyNode,
         }
     }
 

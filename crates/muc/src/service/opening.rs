@@ -11,7 +11,7 @@ use rookery_storage::StoreError;
 use tokio::time::sleep;
 
 use super::RoomContext;
-use crate::home::{HostedRoom, RoomWritesAndActions};
+use crate::home::{LoadedRoom, RoomWritesAndActions};
 use crate::room::Room;
 
 /// How long to wait for another running node to unload a room that has moved to this node.
@@ -46,7 +46,7 @@ pub(super) async fn await_former_home(
 pub(super) async fn reopen(
     context: &RoomContext,
     opened: &LoadedRoomOrPubsub,
-) -> Result<Option<(HostedRoom, Vec<RoomWritesAndActions>)>, StoreError> {
+) -> Result<Option<(LoadedRoom, Vec<RoomWritesAndActions>)>, StoreError> {
     let Some(state) = &opened.state else {
         return Ok(None);
     };
@@ -61,7 +61,7 @@ pub(super) async fn reopen(
     let lost = lost_clients(&stored.room, clients, bound);
     let metrics = &context.shared.metrics;
     metrics.load_duration.observe(clock.now() - opened.began);
-    Ok(Some(HostedRoom::reopened(stored, &lost, context.holder())))
+    Ok(Some(LoadedRoom::reopened(stored, &lost, context.holder())))
 }
 
 /// The room's clients whose sessions have ended. `bound` tells which session, if any, now has each client's JID.

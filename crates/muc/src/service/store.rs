@@ -9,7 +9,7 @@ use rookery_storage::message_log::{
     MessageRow, MessageStoragePurpose, MessageToStore,
 };
 use rookery_storage::record::VersionedRecord as _;
-use rookery_storage::{AccountDataStore, FencedEntityWriter, RecordUpdateOutcome, StoreError};
+use rookery_storage::{AccountDataStore, FencedStoreWriter, RecordUpdateOutcome, StoreError};
 
 use crate::home::{PendingArchiveMessage, RoomReadFromStore, RoomStoreWrite};
 use crate::ns;
@@ -122,7 +122,7 @@ impl RoomStore {
     /// Messages without a deduplication id get consecutive ids, starting at `ingress`.
     pub(super) async fn write(
         &self,
-        handle: &FencedEntityWriter,
+        handle: &FencedStoreWriter,
         write: RoomStoreWrite,
         ingress: StanzaDedupId,
     ) -> Result<Vec<StoredMessageId>, StoreError> {
@@ -154,7 +154,7 @@ impl RoomStore {
 }
 
 async fn append(
-    handle: &FencedEntityWriter,
+    handle: &FencedStoreWriter,
     messages: Vec<PendingArchiveMessage>,
     first: StanzaDedupId,
 ) -> Result<Vec<StoredMessageId>, StoreError> {

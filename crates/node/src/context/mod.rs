@@ -17,7 +17,7 @@ use rookery_pubsub_service::PubsubService;
 use rookery_relay::Socks5ProxyXmppService;
 use rookery_s2s::FederationService;
 use rookery_shards::AccountRouter;
-use rookery_storage::EntityStorage;
+use rookery_storage::StoreAndMessageLog;
 use rookery_storage::message_log::MessageLog;
 use rookery_storage_embedded::StoreLock;
 use rookery_telemetry::{MetricRegistry, Tracer};
@@ -360,7 +360,7 @@ impl NodeContext {
     ) -> Result<(), NodeError> {
         federation::open(self, certificates, router, cluster)?;
         let environment = RoomOrPubsubActorDeps {
-            entities: EntityStorage {
+            entities: StoreAndMessageLog {
                 store: stores.store(),
                 log: stores.log(),
             },

@@ -1,6 +1,6 @@
 //! Gives the development accounts contacts and a room, by sending the stanzas that their clients would send.
 
-use rookery_bench::check::{CheckAccount, CheckTlsOptions, run_script};
+use rookery_bench::check::{CheckTlsOptions, LoginCheckCredentials, run_script};
 
 use super::{HOST, USER_NAMES};
 use crate::node::ServerNode;
@@ -27,7 +27,7 @@ pub(super) async fn create(node: &ServerNode, accounts: &str) {
             }
             stanzas.push(bookmark_room(user));
         }
-        let account = CheckAccount {
+        let account = LoginCheckCredentials {
             user: user.to_owned(),
             domain: HOST.to_owned(),
             password: password.to_owned(),

@@ -4,15 +4,15 @@ use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Condition, StanzaError};
 use rookery_xml::Element;
 
-use super::{PubsubAction, PubsubEngine};
+use super::{PubsubAction, PubsubRequestProcessor};
 use crate::PUBSUB;
 use crate::access::PubsubRequester;
 use crate::error::specific;
 use crate::node::PubsubNode;
 
-// === impl PubsubEngine ===
+// === impl PubsubRequestProcessor ===
 
-impl PubsubEngine<'_> {
+impl PubsubRequestProcessor<'_> {
     pub(super) fn create(
         &self,
         name: Option<Box<str>>,

@@ -4,7 +4,7 @@ use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{StanzaError, date, ns};
 use rookery_xml::Element;
 
-use super::PubsubEngine;
+use super::PubsubRequestProcessor;
 use crate::PUBSUB;
 use crate::access::PubsubRequester;
 use crate::affiliation::PubsubAffiliation;
@@ -20,9 +20,9 @@ const PUBLIC_SETTINGS: [&str; 7] = [
     "max_items",
 ];
 
-// === impl PubsubEngine ===
+// === impl PubsubRequestProcessor ===
 
-impl PubsubEngine<'_> {
+impl PubsubRequestProcessor<'_> {
     /// The disco items for the nodes that the requester may read (§5.2; XEP-0163 §6.2).
     pub fn node_items(&self, requester: &PubsubRequester<'_>) -> Vec<Element> {
         let nodes = self.nodes.iter();

@@ -29,7 +29,7 @@ use read::PubsubItemQuery;
 
 /// A borrowed view of a pubsub service, for handling one request.
 #[derive(Clone, Copy)]
-pub struct PubsubEngine<'a> {
+pub struct PubsubRequestProcessor<'a> {
     /// The service's JID.
     pub address: &'a BareJid,
     /// Whether the service is an account's PEP service or a standalone one.
@@ -57,9 +57,9 @@ pub enum PubsubAction {
     Change(Box<PubsubNodeChange>),
 }
 
-// === impl PubsubEngine ===
+// === impl PubsubRequestProcessor ===
 
-impl PubsubEngine<'_> {
+impl PubsubRequestProcessor<'_> {
     /// Evaluates a pubsub request, and returns what the caller must do to complete it.
     ///
     /// # Errors

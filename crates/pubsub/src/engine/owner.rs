@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::change::{ItemsChange, PubsubNodeChange};
 use super::subscribe::AUTHORIZATION;
-use super::{PubsubAction, PubsubEngine};
+use super::{PubsubAction, PubsubRequestProcessor};
 use crate::access::PubsubRequester;
 use crate::affiliation::PubsubAffiliation;
 use crate::configuration::PubsubNodeConfig;
@@ -16,9 +16,9 @@ use crate::request::ParsedPubsubOwnerRequest;
 use crate::subscription::PubsubSubscription;
 use crate::{EVENT, OWNER};
 
-// === impl PubsubEngine ===
+// === impl PubsubRequestProcessor ===
 
-impl PubsubEngine<'_> {
+impl PubsubRequestProcessor<'_> {
     pub(super) fn owner_request(
         &self,
         request: ParsedPubsubOwnerRequest,

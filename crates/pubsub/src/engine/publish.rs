@@ -5,7 +5,7 @@ use rookery_stanza::{Condition, StanzaError};
 use rookery_xml::Element;
 
 use super::change::{ItemsChange, PubsubNodeChange};
-use super::{PubsubAction, PubsubEngine};
+use super::{PubsubAction, PubsubRequestProcessor};
 use crate::access::PubsubRequester;
 use crate::affiliation::PubsubAffiliation;
 use crate::configuration::PubsubNodeConfig;
@@ -20,9 +20,9 @@ const CURRENT: &str = "current";
 /// An item as a publisher sends it: its id, and its payloads.
 type SubmittedItem = (Option<Box<str>>, Vec<Element>);
 
-// === impl PubsubEngine ===
+// === impl PubsubRequestProcessor ===
 
-impl PubsubEngine<'_> {
+impl PubsubRequestProcessor<'_> {
     /// Publishes an item (§7.1). Auto-creates the node if the requester may create nodes (§7.1.4).
     pub(super) fn publish(
         &self,

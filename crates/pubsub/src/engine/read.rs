@@ -7,7 +7,7 @@ use rookery_stanza::{BareJid, StanzaError, ns};
 use rookery_storage::records::{AccountRecords, to_stanza_error};
 use rookery_xml::Element;
 
-use super::{PubsubAction, PubsubEngine};
+use super::{PubsubAction, PubsubRequestProcessor};
 use crate::PUBSUB;
 use crate::access::PubsubRequester;
 use crate::error::{not_found, unsupported};
@@ -42,9 +42,9 @@ enum ItemSelection {
     Names,
 }
 
-// === impl PubsubEngine ===
+// === impl PubsubRequestProcessor ===
 
-impl PubsubEngine<'_> {
+impl PubsubRequestProcessor<'_> {
     pub(super) fn items(
         &self,
         name: &str,

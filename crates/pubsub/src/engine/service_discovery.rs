@@ -5,7 +5,7 @@ use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 
 use crate::access::PubsubRequester;
-use crate::engine::{PubsubAction, PubsubEngine};
+use crate::engine::{PubsubAction, PubsubRequestProcessor};
 use crate::{OWNER, PUBSUB};
 
 /// Maximum number of nodes per response.
@@ -46,9 +46,9 @@ const FEATURES: &[&str] = &[
     "subscription-notifications",
 ];
 
-// === impl PubsubEngine ===
+// === impl PubsubRequestProcessor ===
 
-impl PubsubEngine<'_> {
+impl PubsubRequestProcessor<'_> {
     /// Answers disco#info for the service or one of its nodes.
     ///
     /// # Errors

@@ -4,7 +4,7 @@ use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, For
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError, StanzaErrorType};
 use rookery_xml::Element;
 
-use super::{PubsubAction, PubsubEngine};
+use super::{PubsubAction, PubsubRequestProcessor};
 use crate::access::PubsubRequester;
 use crate::affiliation::PubsubAffiliation;
 use crate::configuration::{AccessModel, SendLastItemPolicy};
@@ -29,9 +29,9 @@ fn answer(content: Element) -> Element {
     Element::new("pubsub", PUBSUB).with_child(content)
 }
 
-// === impl PubsubEngine ===
+// === impl PubsubRequestProcessor ===
 
-impl PubsubEngine<'_> {
+impl PubsubRequestProcessor<'_> {
     pub(super) fn subscribe(
         &self,
         name: &str,

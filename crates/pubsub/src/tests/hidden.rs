@@ -14,7 +14,7 @@ use rookery_xml::Element;
 
 use crate::{
     OWNER, OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction,
-    PubsubEngine, PubsubLimits, PubsubNodeMap, PubsubNotification, PubsubRequester,
+    PubsubLimits, PubsubNodeMap, PubsubNotification, PubsubRequestProcessor, PubsubRequester,
     PubsubServiceKind,
 };
 
@@ -178,7 +178,7 @@ impl TestNode {
         let pubsub = format!("<pubsub xmlns='{namespace}'>{content}</pubsub>");
         let pubsub = Element::parse_str(&pubsub).unwrap();
         let fresh = self.steps.to_string();
-        let service = PubsubEngine {
+        let service = PubsubRequestProcessor {
             address: &self.address,
             profile: self.profile,
             nodes: &self.nodes,

@@ -14,7 +14,7 @@ use crate::members::NodeProcessId;
 
 /// Identifies an account in the session table: the index of its domain in the list of domains, and its localpart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct AccountRecordKey<'a> {
+pub(crate) struct SessionTableKey<'a> {
     domain: u32,
     /// Empty for a bare domain. A real localpart is never empty.
     local: &'a str,
@@ -24,21 +24,21 @@ pub(crate) struct AccountRecordKey<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct EncodedSessionRoutes<'a> {
     left: u64,
-    reader: AccountRecordReader<'a>,
+    reader: EncodedRoutesReader<'a>,
 }
 
 /// Cursor over an account's encoded record. Reading past the end yields zeros and empty strings instead of an error,
 /// because only this module writes records.
 #[derive(Clone, Copy, Debug)]
-struct AccountRecordReader<'a>(&'a [u8]);
+struct EncodedRoutesReader<'a>(&'a [u8]);
 
 /// Bits of an encoded session's flag byte: whether the session is available, and whether it has moved to another node.
 const AVAILABLE: u8 = 1;
 const MOVED: u8 = 2;
 
-// === impl AccountRecordKey ===
+// === impl SessionTableKey ===
 
-impl<'a> AccountRecordKey<'a> {
+impl<'a> SessionTableKey<'a> {
     pub(crate) fn new(domain: u32, local: Option<&'a str>) -> Self {
         let local = local.unwrap_or_default();
         Self { domain, local }
@@ -61,7 +61,7 @@ impl<'a> AccountRecordKey<'a> {
 }
 
 /// Writes the record of an account at the end of `arena`.
-pub(crate) fn write(arena: &mut Vec<u8>, key: AccountRecordKey<'_>, routes: &[SessionRoute]) {
+pub(crate) fn write(arena: &mut Vec<u8>, key: SessionTableKey<'_>, routes: &[SessionRoute]) {
     put_varint(arena, u64::from(key.domain));
     put_text(arena, key.local);
     put_varint(arena, routes.len() as u64);
@@ -80,8 +80,8 @@ pub(crate) fn write(arena: &mut Vec<u8>, key: AccountRecordKey<'_>, routes: &[Se
 }
 
 /// Decodes the account and routes of the first record in `bytes`.
-pub(crate) fn read(bytes: &[u8]) -> (AccountRecordKey<'_>, EncodedSessionRoutes<'_>) {
-    let mut reader = AccountRecordReader(bytes);
+pub(crate) fn read(bytes: &[u8]) -> (SessionTableKey<'_>, EncodedSessionRoutes<'_>) {
+    let mut reader = EncodedRoutesReader(bytes);
     let key = reader.key();
     let left = reader.varint();
     (key, EncodedSessionRoutes { left, reader })
@@ -145,13 +145,13 @@ impl<'a> EncodedSessionRoutes<'a> {
     }
 }
 
-// === impl AccountRecordReader ===
+// === impl EncodedRoutesReader ===
 
-impl<'a> AccountRecordReader<'a> {
-    fn key(&mut self) -> AccountRecordKey<'a> {
+impl<'a> EncodedRoutesReader<'a> {
+    fn key(&mut self) -> SessionTableKey<'a> {
         let domain = u32::try_from(self.varint()).unwrap_or(u32::MAX);
         let local = self.text();
-        AccountRecordKey { domain, local }
+        SessionTableKey { domain, local }
     }
 
     fn run(&mut self) -> NodeProcessId {
@@ -209,15 +209,11 @@ mod tests {
             route(&"x".repeat(1023), 128, Some(127), None),
         ];
         let mut arena = Vec::new();
-        write(
-            &mut arena,
-            AccountRecordKey::new(7, Some("juliet")),
-            &routes,
-        );
+        write(&mut arena, SessionTableKey::new(7, Some("juliet")), &routes);
         let end = arena.len();
         arena.extend([0xff; 3]);
         let (key, read) = read(&arena);
-        assert_eq!(key, AccountRecordKey::new(7, Some("juliet")));
+        assert_eq!(key, SessionTableKey::new(7, Some("juliet")));
         assert_eq!(read.collect::<Vec<_>>(), routes);
         assert_eq!(length(&arena), end);
     }
@@ -236,7 +232,7 @@ mod tests {
         };
         write(
             &mut arena,
-            AccountRecordKey::new(0, Some("juliet.capulet")),
+            SessionTableKey::new(0, Some("juliet.capulet")),
             &[route],
         );
         assert_eq!(arena.len(), 1 + 15 + 1 + 19 + 1 + 4 + 2);

@@ -15,8 +15,8 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 use smallvec::SmallVec;
 
-use account::AccountRecordKey;
 pub(crate) use account::EncodedSessionRoutes;
+use account::SessionTableKey;
 pub(crate) use shard::SessionTablePartition;
 
 use crate::members::{ClusterMembers, NodeProcessId};
@@ -72,7 +72,7 @@ pub(crate) struct SessionTable {
 pub(crate) type DomainNames = Arc<[Box<str>]>;
 
 /// The decoded routes of one account.
-pub(crate) type RouteList = SmallVec<[SessionRoute; 4]>;
+pub(crate) type AccountSessionRoutes = SmallVec<[SessionRoute; 4]>;
 
 // === impl SessionRoute ===
 
@@ -101,7 +101,7 @@ impl SessionTable {
         read: impl FnOnce(EncodedSessionRoutes<'_>) -> T,
     ) -> Option<T> {
         let domain = number(&self.domains.read(), account.domain())?;
-        let key = AccountRecordKey::new(domain, account.local());
+        let key = SessionTableKey::new(domain, account.local());
         let hash = self.hasher.hash_one(key);
         let shard = self.shard(key).read();
         Some(read(shard.get(hash, key)?))
@@ -112,14 +112,15 @@ impl SessionTable {
         &self,
         account: &BareJid,
         members: &ClusterMembers,
-        change: impl FnOnce(&mut RouteList) -> T,
+        change: impl FnOnce(&mut AccountSessionRoutes) -> T,
     ) -> T {
-        let key = AccountRecordKey::new(self.number(account.domain()), account.local());
+        let key = SessionTableKey::new(self.number(account.domain()), account.local());
         let hash = self.hasher.hash_one(key);
         let shard = self.shard(key);
-        let before: RouteList = shard.read().get(hash, key).into_iter().flatten().collect();
+        let before: AccountSessionRoutes =
+            shard.read().get(hash, key).into_iter().flatten().collect();
         let is_alive = |route: &SessionRoute| members.is_alive(route.hosting_run());
-        let (mut live, mut dead): (RouteList, RouteList) =
+        let (mut live, mut dead): (AccountSessionRoutes, AccountSessionRoutes) =
             before.iter().cloned().partition(is_alive);
         let answer = change(&mut live);
         // Keep the oldest session first, even if its node is dead: its node is, or was, the account's home.
@@ -145,9 +146,10 @@ impl SessionTable {
         let is_dead = |route: &SessionRoute| !members.is_alive(route.hosting_run());
         let mut swept = Vec::new();
         for (key, routes) in frozen.iter() {
-            let all: RouteList = routes.collect();
+            let all: AccountSessionRoutes = routes.collect();
             let with_home = all.first().is_some_and(is_dead);
-            let (dead, live): (RouteList, RouteList) = all.into_iter().partition(is_dead);
+            let (dead, live): (AccountSessionRoutes, AccountSessionRoutes) =
+                all.into_iter().partition(is_dead);
             let Some(account) = key.account(&self.domains.read()) else {
                 continue;
             };
@@ -167,7 +169,7 @@ impl SessionTable {
 
     /// Adds an account and its routes from a snapshot. The account must not be in the table yet.
     pub(crate) fn restore(&self, account: &BareJid, routes: &[SessionRoute]) {
-        let key = AccountRecordKey::new(self.number(account.domain()), account.local());
+        let key = SessionTableKey::new(self.number(account.domain()), account.local());
         let hash = self.hasher.hash_one(key);
         Arc::make_mut(&mut self.shard(key).write()).put(hash, key, routes, &self.hasher);
     }
@@ -206,7 +208,7 @@ impl SessionTable {
         clippy::indexing_slicing,
         reason = "there are SHARDS of them, and the remainder is below that"
     )]
-    fn shard(&self, key: AccountRecordKey<'_>) -> &RwLock<Arc<SessionTablePartition>> {
+    fn shard(&self, key: SessionTableKey<'_>) -> &RwLock<Arc<SessionTablePartition>> {
         // Choose the partition with an unseeded hash. Partitions are cleaned up in order, and simulation tests need
         // the same order each time.
         let (domain, local) = key.parts();

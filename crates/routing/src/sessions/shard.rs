@@ -8,7 +8,7 @@ use std::hash::BuildHasher;
 use hashbrown::HashTable;
 
 use super::SessionRoute;
-use super::account::{self, AccountRecordKey, EncodedSessionRoutes};
+use super::account::{self, EncodedSessionRoutes, SessionTableKey};
 
 /// One partition of the session table: a subset of the accounts, with their routes.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +29,7 @@ impl SessionTablePartition {
     pub(crate) fn get(
         &self,
         hash: u64,
-        key: AccountRecordKey<'_>,
+        key: SessionTableKey<'_>,
     ) -> Option<EncodedSessionRoutes<'_>> {
         let at = self.index.find(hash, |at| self.record(*at).0 == key)?;
         Some(self.record(*at).1)
@@ -39,7 +39,7 @@ impl SessionTablePartition {
     pub(crate) fn put(
         &mut self,
         hash: u64,
-        key: AccountRecordKey<'_>,
+        key: SessionTableKey<'_>,
         routes: &[SessionRoute],
         hasher: &impl BuildHasher,
     ) {
@@ -60,7 +60,7 @@ impl SessionTablePartition {
     /// All accounts and their routes.
     pub(crate) fn iter(
         &self,
-    ) -> impl Iterator<Item = (AccountRecordKey<'_>, EncodedSessionRoutes<'_>)> {
+    ) -> impl Iterator<Item = (SessionTableKey<'_>, EncodedSessionRoutes<'_>)> {
         self.index.iter().map(|at| self.record(*at))
     }
 
@@ -74,11 +74,11 @@ impl SessionTablePartition {
         self.arena.capacity() + self.index.allocation_size()
     }
 
-    fn record(&self, at: u32) -> (AccountRecordKey<'_>, EncodedSessionRoutes<'_>) {
+    fn record(&self, at: u32) -> (SessionTableKey<'_>, EncodedSessionRoutes<'_>) {
         account::read(bytes_from(&self.arena, at))
     }
 
-    fn remove(&mut self, hash: u64, key: AccountRecordKey<'_>) {
+    fn remove(&mut self, hash: u64, key: SessionTableKey<'_>) {
         let arena = &self.arena;
         let is_key = |at: &u32| account::read(bytes_from(arena, *at)).0 == key;
         if let Ok(entry) = self.index.find_entry(hash, is_key) {

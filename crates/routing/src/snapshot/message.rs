@@ -44,7 +44,7 @@ pub(super) struct SnapshotHeaderProto {
     #[prost(uint32, tag = "5")]
     pub(super) active_version: u32,
     #[prost(message, repeated, tag = "6")]
-    pub(super) components: Vec<SnapshotComponentProto>,
+    pub(super) components: Vec<ComponentRouteProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -78,7 +78,7 @@ pub(super) enum MemberStateMessage {
 
 /// An external component's domain, and the node process and stream that it is connected to.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SnapshotComponentProto {
+pub(super) struct ComponentRouteProto {
     #[prost(string, tag = "1")]
     pub(super) domain: String,
     #[prost(uint32, tag = "2")]
@@ -207,7 +207,7 @@ impl TryFrom<SnapshotHeaderProto> for TableSnapshotHeader {
             members.all.insert(id, member);
         }
         let mut components = ComponentRoutes::new();
-        for SnapshotComponentProto {
+        for ComponentRouteProto {
             domain,
             run,
             stream,

@@ -16,7 +16,7 @@ use crate::members::{ClusterMembers, NodeProcessId};
 use crate::sessions::{DomainNames, SessionRef, SessionRoute, SessionTable, SessionTablePartition};
 use crate::table::ClusterRoutingTable;
 use message::{
-    SnapshotAccountProto, SnapshotComponentProto, SnapshotFrameProto, SnapshotHeaderProto,
+    ComponentRouteProto, SnapshotAccountProto, SnapshotFrameProto, SnapshotHeaderProto,
     SnapshotMemberProto, SnapshotRoomProto, SnapshotRouteProto, TableSnapshotHeader,
 };
 
@@ -150,7 +150,7 @@ impl RoutingTableSnapshot {
                 .components
                 .iter()
                 .flat_map(|(domain, places)| {
-                    let of = |place: &SessionRef| SnapshotComponentProto {
+                    let of = |place: &SessionRef| ComponentRouteProto {
                         domain: domain.to_string(),
                         run: place.run.0,
                         stream: place.session.0,

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::S2sConnection;
 use crate::metrics::S2sConnectOutcome;
-use crate::outbound::{OutboundStreamEnd, RESPONSE_TIMEOUT, StreamSendHalf};
+use crate::outbound::{OutboundStreamOutcome, RESPONSE_TIMEOUT, StreamSendHalf};
 use crate::received::SETTLE_POLL_INTERVAL;
 use crate::stream::S2sStreamEffect;
 
@@ -36,7 +36,7 @@ impl S2sConnection {
             .take_if(|it| it.should_release_route(&self.stream))
         {
             self.peer_acked_count = outbound.acknowledged_count();
-            outbound.finish(OutboundStreamEnd::Closed);
+            outbound.finish(OutboundStreamOutcome::Closed);
             if self.stream.is_outbound() {
                 self.close_gracefully(effects);
             }
@@ -64,7 +64,7 @@ impl S2sConnection {
         let now = self.context.clock.now();
         (self.is_closing, self.close_by) = (true, Some(now));
         if let Some(outbound) = self.outbound.take() {
-            outbound.finish(OutboundStreamEnd::Closed);
+            outbound.finish(OutboundStreamOutcome::Closed);
         }
         let hears_more =
             self.receives_stanzas() && self.stream.is_open() && !self.inbound.has_stream_management;
@@ -178,7 +178,7 @@ impl S2sConnection {
             if let Some(error) = self.stream.peer_error() {
                 outbound.handle_stream_error(error);
             }
-            outbound.finish(OutboundStreamEnd::NoProgress);
+            outbound.finish(OutboundStreamOutcome::NoProgress);
         }
         if self.stream.is_abandoned() && !self.is_closing {
             self.log_failure("the peer disconnected without authenticating");

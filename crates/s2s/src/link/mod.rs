@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant as Moment;
 
 use crate::header;
-use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, LargeStanzaTracker};
+use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, PeerStanzaSizeEstimate};
 use crate::received::ReceivedStanzaCounts;
 
 /// Approximate size of one write.
@@ -92,7 +92,7 @@ pub(crate) struct RemoteServerQueue {
     /// Number of stanzas in `sent` that are fully written to the socket. Their copies are kept in case the peer
     /// rejects one as too large.
     flushed: usize,
-    large: LargeStanzaTracker,
+    large: PeerStanzaSizeEstimate,
     /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
     pub(crate) ascii_domain: Option<String>,
 }
@@ -121,7 +121,7 @@ impl RemoteServerQueue {
             suspect_count: 0,
             has_stream_management: false,
             flushed: 0,
-            large: LargeStanzaTracker::default(),
+            large: PeerStanzaSizeEstimate::default(),
             ascii_domain: None,
         }
     }

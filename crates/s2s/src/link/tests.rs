@@ -168,7 +168,7 @@ fn unauthenticated_domain_does_not_block_other_domains_xep0220_s2_6() {
 #[test]
 fn only_a_link_that_has_written_nothing_gives_its_stanzas_to_the_next_owner() {
     let with_permit = || {
-        let (mut link, load) = (link(&[]), rookery_delivery::TrafficLoad::default());
+        let (mut link, load) = (link(&[]), rookery_delivery::StanzaAndByteCount::default());
         let permit = rookery_delivery::SenderCredit::new(load).take(load, Moment::now().into_std());
         let stanza = Stanza::message(MessageType::Chat).with_id("1");
         link.push(

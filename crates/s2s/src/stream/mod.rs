@@ -29,7 +29,7 @@ pub(crate) use piggybacking::verdict;
 const END: &[u8] = b"</stream:stream>";
 
 /// Checks whether the peer's certificate is valid for a domain.
-pub(crate) type CertificateCheck = Box<dyn Fn(&str) -> bool + Send + Sync>;
+pub(crate) type CertificateDomainCheckFn = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// An action that the s2s stream asks the I/O layer to perform.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ pub(crate) struct S2sStream {
     restart_count: u32,
     peer_header: Option<PeerStreamHeader>,
     /// Checks the peer's certificate against a domain; `None` before TLS.
-    certificate_check: Option<CertificateCheck>,
+    certificate_check: Option<CertificateDomainCheckFn>,
     has_authenticated: bool,
     /// Whether this server opened the stream.
     is_outbound: bool,
@@ -149,7 +149,7 @@ impl S2sStream {
     }
 
     /// Creates an outbound stream from its negotiated state.
-    pub(crate) fn opened(opened: NegotiatedStream, proof: CertificateCheck) -> Self {
+    pub(crate) fn opened(opened: NegotiatedStream, proof: CertificateDomainCheckFn) -> Self {
         let mut stream = Self::new(opened.config, opened.policy, String::new());
         stream.framing = opened.framing;
         stream.peer_header = Some(opened.peer_header);
@@ -173,7 +173,7 @@ impl S2sStream {
     }
 
     /// Restarts the stream after the TLS handshake (§5.4.3.3).
-    pub(crate) fn secured(&mut self, proof: CertificateCheck) {
+    pub(crate) fn secured(&mut self, proof: CertificateDomainCheckFn) {
         self.certificate_check = Some(proof);
         self.peer_header = None;
         self.restart_count += 1;

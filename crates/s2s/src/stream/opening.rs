@@ -1,6 +1,6 @@
 //! Handles the peer's stream header, and answers with the stream features.
 
-use super::{CertificateCheck, S2sStream, S2sStreamEffect, not_allowed};
+use super::{CertificateDomainCheckFn, S2sStream, S2sStreamEffect, not_allowed};
 use crate::bidi;
 use crate::dialback::{self};
 use crate::header::{self, PeerStreamHeader};
@@ -65,7 +65,7 @@ impl S2sStream {
         let limits = limits(&self.config, self.certificate_check.is_some()).to_bytes(ns::SERVER);
         let limits = String::from_utf8_lossy(&limits);
         let is_proven =
-            |proof: &CertificateCheck| !self.has_authenticated && from.is_some_and(proof);
+            |proof: &CertificateDomainCheckFn| !self.has_authenticated && from.is_some_and(proof);
         let offered = [
             (self.certificate_check.is_none(), tls),
             (

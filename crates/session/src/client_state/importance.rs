@@ -13,7 +13,7 @@ const ROOM_USER: &str = "http://jabber.org/protocol/muc#user";
 
 /// How urgently an inactive client needs a stanza.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum StanzaImportance {
+pub(super) enum CsiStanzaUrgency {
     /// The stanza must be sent at once.
     High,
     /// The stanza may be held back, but must be delivered eventually.
@@ -31,9 +31,9 @@ pub(super) enum PresenceOrChatStateKey {
     ChatState(Jid, MessageType),
 }
 
-// === impl StanzaImportance ===
+// === impl CsiStanzaUrgency ===
 
-impl StanzaImportance {
+impl CsiStanzaUrgency {
     /// Classifies a stanza for an inactive client. Stored messages and unrecognised stanzas are always important.
     pub(super) fn of(delivery: &SessionDelivery, config: &ClientStateConfig) -> Self {
         let stanza = &delivery.stanza;

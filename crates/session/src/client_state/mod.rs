@@ -25,7 +25,7 @@ use rookery_stanza::payload::client_state::ClientState;
 pub use config::ClientStateConfig;
 pub use metrics::ClientStateMetrics;
 
-use self::importance::StanzaImportance;
+use self::importance::CsiStanzaUrgency;
 use self::queue::HeldStanzaQueue;
 
 /// Filter that holds back unimportant stanzas while a client is inactive (XEP-0352). For an active client it passes
@@ -60,10 +60,10 @@ impl InactiveClientFilter {
     ) -> Self {
         let mut queue = HeldStanzaQueue::default();
         for delivery in waiting {
-            match StanzaImportance::of(&delivery, config) {
+            match CsiStanzaUrgency::of(&delivery, config) {
                 // The previous node already dropped superseded stanzas, so nothing is replaced here.
-                StanzaImportance::Latest(topic) => drop(queue.replace(topic, delivery)),
-                StanzaImportance::High | StanzaImportance::Low => queue.push(delivery),
+                CsiStanzaUrgency::Latest(topic) => drop(queue.replace(topic, delivery)),
+                CsiStanzaUrgency::High | CsiStanzaUrgency::Low => queue.push(delivery),
             }
         }
         Self {
@@ -139,18 +139,18 @@ fn deliver(
     config: &ClientStateConfig,
     passed: &mut InactiveClientFilterOutput,
 ) {
-    let importance = StanzaImportance::of(&delivery, config);
-    if importance != StanzaImportance::High {
+    let importance = CsiStanzaUrgency::of(&delivery, config);
+    if importance != CsiStanzaUrgency::High {
         // Holding this stanza back is deliberate, so leave it out of the delivery latency metric.
         delivery.since = None;
     }
     match importance {
-        StanzaImportance::High => {
+        CsiStanzaUrgency::High => {
             passed.send.extend(waiting.take());
             passed.send.push(delivery);
         }
-        StanzaImportance::Low => waiting.push(delivery),
-        StanzaImportance::Latest(topic) => {
+        CsiStanzaUrgency::Low => waiting.push(delivery),
+        CsiStanzaUrgency::Latest(topic) => {
             if let Some(earlier) = waiting.replace(topic, delivery) {
                 passed.replaced += 1;
                 passed.replaced_bytes += earlier.stanza.size();

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::actor::{SessionActor, SessionConnectionState};
 use crate::detached::DetachedSessionState;
 use crate::link::{ResumeRefusal, SessionTakeoverRequest, SessionToConnection};
-use crate::room_push::RoomPushDetector;
+use crate::room_push::PushAndRoomJoinFlags;
 use crate::stream_management::{
     DetachedSessionEndReason, ResumeResult, ResumedSessionOrigin, ResumptionId, SmClientElement,
     SmEnableRequest, SmFailure, SmResumptionOffer, SmServerElement, StreamManagement,
@@ -48,7 +48,7 @@ pub(crate) struct StreamManagementDriver {
     pub(crate) transfer: Option<OutgoingSessionMove>,
     /// A resume request that waits until the old connection's stanzas are delivered, stored or bounced.
     pub(crate) takeover: Option<SessionTakeoverRequest>,
-    pub(crate) room_push: RoomPushDetector,
+    pub(crate) room_push: PushAndRoomJoinFlags,
     mode: Gauge,
 }
 
@@ -198,7 +198,7 @@ impl SessionActor {
             detached: None,
             transfer: None,
             takeover: None,
-            room_push: RoomPushDetector::default(),
+            room_push: PushAndRoomJoinFlags::default(),
             mode,
         }));
     }

@@ -14,7 +14,7 @@ use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
 use super::ShardStanzaBatch;
-use super::store_jobs::StoreJobs;
+use super::store_jobs::StoreJobBatcher;
 use crate::removal::RemovalNotifier;
 
 /// The capacity of the cache of existing accounts. A full cache is cleared.
@@ -22,22 +22,22 @@ const MAX_CACHED_ACCOUNTS: usize = 65_536;
 
 /// Recipients of presence probes whose accounts are not in memory, and must be looked up in the store.
 #[derive(Debug, Default)]
-pub(super) struct ExistenceChecks {
+pub(super) struct AccountExistenceChecks {
     /// The accounts to check, each with the sender of the probe.
     queued: Vec<(BareJid, Jid)>,
-    known: Arc<ExistingAccounts>,
+    known: Arc<AccountExistenceCache>,
 }
 
 /// A cache of the hashes of accounts that are known to exist.
 #[derive(Debug, Default)]
-struct ExistingAccounts {
+struct AccountExistenceCache {
     hashes: Mutex<HashSet<u64>>,
     hasher: RandomState,
 }
 
-// === impl ExistingAccounts ===
+// === impl AccountExistenceCache ===
 
-impl ExistingAccounts {
+impl AccountExistenceCache {
     fn has(&self, account: &BareJid) -> bool {
         let hash = self.hasher.hash_one(account);
         self.hashes.lock().contains(&hash)
@@ -52,9 +52,9 @@ impl ExistingAccounts {
     }
 }
 
-// === impl StoreJobs ===
+// === impl StoreJobBatcher ===
 
-impl StoreJobs {
+impl StoreJobBatcher {
     /// Queues an existence check for a probed account that is not in memory.
     pub(super) fn queue_existence_check(
         &mut self,

@@ -13,8 +13,8 @@ use rookery_telemetry::TraceSpan;
 use tokio::time::timeout;
 
 use super::message::{StoreJobFinished, StoreJobsFinished};
-use super::slots::LoadedAccountIndex;
-use super::store_jobs::{STORE_TIMEOUT, StoreJobs};
+use super::slots::AccountSlotIndex;
+use super::store_jobs::{STORE_TIMEOUT, StoreJobBatcher};
 
 /// The size in bytes at which a batch of message log appends is full. It is small, because all its messages are
 /// delivered at once after the write, and could flood a single session.
@@ -35,19 +35,19 @@ struct AppendBatch {
 /// The share of one account's store job in a batch of appends.
 #[derive(Debug)]
 struct AppendBatchPart {
-    slot_index: LoadedAccountIndex,
+    slot_index: AccountSlotIndex,
     number: u64,
     count: usize,
     /// The tracing span of the job, which ends when its messages are durable.
     _span: Option<TraceSpan>,
 }
 
-impl StoreJobs {
+impl StoreJobBatcher {
     /// Appends the messages of a job to the message log, batched with those of other accounts. Returns failed results
     /// if the task cannot be started.
     pub(super) fn append(
         &self,
-        place: LoadedAccountIndex,
+        place: AccountSlotIndex,
         number: u64,
         messages: Vec<NewMessageRow>,
         span: Option<TraceSpan>,

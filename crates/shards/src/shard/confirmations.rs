@@ -14,10 +14,10 @@ use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::message_log::MessageLog;
 use tokio::sync::{Notify, OwnedRwLockReadGuard};
 
-use super::LocalHomes;
+use super::WorkerLocalAccounts;
 use super::message::ConfirmationWriteResult;
 use super::slot::LoadedAccountHome;
-use super::store_jobs::StoreJobs;
+use super::store_jobs::StoreJobBatcher;
 use super::todo::{FollowUpQueue, ShardFollowUp};
 
 /// How long clients' delivery confirmations are collected for one write. A crash loses the collected ones, so clients
@@ -26,7 +26,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// Clients' delivery confirmations that wait to be written to the message log together, by account.
 #[derive(Debug, Default)]
-pub(super) struct ConfirmationBatch {
+pub(super) struct DeliveryConfirmationBatch {
     accounts: Mutex<BTreeMap<BareJid, UnpersistedConfirmations>>,
     hurry: Notify,
 }
@@ -41,9 +41,9 @@ struct UnpersistedConfirmations {
     _confirming: Option<OwnedRwLockReadGuard<()>>,
 }
 
-// === impl ConfirmationBatch ===
+// === impl DeliveryConfirmationBatch ===
 
-impl ConfirmationBatch {
+impl DeliveryConfirmationBatch {
     /// Writes the collected delivery confirmations without further delay, because a read waits for them.
     pub(super) fn hurry(&self) {
         if !self.accounts.lock().is_empty() {
@@ -59,9 +59,9 @@ impl ConfirmationBatch {
     }
 }
 
-// === impl StoreJobs ===
+// === impl StoreJobBatcher ===
 
-impl StoreJobs {
+impl StoreJobBatcher {
     /// Persists delivery confirmations: batched on a single node, and immediately in a cluster.
     pub(super) fn confirm(
         &self,
@@ -128,9 +128,9 @@ impl StoreJobs {
     }
 }
 
-// === impl LocalHomes ===
+// === impl WorkerLocalAccounts ===
 
-impl LocalHomes {
+impl WorkerLocalAccounts {
     pub(super) fn confirm(&mut self, account: &BareJid, rows: Vec<StoredMessageId>) {
         if let Some(slot) = self.slots.of(account) {
             self.store

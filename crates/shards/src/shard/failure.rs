@@ -8,16 +8,16 @@ use rookery_accounts::{
 use rookery_delivery::{FlowControlPermit, SessionCloseReason, SessionId};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 
-use super::LocalHomes;
-use super::slots::LoadedAccountIndex;
+use super::WorkerLocalAccounts;
+use super::slots::AccountSlotIndex;
 use crate::metrics::{RestartCause, StateMachineLabel};
 
-impl LocalHomes {
+impl WorkerLocalAccounts {
     /// Resets an account whose state machine panicked: closes its sessions and reloads it from the store. Bounces
     /// `input`, and the stanzas whose store writes had not started.
     pub(super) fn recover_from_panic(
         &mut self,
-        place: LoadedAccountIndex,
+        place: AccountSlotIndex,
         input: Option<AccountInput>,
         permit: Option<FlowControlPermit>,
         steps: StepsAwaitingStore,

@@ -10,7 +10,9 @@ use rookery_delivery::{ClientStanza, SessionId};
 use rookery_stanza::Condition;
 use tokio::task::yield_now;
 
-use super::message::{AccountLoaded, ConfirmationWriteResult, FeatureReply, StoreJobsFinished};
+use super::message::{
+    AccountLoaded, ConfirmationWriteResult, FeatureIqAnswered, StoreJobsFinished,
+};
 use super::sessions::{BindReply, BindingSession};
 use super::{
     AccountWorkerActor, BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions,
@@ -146,7 +148,7 @@ impl Handler<BindSession> for AccountWorkerActor {
                 let error = Condition::InternalServerError.into();
                 return drop(answer.send(Err(rookery_delivery::BindRefused(error))));
             };
-            let bind = account::ResourceBind {
+            let bind = account::ResourceBindRequest {
                 session: request.session,
                 resource: request.resource,
                 random,
@@ -262,10 +264,10 @@ impl Handler<StoreJobsFinished> for AccountWorkerActor {
     }
 }
 
-impl Handler<FeatureReply> for AccountWorkerActor {
+impl Handler<FeatureIqAnswered> for AccountWorkerActor {
     type Result = ();
 
-    fn handle(&mut self, replied: FeatureReply, context: &mut Self::Context) {
+    fn handle(&mut self, replied: FeatureIqAnswered, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| shard.local.dispatcher.replied(replied));
     }
 }

@@ -5,11 +5,11 @@ use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
 use rookery_storage::EntityOpenOutcome;
 
-use super::LocalHomes;
+use super::WorkerLocalAccounts;
 use super::message::AccountLoaded;
-use super::slots::LoadedAccountIndex;
+use super::slots::AccountSlotIndex;
 
-impl LocalHomes {
+impl WorkerLocalAccounts {
     /// Continues with a loaded account, or handles the failure.
     pub(super) fn loaded(&mut self, loaded: AccountLoaded) {
         let AccountLoaded { account, state } = loaded;
@@ -48,7 +48,7 @@ impl LocalHomes {
 
     /// Handles a failed load of an account. Queued inputs get an error if they allow one; the others are handled with
     /// the state in memory. The next input retries the load.
-    fn load_failed(&mut self, account: &BareJid, place: LoadedAccountIndex) {
+    fn load_failed(&mut self, account: &BareJid, place: AccountSlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };

@@ -17,13 +17,13 @@ use super::remote::ShardClusterState;
 use super::revoked::RevokedLogins;
 use super::sessions::ShardSessions;
 use super::slots::LoadedAccountTable;
-use super::store_jobs::StoreJobs;
-use super::tasks::ShardTasks;
+use super::store_jobs::StoreJobBatcher;
+use super::tasks::ShardTaskSpawner;
 use crate::homes::AccountWorkerDirectory;
 use crate::metrics::RouterMetrics;
 
 /// The accounts that one worker thread runs and whose home is on this node, with their dependencies.
-pub(super) struct LocalHomes {
+pub(super) struct WorkerLocalAccounts {
     pub(super) env: Arc<AccountEnv>,
     pub(super) shards: Arc<AccountWorkerDirectory>,
     pub(super) clock: Clock,
@@ -32,7 +32,7 @@ pub(super) struct LocalHomes {
     pub(super) slots: LoadedAccountTable,
     pub(super) sessions: ShardSessions,
     pub(super) dispatcher: StanzaDispatcher,
-    pub(super) store: StoreJobs,
+    pub(super) store: StoreJobBatcher,
     pub(super) revoked: RevokedLogins,
     /// Accounts whose sessions are closed once all pending deliveries are sent.
     pub(super) ending: Vec<(BareJid, SessionCloseReason)>,
@@ -64,9 +64,9 @@ impl UniqueNumberGenerator {
     }
 }
 
-// === impl LocalHomes ===
+// === impl WorkerLocalAccounts ===
 
-impl LocalHomes {
+impl WorkerLocalAccounts {
     pub(super) fn new(parts: AccountWorkerDeps) -> Self {
         let AccountWorkerDeps {
             index,
@@ -89,7 +89,7 @@ impl LocalHomes {
                 numbers.next(),
             )
         });
-        let tasks = ShardTasks {
+        let tasks = ShardTaskSpawner {
             // The store's answers are handled on this thread.
             scope: scope.on(Handle::current()),
             shards: Arc::clone(&shards),
@@ -100,7 +100,7 @@ impl LocalHomes {
             slots: LoadedAccountTable::default(),
             sessions: ShardSessions::new(metrics.clone()),
             dispatcher: StanzaDispatcher::new(Arc::clone(&rules), tasks.clone(), clock.clone()),
-            store: StoreJobs::new(entities, tasks, is_clustered),
+            store: StoreJobBatcher::new(entities, tasks, is_clustered),
             env: rules,
             shards,
             clock,

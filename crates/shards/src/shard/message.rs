@@ -12,7 +12,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::{EntityOpenOutcome, StoreError};
 use tokio::sync::oneshot;
 
-use super::slots::LoadedAccountIndex;
+use super::slots::AccountSlotIndex;
 
 /// A batch of stanzas that a client has sent.
 #[derive(Debug, Message)]
@@ -97,7 +97,7 @@ pub(crate) struct StoreJobsFinished(pub(super) Vec<StoreJobFinished>);
 #[derive(Debug)]
 pub(super) struct StoreJobFinished {
     /// The index of the job's account in the table of loaded accounts.
-    pub(super) slot_index: LoadedAccountIndex,
+    pub(super) slot_index: AccountSlotIndex,
     /// The job's unique number. If the account was unloaded and another has its index now, that one ignores the
     /// result.
     pub(super) number: u64,
@@ -107,7 +107,7 @@ pub(super) struct StoreJobFinished {
 /// A feature has answered a request.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct FeatureReply {
+pub(crate) struct FeatureIqAnswered {
     pub(crate) request: Stanza,
     pub(crate) answer: IqResult,
     pub(crate) permit: Option<FlowControlPermit>,
@@ -201,7 +201,7 @@ impl ShardStanzaBatch {
 
 impl StoreJobsFinished {
     /// The result of a single job.
-    pub(super) fn one(place: LoadedAccountIndex, number: u64, answers: StoreJobResults) -> Self {
+    pub(super) fn one(place: AccountSlotIndex, number: u64, answers: StoreJobResults) -> Self {
         Self(vec![StoreJobFinished {
             slot_index: place,
             number,

@@ -5,11 +5,11 @@
 //!
 //! * [`AccountWorkerActor`]: the mailbox, timers and metrics;
 //! * `HomeRoutingProtocol`: finds the home of an input, and moves homes between nodes;
-//! * `LocalHomes`: runs the accounts whose home is here, with
+//! * `WorkerLocalAccounts`: runs the accounts whose home is here, with
 //!   * `LoadedAccountTable`: the accounts in memory;
 //!   * `ShardSessions`: the ports and batches of sessions;
 //!   * `StanzaDispatcher`: routing to other accounts, shards and services;
-//!   * `StoreJobs`: reads and writes in the background;
+//!   * `StoreJobBatcher`: reads and writes in the background;
 //!   * `ShardClusterState`: remote homes, moves and failed nodes.
 
 mod absent;
@@ -45,12 +45,12 @@ use std::time::Duration;
 use rookery_accounts::AccountEnv;
 use rookery_delivery::{ClusterNodes, RoutedStanzas};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_storage::EntityStorage;
+use rookery_storage::StoreAndMessageLog;
 
 use crate::homes::AccountWorkerDirectory;
 use crate::metrics::{MeasuredQueue, RouterMetrics, StateMachineLabel};
 
-use local_homes::LocalHomes;
+use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
     BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions, CountSessions,
     FindSessionByJid, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged, PeerMessageBatch,
@@ -68,20 +68,20 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The actor that runs the accounts of one worker thread.
 pub(crate) struct AccountWorkerActor {
-    local: LocalHomes,
+    local: WorkerLocalAccounts,
     /// Whether the retry timer is running. It retries work that waits for another worker thread or node.
     has_timer: bool,
     /// Actor messages handled since this actor last yielded its thread.
     handled: usize,
     /// The values that this actor last added to the gauges, which sum over all worker threads.
-    measured: GaugeSample,
+    measured: WorkerGaugeValues,
 }
 
 /// The dependencies of a shard, the actor that runs the accounts of one worker thread.
 pub(crate) struct AccountWorkerDeps {
     pub(crate) index: usize,
     pub(crate) env: Arc<AccountEnv>,
-    pub(crate) entities: EntityStorage,
+    pub(crate) entities: StoreAndMessageLog,
     pub(crate) shards: Arc<AccountWorkerDirectory>,
     pub(crate) scope: TaskScope,
     pub(crate) clock: Clock,
@@ -91,7 +91,7 @@ pub(crate) struct AccountWorkerDeps {
 
 /// One worker thread's share of the routing gauges, such as queue lengths.
 #[derive(Clone, Copy, Debug, Default)]
-struct GaugeSample {
+struct WorkerGaugeValues {
     accounts: usize,
     waiting: usize,
     /// The longest input queue of any account.
@@ -104,10 +104,10 @@ struct GaugeSample {
 impl AccountWorkerActor {
     pub(crate) fn new(parts: AccountWorkerDeps) -> Self {
         Self {
-            local: LocalHomes::new(parts),
+            local: WorkerLocalAccounts::new(parts),
             has_timer: false,
             handled: 0,
-            measured: GaugeSample::default(),
+            measured: WorkerGaugeValues::default(),
         }
     }
 
@@ -141,7 +141,7 @@ impl AccountWorkerActor {
     /// Updates the gauges.
     fn measure(&mut self) {
         let waiting = || self.local.slots.watched().map(|slot| slot.home.queue.len());
-        let now = GaugeSample {
+        let now = WorkerGaugeValues {
             accounts: self.local.slots.len(),
             waiting: waiting().sum(),
             longest_queue: waiting().max().unwrap_or_default(),

@@ -8,12 +8,12 @@ use rookery_delivery::{
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{BareJid, StanzaError, ns};
 
-use super::LocalHomes;
+use super::WorkerLocalAccounts;
 use super::sessions::{BindReply, SessionFlushResult};
 use super::todo::ShardFollowUp;
 use crate::metrics::RoutingOutcome;
 
-impl LocalHomes {
+impl WorkerLocalAccounts {
     /// Performs one action that the state machine of `account` has requested.
     pub(super) fn perform(
         &mut self,

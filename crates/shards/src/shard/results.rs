@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    BatchRejectReason, ExceededLimit, FlowControlPermit, SessionDelivery, SessionPort,
+    BatchRejectReason, ExceededLimit, FlowControlPermit, SessionDelivery, SessionDeliverySink,
     StanzaRecoveryMode,
 };
 use rookery_extension::{ResultMessageSink, ResultMessageStream};
@@ -17,8 +17,8 @@ use rookery_stanza::{BareJid, Condition, Stanza, StanzaError};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-use super::message::FeatureReply;
-use super::{LocalHomes, ShardFollowUp};
+use super::message::FeatureIqAnswered;
+use super::{ShardFollowUp, WorkerLocalAccounts};
 
 /// Maximum bytes of query results queued for a client. About one page of chat messages, and far below the limit that
 /// closes a session.
@@ -53,10 +53,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Sends query results to one session.
 pub(super) struct QueryResultSender {
     /// Weak, so that a query does not keep the session alive.
-    port: Weak<dyn SessionPort>,
+    port: Weak<dyn SessionDeliverySink>,
 }
 
-impl LocalHomes {
+impl WorkerLocalAccounts {
     /// Lets a feature send results to the session of `account` that sent the request.
     pub(super) fn results(
         &mut self,
@@ -89,7 +89,7 @@ impl LocalHomes {
             // Queries of one session run one at a time, so that only one page of results is in memory.
             let _turn = turn.acquire().await;
             let answer = results.answer(Box::new(reader)).await;
-            let replied = FeatureReply {
+            let replied = FeatureIqAnswered {
                 request: asked,
                 answer,
                 permit,
@@ -99,7 +99,7 @@ impl LocalHomes {
         if !self.store.tasks.spawn("results", task) {
             self.dispatcher
                 .follow_ups
-                .push_back(ShardFollowUp::Replied(Box::new(FeatureReply {
+                .push_back(ShardFollowUp::Replied(Box::new(FeatureIqAnswered {
                     request,
                     answer: Err(Condition::ResourceConstraint.into()),
                     permit: None,
@@ -111,7 +111,7 @@ impl LocalHomes {
 // === impl QueryResultSender ===
 
 impl QueryResultSender {
-    pub(super) fn new(port: &Arc<dyn SessionPort>) -> Self {
+    pub(super) fn new(port: &Arc<dyn SessionDeliverySink>) -> Self {
         Self {
             port: Arc::downgrade(port),
         }

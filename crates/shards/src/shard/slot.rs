@@ -15,7 +15,7 @@ pub(super) struct HomeClusterState {
     /// seen.
     pub(super) fenced_by: u64,
     /// The registrations that the home waits for; `None` once all sessions of the account have registered.
-    pub(super) pending_registrations: Option<PendingRegistrations>,
+    pub(super) pending_registrations: Option<AwaitedSessionRegistrations>,
     /// Counts the stanzas in flight from local sessions.
     pub(super) sent: InFlightCounter,
     /// Whether session state has changed and must be sent to the sessions' nodes.
@@ -27,7 +27,7 @@ pub(super) struct HomeClusterState {
 
 /// The session registrations that a new home waits for.
 #[derive(Debug)]
-pub(super) struct PendingRegistrations {
+pub(super) struct AwaitedSessionRegistrations {
     /// The nodes that have yet to register their sessions of the account.
     pub(super) nodes: BTreeSet<NodeId>,
     /// The sessions that have registered, or have ended.

@@ -11,28 +11,28 @@ use super::slot::LoadedAccountHome;
 
 /// The index of an account's slot. Valid while one input is handled; the slot of an unloaded account may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LoadedAccountIndex(u32);
+pub(super) struct AccountSlotIndex(u32);
 
 /// The accounts that one worker thread has in memory.
 #[derive(Debug, Default)]
 pub(super) struct LoadedAccountTable {
-    indices: HashMap<BareJid, LoadedAccountIndex>,
+    indices: HashMap<BareJid, AccountSlotIndex>,
     /// The slots by index. Each is boxed, so that empty slots are small.
     list: Vec<Option<Box<LoadedAccountHome>>>,
-    free: Vec<LoadedAccountIndex>,
+    free: Vec<AccountSlotIndex>,
     /// Caches the last two account lookups. A batch of stanzas is mostly for one account, and an IQ exchange
     /// alternates between two.
-    last: [Option<LoadedAccountIndex>; 2],
+    last: [Option<AccountSlotIndex>; 2],
     /// The accounts that the periodic [`sweep`](Self::sweep) checks: those that were recently active, wait for the
     /// store, or have no session.
     ///
     /// The others have no queued messages and cannot be unloaded, so they need no check.
-    watched: Vec<LoadedAccountIndex>,
+    watched: Vec<AccountSlotIndex>,
 }
 
 impl LoadedAccountTable {
     /// Looks up the index of an account.
-    pub(super) fn find(&mut self, account: &BareJid) -> Option<LoadedAccountIndex> {
+    pub(super) fn find(&mut self, account: &BareJid) -> Option<AccountSlotIndex> {
         let is_it = |slot: &LoadedAccountHome| slot.home.account.jid() == account;
         for place in self.last.into_iter().flatten() {
             if self.get(place).is_some_and(is_it) {
@@ -47,12 +47,12 @@ impl LoadedAccountTable {
     }
 
     /// The account at an index.
-    pub(super) fn get(&self, place: LoadedAccountIndex) -> Option<&LoadedAccountHome> {
+    pub(super) fn get(&self, place: AccountSlotIndex) -> Option<&LoadedAccountHome> {
         self.list.get(place.0 as usize)?.as_deref()
     }
 
     /// The account at an index.
-    pub(super) fn get_mut(&mut self, place: LoadedAccountIndex) -> Option<&mut LoadedAccountHome> {
+    pub(super) fn get_mut(&mut self, place: AccountSlotIndex) -> Option<&mut LoadedAccountHome> {
         self.list.get_mut(place.0 as usize)?.as_deref_mut()
     }
 
@@ -90,7 +90,7 @@ impl LoadedAccountTable {
     }
 
     /// Marks an account as active.
-    pub(super) fn watch(&mut self, place: LoadedAccountIndex) {
+    pub(super) fn watch(&mut self, place: AccountSlotIndex) {
         let slot = self.list.get_mut(place.0 as usize);
         if let Some(slot) = slot.and_then(Option::as_deref_mut)
             && !std::mem::replace(&mut slot.watched, true)
@@ -121,12 +121,12 @@ impl LoadedAccountTable {
     }
 
     /// Adds an account that is not in memory.
-    pub(super) fn add(&mut self, slot: LoadedAccountHome) -> LoadedAccountIndex {
+    pub(super) fn add(&mut self, slot: LoadedAccountHome) -> AccountSlotIndex {
         let account = slot.home.account.jid().clone();
         let slot = Some(Box::new(slot));
         let place = self.free.pop().unwrap_or_else(|| {
             self.list.push(None);
-            LoadedAccountIndex(u32::try_from(self.list.len() - 1).unwrap_or(u32::MAX))
+            AccountSlotIndex(u32::try_from(self.list.len() - 1).unwrap_or(u32::MAX))
         });
         if let Some(free) = self.list.get_mut(place.0 as usize) {
             *free = slot;
@@ -136,7 +136,7 @@ impl LoadedAccountTable {
     }
 
     /// Unloads an account.
-    pub(super) fn remove(&mut self, place: LoadedAccountIndex) {
+    pub(super) fn remove(&mut self, place: AccountSlotIndex) {
         if let Some(slot) = self.list.get_mut(place.0 as usize).and_then(Option::take) {
             self.indices.remove(slot.home.account.jid());
             // If the index is on the sweep's list, the next sweep frees it for reuse. Otherwise free it now.

@@ -5,27 +5,27 @@ use std::time::Duration;
 
 use rookery_accounts::{AccountStoreJob, StepsAwaitingStore, StoreJobResults, open_account};
 use rookery_extension::InstalledFeatures;
-use rookery_storage::{EntityStorage, StoreError, WriteFencingToken};
+use rookery_storage::{StoreAndMessageLog, StoreError, WriteFencingToken};
 use rookery_telemetry::TraceSpan;
 use tokio::sync::RwLock;
 use tokio::time::timeout;
 
-use super::absent::ExistenceChecks;
+use super::absent::AccountExistenceChecks;
 use super::appends::PendingAppendBatches;
-use super::confirmations::ConfirmationBatch;
+use super::confirmations::DeliveryConfirmationBatch;
 use super::message::{AccountLoaded, StoreJobsFinished};
 use super::slot::LoadedAccountHome;
-use super::slots::LoadedAccountIndex;
-use super::tasks::ShardTasks;
+use super::slots::AccountSlotIndex;
+use super::tasks::ShardTaskSpawner;
 use super::todo::{FollowUpQueue, ShardFollowUp};
 
 /// The timeout of a store job. When it expires, the stanzas that wait for the job bounce.
 pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Starts and batches the store jobs of one shard.
-pub(super) struct StoreJobs {
-    pub(super) entities: EntityStorage,
-    pub(super) tasks: ShardTasks,
+pub(super) struct StoreJobBatcher {
+    pub(super) entities: StoreAndMessageLog,
+    pub(super) tasks: ShardTaskSpawner,
     /// Whether homes may move to other nodes.
     pub(super) is_clustered: bool,
     /// The number of jobs started so far, from which job numbers are made.
@@ -33,13 +33,17 @@ pub(super) struct StoreJobs {
     /// Small appends that are written to the message log in batches.
     pub(super) appends: Arc<PendingAppendBatches>,
     /// Delivery confirmations that are written to the message log in one batch.
-    pub(super) confirmations: Arc<ConfirmationBatch>,
+    pub(super) confirmations: Arc<DeliveryConfirmationBatch>,
     /// Existence checks for probed accounts that are not in memory.
-    pub(super) existence_checks: ExistenceChecks,
+    pub(super) existence_checks: AccountExistenceChecks,
 }
 
-impl StoreJobs {
-    pub(super) fn new(entities: EntityStorage, tasks: ShardTasks, is_clustered: bool) -> Self {
+impl StoreJobBatcher {
+    pub(super) fn new(
+        entities: StoreAndMessageLog,
+        tasks: ShardTaskSpawner,
+        is_clustered: bool,
+    ) -> Self {
         Self {
             entities,
             tasks,
@@ -47,7 +51,7 @@ impl StoreJobs {
             count: 0,
             appends: Arc::default(),
             confirmations: Arc::default(),
-            existence_checks: ExistenceChecks::default(),
+            existence_checks: AccountExistenceChecks::default(),
         }
     }
 
@@ -89,7 +93,7 @@ impl StoreJobs {
     /// Starts the writes of these steps.
     pub(super) fn write(
         &mut self,
-        place: LoadedAccountIndex,
+        place: AccountSlotIndex,
         slot: &mut LoadedAccountHome,
         mut steps: StepsAwaitingStore,
         todo: &mut FollowUpQueue,
@@ -127,7 +131,7 @@ impl StoreJobs {
     /// Starts a store job as a task. Returns failed results if the task cannot be started.
     fn run(
         &self,
-        place: LoadedAccountIndex,
+        place: AccountSlotIndex,
         number: u64,
         job: AccountStoreJob,
         span: Option<TraceSpan>,

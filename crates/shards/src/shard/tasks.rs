@@ -10,14 +10,14 @@ use crate::metrics::RouterMetrics;
 
 /// Starts the background tasks of one shard, and holds the address that they report to.
 #[derive(Clone)]
-pub(super) struct ShardTasks {
+pub(super) struct ShardTaskSpawner {
     pub(super) scope: TaskScope,
     pub(super) shards: Arc<AccountWorkerDirectory>,
     pub(super) index: usize,
     pub(super) metrics: RouterMetrics,
 }
 
-impl ShardTasks {
+impl ShardTaskSpawner {
     /// Starts a background task. If too many are running, counts the refusal and returns false.
     pub(super) fn spawn(
         &self,

@@ -8,7 +8,9 @@ use rookery_delivery::{
 };
 use rookery_stanza::BareJid;
 
-use super::message::{AccountLoaded, ConfirmationWriteResult, FeatureReply, StoreJobsFinished};
+use super::message::{
+    AccountLoaded, ConfirmationWriteResult, FeatureIqAnswered, StoreJobsFinished,
+};
 
 /// An item of follow-up work. Rare variants are boxed, because every locally routed stanza is moved through this
 /// type.
@@ -27,7 +29,7 @@ pub(super) enum ShardFollowUp {
     /// Report the failure of a confirmation write that could not be started.
     ConfirmationFailed(Box<ConfirmationWriteResult>),
     /// Route a feature's answer to an IQ request.
-    Replied(Box<FeatureReply>),
+    Replied(Box<FeatureIqAnswered>),
 }
 
 /// The queue of a shard's follow-up work.

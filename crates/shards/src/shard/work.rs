@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use rookery_accounts::{
     AccountActionsAndWrites, AccountContext, AccountEffect, AccountInput, AccountInputBatch,
-    AccountNextAction, AccountPanic, AccountWorkAfterStoreJob, FinishedAccountJob, InputOrigin,
-    QueuedInput, StepsAwaitingStore,
+    AccountNextAction, AccountPanic, FinishedAccountJob, InputOrigin, QueuedInput,
+    StepsAwaitingStore, StoreJobFollowUp,
 };
 use rookery_delivery::{ExceededLimit, FlowControlPermit, InputSource};
 use rookery_stanza::{BareJid, Condition, StanzaType};
 
-use super::LocalHomes;
+use super::WorkerLocalAccounts;
 use super::message::{StoreJobFinished, StoreJobsFinished};
 use super::slot::LoadedAccountHome;
-use super::slots::LoadedAccountIndex;
+use super::slots::AccountSlotIndex;
 use crate::metrics::{FullQueueLabel, RoutingOutcome};
 
 /// How long a stanza may be queued before it bounces. Together with the store's timeout, this means that a home
@@ -23,7 +23,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The queue timeout for a stanza that waits for another node. Longer than it takes to declare a frozen node dead.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(25);
 
-impl LocalHomes {
+impl WorkerLocalAccounts {
     /// Handles or queues an input for an account whose home is on this node.
     pub(super) fn submit_input(
         &mut self,
@@ -97,7 +97,7 @@ impl LocalHomes {
     }
 
     /// Creates the home of an account on this node.
-    pub(super) fn open(&mut self, account: &BareJid) -> LoadedAccountIndex {
+    pub(super) fn open(&mut self, account: &BareJid) -> AccountSlotIndex {
         let mut slot = LoadedAccountHome::new(account.clone(), self.numbers.next());
         if let Some(remote) = &mut self.remote {
             slot.home.account.begin_epoch(remote.epoch(account));
@@ -125,7 +125,7 @@ impl LocalHomes {
     /// steps that already wait for the store.
     pub(super) fn process_queue(
         &mut self,
-        place: LoadedAccountIndex,
+        place: AccountSlotIndex,
         mut first: Option<QueuedInput>,
         steps: StepsAwaitingStore,
     ) {
@@ -192,7 +192,7 @@ impl LocalHomes {
     /// Ends the account's turn, and starts its next action. `first` is an input that the turn did not handle.
     fn end_turn(
         &mut self,
-        place: LoadedAccountIndex,
+        place: AccountSlotIndex,
         turn: AccountInputBatch,
         first: Option<QueuedInput>,
     ) {
@@ -233,7 +233,7 @@ impl LocalHomes {
     }
 
     /// Handles an account that has run out of work.
-    fn handle_idle(&mut self, place: LoadedAccountIndex) {
+    fn handle_idle(&mut self, place: AccountSlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
@@ -277,7 +277,7 @@ impl LocalHomes {
     }
 
     /// Continues the steps of a finished store job.
-    fn finish_job(&mut self, place: LoadedAccountIndex, done: FinishedAccountJob) {
+    fn finish_job(&mut self, place: AccountSlotIndex, done: FinishedAccountJob) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
@@ -289,7 +289,7 @@ impl LocalHomes {
             must_be_durable: true,
             is_only_home: self.remote.is_none(),
         };
-        let AccountWorkAfterStoreJob {
+        let StoreJobFollowUp {
             steps,
             mut turn,
             has_panicked: is_broken,

@@ -6,8 +6,8 @@ use super::{IqType, MessageType, PayloadName, PresenceType, Stanza, StanzaType};
 use crate::{Condition, Jid, StanzaError, ns};
 use bytes::Bytes;
 use rookery_xml::{
-    Element, ResolvedAttribute, StanzaOutline, StreamNamespaces, XmlError, XmlLimits, read_outline,
-    repair_names, write_normalised,
+    Element, ResolvedAttribute, ShallowParsedStanza, StreamNamespaces, XmlError, XmlLimits,
+    read_outline, repair_names, write_normalised,
 };
 use std::ops::Range;
 
@@ -129,7 +129,7 @@ struct RawStanzaAttributes<'a> {
 }
 
 impl<'a> RawStanzaAttributes<'a> {
-    fn of(top: &'a StanzaOutline<'_>) -> Self {
+    fn of(top: &'a ShallowParsedStanza<'_>) -> Self {
         let mut all = Self::default();
         for attribute in &top.attributes {
             match all.field(attribute) {
@@ -164,7 +164,7 @@ impl<'a> RawStanzaAttributes<'a> {
 /// namespace prefixes from the stream header.
 fn read_normalised(
     frame: &Bytes,
-    top: &StanzaOutline<'_>,
+    top: &ShallowParsedStanza<'_>,
     namespaces: &StreamNamespaces,
 ) -> Result<Stanza, StanzaParseError> {
     if !top.is_unusual {
@@ -175,7 +175,7 @@ fn read_normalised(
 }
 
 /// Builds a stanza from its outline. The stanza must not depend on namespace prefixes from the stream header.
-fn read(frame: &Bytes, top: &StanzaOutline<'_>) -> Result<Stanza, StanzaParseError> {
+fn read(frame: &Bytes, top: &ShallowParsedStanza<'_>) -> Result<Stanza, StanzaParseError> {
     let attributes = RawStanzaAttributes::of(top);
     let (kind, known_type) = kind(top, attributes.type_name)?;
     let mut stanza = Stanza::new(kind);
@@ -222,7 +222,7 @@ fn read(frame: &Bytes, top: &StanzaOutline<'_>) -> Result<Stanza, StanzaParseErr
 
 /// Returns the kind for a stanza's name and type, and whether the type is a standard one.
 fn kind(
-    top: &StanzaOutline<'_>,
+    top: &ShallowParsedStanza<'_>,
     type_name: Option<&str>,
 ) -> Result<(StanzaType, bool), StanzaParseError> {
     let kind = match top.name {
@@ -252,7 +252,7 @@ fn check_iq(
     stanza: &mut Stanza,
     iq_type: IqType,
     lacks_id: bool,
-    top: &StanzaOutline<'_>,
+    top: &ShallowParsedStanza<'_>,
 ) -> Result<(), StanzaParseError> {
     let text = if lacks_id {
         "an iq must have an id"

@@ -16,9 +16,9 @@ use rusqlite::Connection;
 use tokio::sync::oneshot;
 
 use super::disk::FileSystemDirectory;
-use super::entry::{AccountMessageCopyProto, MessageEntry, MessageLogEntry, MessageLogEvent};
+use super::entry::{AccountMessageCopyProto, MessageLogEntry, MessageLogEvent, MessageStoredEvent};
 use super::group::LogWriteJob;
-use super::index::{self, JournalChange, StoredMessageLocation};
+use super::index::{self, PositionedLogEvent, StoredMessageLocation};
 use super::journal::{JournalError, JournalPosition, SegmentFiles};
 use super::reading::LogReadError;
 use super::tail::{CommittedLogEnd, UnindexedChanges};
@@ -142,7 +142,7 @@ impl MessageLogExporter {
         let mut records = self.segments.records(from);
         while let Some(record) = records.next().map_err(failure::of_journal)? {
             let event = MessageLogEntry::read(record.body)?.without_payload();
-            let change = JournalChange {
+            let change = PositionedLogEvent {
                 place: record.place,
                 event,
             };
@@ -255,7 +255,7 @@ impl EmbeddedMessageLog {
     /// Appends message entries unchanged, keeping the ids that they had in the backup.
     async fn append_verbatim(
         &self,
-        entries: impl Iterator<Item = MessageEntry> + Send,
+        entries: impl Iterator<Item = MessageStoredEvent> + Send,
     ) -> Result<(), StoreError> {
         let mut answers = Vec::new();
         for entry in entries {
@@ -300,18 +300,21 @@ impl ImportMessageLogs for EmbeddedMessageLog {
             with: account.as_str().to_owned(),
             ..AccountMessageCopyProto::default()
         };
-        let entry = MessageEntry {
+        let entry = MessageStoredEvent {
             rows: vec![row],
-            ..MessageEntry::default()
+            ..MessageStoredEvent::default()
         };
         self.append_verbatim(std::iter::once(entry)).await
     }
 }
 
 /// Builds the log record for a message from a backup. The message keeps its original id.
-fn entry(account: &BareJid, MessageRowBackup { row, origin }: MessageRowBackup) -> MessageEntry {
+fn entry(
+    account: &BareJid,
+    MessageRowBackup { row, origin }: MessageRowBackup,
+) -> MessageStoredEvent {
     let StanzaDedupId { session, count } = row.ingress;
-    MessageEntry {
+    MessageStoredEvent {
         session,
         count,
         received: row.received,

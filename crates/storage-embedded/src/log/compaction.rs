@@ -9,7 +9,7 @@ use rusqlite::Connection;
 use tokio::sync::oneshot;
 
 use super::entry::{
-    AccountMessageCopyProto, LogErasedEvent, MessageEntry, MessageLogEntry, MessageLogEvent,
+    AccountMessageCopyProto, LogErasedEvent, MessageLogEntry, MessageLogEvent, MessageStoredEvent,
 };
 use super::failure;
 use super::frame::RecordPosition;
@@ -59,7 +59,7 @@ pub(crate) fn queue_live_messages(
 fn live_rows(
     connection: &Connection,
     record: JournalRecord,
-) -> Result<Option<MessageEntry>, StoreError> {
+) -> Result<Option<MessageStoredEvent>, StoreError> {
     let place = record.place;
     let MessageLogEvent::Message(mut message) = MessageLogEntry::read(record.body)? else {
         return Ok(None);

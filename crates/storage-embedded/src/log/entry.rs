@@ -24,7 +24,7 @@ pub(crate) struct MessageLogEntry {
 pub(crate) enum MessageLogEvent {
     /// A stored message, with one entry for each account whose message log contains it.
     #[prost(message, tag = "1")]
-    Message(MessageEntry),
+    Message(MessageStoredEvent),
     /// Clients have confirmed stored messages, which therefore no longer await delivery.
     #[prost(message, tag = "2")]
     Confirmed(MessagesDeliveredEvent),
@@ -40,7 +40,7 @@ pub(crate) enum MessageLogEvent {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct MessageEntry {
+pub(crate) struct MessageStoredEvent {
     #[prost(fixed64, tag = "1")]
     pub(crate) session: u64,
     #[prost(uint64, tag = "2")]
@@ -155,7 +155,7 @@ impl MessageLogEvent {
     /// Drops the message's payload (the stanza), which the index does not need.
     pub(crate) fn without_payload(self) -> Self {
         match self {
-            Self::Message(message) => Self::Message(MessageEntry {
+            Self::Message(message) => Self::Message(MessageStoredEvent {
                 payload: Bytes::new(),
                 ..message
             }),
@@ -176,9 +176,9 @@ impl MessageLogEvent {
     }
 }
 
-// === impl MessageEntry ===
+// === impl MessageStoredEvent ===
 
-impl MessageEntry {
+impl MessageStoredEvent {
     /// Builds the log record for a message that is being appended.
     pub(crate) fn of(row: NewMessageRow) -> Self {
         let (rows, message) = (vec![AccountMessageCopyProto::of(&row)], row.message);

@@ -8,8 +8,8 @@ use rookery_storage::message_log::{
 };
 use tokio::sync::oneshot;
 
-use super::entry::{AccountMessageCopyProto, MessageEntry, MessageLogEvent};
-use super::index::JournalChange;
+use super::entry::{AccountMessageCopyProto, MessageLogEvent, MessageStoredEvent};
+use super::index::PositionedLogEvent;
 use super::write_queue::WriteQueuePermit;
 
 /// Reply channel of a job.
@@ -42,7 +42,7 @@ pub(crate) enum LogWriteJob {
         caller: JobReplySender<()>,
     },
     /// Copies a record to the end of the message log, for compaction.
-    Move(MessageEntry),
+    Move(MessageStoredEvent),
     /// Appends an event verbatim: one that compaction copies from an old segment, or a message from a backup.
     AppendVerbatim {
         event: MessageLogEvent,
@@ -61,7 +61,7 @@ pub(crate) enum PendingJobReply {
 /// Jobs that are written and synced together.
 #[derive(Default)]
 pub(crate) struct CommitGroup {
-    pub(crate) changes: Vec<JournalChange>,
+    pub(crate) changes: Vec<PositionedLogEvent>,
     pub(crate) replies: Vec<PendingJobReply>,
     /// The write queue capacity that these jobs have reserved. It is released after they are written.
     pub(crate) permits: Vec<WriteQueuePermit>,
@@ -105,7 +105,7 @@ impl CommitGroup {
                 MessageLogEvent::Message(message) => Some(message),
                 _ => None,
             });
-        let same = |message: &&MessageEntry| {
+        let same = |message: &&MessageStoredEvent| {
             (message.session, message.count) == (ingress.session, ingress.count)
         };
         let mut rows = changes.filter(same).flat_map(|message| &message.rows);
@@ -114,7 +114,7 @@ impl CommitGroup {
     }
 
     /// Whether a job in this commit group changes the log of an account that has a copy of `message`.
-    pub(crate) fn touches_accounts_of(&self, message: &MessageEntry) -> bool {
+    pub(crate) fn touches_accounts_of(&self, message: &MessageStoredEvent) -> bool {
         let mut accounts = self
             .changes
             .iter()

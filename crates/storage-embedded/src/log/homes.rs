@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageLogEndSummary as LogTail, StanzaDedupId, StoredMessageId,
+    LastIdAndUndeliveredCount as LogTail, StanzaDedupId, StoredMessageId,
 };
 use rusqlite::Connection;
 

@@ -9,10 +9,10 @@ use rookery_storage::message_log::{
 };
 
 use super::entry::{
-    AccountMessageCopyProto, MessageEntry, MessageLogEvent, MessagesDeliveredEvent,
+    AccountMessageCopyProto, MessageLogEvent, MessageStoredEvent, MessagesDeliveredEvent,
 };
 use super::frame::RecordPosition;
-use super::index::{JournalChange, StoredMessageLocation};
+use super::index::{PositionedLogEvent, StoredMessageLocation};
 
 /// The changes to one account's message log that the index does not contain yet.
 #[derive(Debug, Default)]
@@ -45,12 +45,13 @@ impl UnindexedAccountChanges {
     /// index already contains.
     pub(crate) fn of(
         account: &str,
-        changes: &[Arc<JournalChange>],
+        changes: &[Arc<PositionedLogEvent>],
         indexed: Option<RecordPosition>,
     ) -> Self {
         let mut fresh = Self::default();
-        let new =
-            |change: &&Arc<JournalChange>| indexed.is_none_or(|indexed| change.place >= indexed);
+        let new = |change: &&Arc<PositionedLogEvent>| {
+            indexed.is_none_or(|indexed| change.place >= indexed)
+        };
         for change in changes.iter().filter(new) {
             match &change.event {
                 MessageLogEvent::Message(message) => fresh.message(account, change.place, message),
@@ -74,7 +75,7 @@ impl UnindexedAccountChanges {
         fresh
     }
 
-    fn message(&mut self, account: &str, place: RecordPosition, message: &MessageEntry) {
+    fn message(&mut self, account: &str, place: RecordPosition, message: &MessageStoredEvent) {
         for row in message.rows.iter().filter(|row| row.account == account) {
             let id = row.id();
             let Some(from) = message.supersedes.map(RecordPosition::from) else {
@@ -131,7 +132,11 @@ impl UnindexedAccountChanges {
 // === impl UnindexedMessage ===
 
 impl UnindexedMessage {
-    fn of(place: RecordPosition, message: &MessageEntry, row: &AccountMessageCopyProto) -> Self {
+    fn of(
+        place: RecordPosition,
+        message: &MessageStoredEvent,
+        row: &AccountMessageCopyProto,
+    ) -> Self {
         Self {
             location: StoredMessageLocation {
                 id: row.id(),

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, MessageLog,
-    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult,
-    MessageRetention, MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, LastIdAndUndeliveredCount,
+    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
+    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
 };
 use tokio::sync::oneshot;
 
@@ -51,7 +51,7 @@ impl MessageLog for EmbeddedMessageLog {
         .await
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary, StoreError> {
+    async fn tail(&self, account: &BareJid) -> Result<LastIdAndUndeliveredCount, StoreError> {
         self.read_from(account, |reading| Ok(reading.tail()?)).await
     }
 

@@ -7,7 +7,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivedOrUndelivered,
-    MessageLogEndSummary as LogTail, MessageLogScan, MessageLogScanResult, MessageRow,
+    LastIdAndUndeliveredCount as LogTail, MessageLogScan, MessageLogScanResult, MessageRow,
     MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rusqlite::Connection;

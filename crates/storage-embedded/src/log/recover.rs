@@ -11,7 +11,7 @@ use super::disk;
 use super::entry::MessageLogEntry;
 use super::failure;
 use super::frame::{self, RecordPosition};
-use super::index::{self, IndexFileOrigin, IndexUpdater, JournalChange};
+use super::index::{self, IndexFileOrigin, IndexUpdater, PositionedLogEvent};
 use super::journal::{
     JournalError, JournalPosition, JournalPositionCheck, JournalWriter, SegmentFiles,
 };
@@ -163,7 +163,7 @@ fn replay(
     let mut records = segments.records(from);
     while let Some(record) = records.next()? {
         let event = MessageLogEntry::read(record.body)?.without_payload();
-        changes.push(Arc::new(JournalChange {
+        changes.push(Arc::new(PositionedLogEvent {
             place: record.place,
             event,
         }));

@@ -11,7 +11,7 @@ use rookery_storage::StoreError;
 use rusqlite::Connection;
 use tokio::time::Instant;
 
-use super::index::JournalChange;
+use super::index::PositionedLogEvent;
 use super::journal::{JournalPosition, PendingSegmentSync};
 
 /// Maximum unindexed changes in the buffer. When the buffer is full, the log writer waits for the indexer.
@@ -43,15 +43,15 @@ pub(crate) struct UnindexedChanges {
 
 #[derive(Default)]
 struct UnindexedChangesState {
-    changes: Vec<Arc<JournalChange>>,
+    changes: Vec<Arc<PositionedLogEvent>>,
     /// End of the message log after the last buffered change.
     end: Option<CommittedLogEnd>,
     /// Arrival time of the oldest buffered change.
     since: Option<Instant>,
     /// The buffered changes, by account hash.
-    buffered_by_account: HashMap<u64, Vec<Arc<JournalChange>>>,
+    buffered_by_account: HashMap<u64, Vec<Arc<PositionedLogEvent>>>,
     /// The changes that the indexer is applying, by account hash.
-    indexing_by_account: HashMap<u64, Vec<Arc<JournalChange>>>,
+    indexing_by_account: HashMap<u64, Vec<Arc<PositionedLogEvent>>>,
     tasks: Vec<IndexerTask>,
     is_urgent: bool,
     closed: bool,
@@ -69,7 +69,7 @@ pub(crate) struct CommittedLogEnd {
 /// A batch of work for the indexer.
 #[derive(Default)]
 pub(crate) struct IndexerWorkBatch {
-    pub(crate) changes: Vec<Arc<JournalChange>>,
+    pub(crate) changes: Vec<Arc<PositionedLogEvent>>,
     pub(crate) end: Option<CommittedLogEnd>,
     pub(crate) tasks: Vec<IndexerTask>,
     /// Whether the writer has stopped, so that no batch follows this one.
@@ -140,12 +140,12 @@ impl UnindexedChanges {
     }
 
     /// The unindexed changes of an account. May include those of accounts with the same hash.
-    pub(crate) fn changes_of(&self, account: &str) -> Vec<Arc<JournalChange>> {
+    pub(crate) fn changes_of(&self, account: &str) -> Vec<Arc<PositionedLogEvent>> {
         let account = hash(account);
         let mut state = self.state.lock();
         let changes = [&state.indexing_by_account, &state.buffered_by_account];
         let changes = changes.into_iter().filter_map(|some| some.get(&account));
-        let fresh: Vec<Arc<JournalChange>> = changes.flatten().cloned().collect();
+        let fresh: Vec<Arc<PositionedLogEvent>> = changes.flatten().cloned().collect();
         if fresh.len() >= ACCOUNT_INDEXING_THRESHOLD {
             self.request_indexing(&mut state);
         }
@@ -153,7 +153,7 @@ impl UnindexedChanges {
     }
 
     /// Buffers the changes of a commit, which ends at `end`.
-    pub(crate) fn push(&self, changes: Vec<JournalChange>, end: CommittedLogEnd) {
+    pub(crate) fn push(&self, changes: Vec<PositionedLogEvent>, end: CommittedLogEnd) {
         let mut state = self.state.lock();
         let before = state.changes.len();
         for change in changes {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, DEDUP_WINDOW_MS,
-    MessageIdDigest, MessageLogEndSummary as LogTail, StanzaDedupId, StoredMessageId,
+    LastIdAndUndeliveredCount as LogTail, MessageIdDigest, StanzaDedupId, StoredMessageId,
 };
 use rusqlite::{Connection, Result};
 

@@ -12,7 +12,7 @@ use rookery_storage::message_log::{
 use tokio::time::Instant;
 
 use super::entry::{
-    LogErasedEvent, LogOpenedEvent, MessageEntry, MessageLogEntry, MessageLogEvent,
+    LogErasedEvent, LogOpenedEvent, MessageLogEntry, MessageLogEvent, MessageStoredEvent,
     MessagesDeliveredEvent,
 };
 use super::failure;
@@ -20,7 +20,7 @@ use super::frame::RecordPosition;
 use super::group::{CommitGroup, LogWriteJob, PendingJobReply};
 use super::health::{LogWriteError, MessageLogHealth};
 use super::homes::AppendStateCache;
-use super::index::JournalChange;
+use super::index::PositionedLogEvent;
 use super::journal::{JournalError, JournalWriter, SegmentFiles};
 use super::metrics::MessageLogMetrics;
 use super::preallocator::SegmentPreallocator;
@@ -210,7 +210,7 @@ impl MessageLogWriter {
             let result = self.admit(group, &row)?;
             if let AppendOutcome::Stored(_) = result {
                 group.rows += 1;
-                self.stage(group, MessageLogEvent::Message(MessageEntry::of(row)))?;
+                self.stage(group, MessageLogEvent::Message(MessageStoredEvent::of(row)))?;
             }
             appended.push(result);
         }
@@ -311,7 +311,7 @@ impl MessageLogWriter {
     fn relocate(
         &mut self,
         group: &mut CommitGroup,
-        mut message: MessageEntry,
+        mut message: MessageStoredEvent,
     ) -> Result<(), StoreError> {
         let from = message.supersedes.map(RecordPosition::from);
         let mut rows = Vec::new();
@@ -374,7 +374,7 @@ impl MessageLogWriter {
             self.health.record_result(Err(&error));
         }
         let place = staged.map_err(failure::of_journal)?;
-        group.changes.push(JournalChange {
+        group.changes.push(PositionedLogEvent {
             place,
             event: event.without_payload(),
         });

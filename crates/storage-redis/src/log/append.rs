@@ -7,14 +7,14 @@ use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, MessageLogEndSummary, MessageLogOpenOutcome, NewMessageRow, StanzaDedupId,
+    AppendOutcome, LastIdAndUndeliveredCount, MessageLogOpenOutcome, NewMessageRow, StanzaDedupId,
     StoredMessageId,
 };
 use rookery_storage::record::VersionedRecord;
 
 use super::place;
 use super::record::RedisMessageRow;
-use crate::directory::{self, PerDomainListKind};
+use crate::directory::{self, AccountsOrMessageLogs};
 use crate::fence::hex_digits;
 use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
@@ -52,7 +52,7 @@ impl RedisStore {
         if next() == Value::Nil {
             self.list_log(account, &keys).await?;
         }
-        Ok(MessageLogOpenOutcome::Home(MessageLogEndSummary {
+        Ok(MessageLogOpenOutcome::Home(LastIdAndUndeliveredCount {
             last,
             owed,
         }))
@@ -62,13 +62,13 @@ impl RedisStore {
     pub(super) async fn log_tail(
         &self,
         account: &BareJid,
-    ) -> Result<MessageLogEndSummary, StoreError> {
+    ) -> Result<LastIdAndUndeliveredCount, StoreError> {
         let keys = self.dispatcher.keys(account);
         let (mut end, mut owed) = (redis::cmd("HGET"), redis::cmd("ZCARD"));
         end.arg(keys.key("home")).arg("last");
         owed.arg(keys.key("owed"));
         let [end, owed] = reply::exactly(self.dispatcher.read(&keys, vec![end, owed]).await?)?;
-        Ok(MessageLogEndSummary {
+        Ok(LastIdAndUndeliveredCount {
             last: last(end)?,
             owed: reply::int(&owed)?,
         })
@@ -130,7 +130,7 @@ impl RedisStore {
     /// Adds an account to its host's list of message logs. An append is acknowledged only after this step, so that
     /// every log with messages is in the list.
     async fn list_log(&self, account: &BareJid, keys: &RedisKeyBuilder) -> Result<(), StoreError> {
-        directory::add(&self.dispatcher, PerDomainListKind::Logs, account).await?;
+        directory::add(&self.dispatcher, AccountsOrMessageLogs::Logs, account).await?;
         let mut command = redis::cmd("HSET");
         command.arg(keys.key("home")).arg("listed").arg(1);
         self.dispatcher

@@ -6,11 +6,12 @@ use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivedOrUndelivered,
-    MessageLog, MessageLogEndSummary, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult,
-    MessageRetention, MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
+    LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
+    MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, RetentionOutcome,
+    StoredMessageId,
 };
 
-use crate::directory::{self, PerDomainListKind};
+use crate::directory::{self, AccountsOrMessageLogs};
 use crate::store::RedisStore;
 
 /// Maximum messages fetched by id in one call.
@@ -26,7 +27,7 @@ impl MessageLog for RedisStore {
         self.open_log(account, epoch).await
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary, StoreError> {
+    async fn tail(&self, account: &BareJid) -> Result<LastIdAndUndeliveredCount, StoreError> {
         self.log_tail(account).await
     }
 
@@ -133,7 +134,7 @@ impl MessageLog for RedisStore {
     ) -> Result<Vec<BareJid>, StoreError> {
         directory::page(
             &self.dispatcher,
-            PerDomainListKind::Logs,
+            AccountsOrMessageLogs::Logs,
             host,
             after,
             limit,

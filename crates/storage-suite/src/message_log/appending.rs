@@ -9,7 +9,7 @@ use super::{
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchivePageQuery, MessageIdAssigner, MessageLog, MessageLogEndSummary,
+    AppendOutcome, ArchivePageQuery, LastIdAndUndeliveredCount, MessageIdAssigner, MessageLog,
     MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, MessageStoragePurpose,
     NewMessageRow, StoredMessageId,
 };
@@ -196,7 +196,7 @@ pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Resu
 
 /// The epoch of a log never decreases.
 pub async fn an_older_home_cannot_open_a_log(log: &impl MessageLog) -> Result<(), StoreError> {
-    let home = MessageLogOpenOutcome::Home(MessageLogEndSummary::default());
+    let home = MessageLogOpenOutcome::Home(LastIdAndUndeliveredCount::default());
     assert_eq!(open(log, 5).await?, home);
     assert_eq!(
         open(log, 4).await?,
@@ -215,12 +215,12 @@ pub async fn opening_a_log_returns_its_tail(log: &impl MessageLog) -> Result<(),
     }
     assert_eq!(
         open(log, 1).await?,
-        MessageLogOpenOutcome::Home(MessageLogEndSummary { last, owed: 4 })
+        MessageLogOpenOutcome::Home(LastIdAndUndeliveredCount { last, owed: 4 })
     );
     log.confirm(&romeo(), last.into_iter().collect()).await?;
     assert_eq!(
         open(log, 2).await?,
-        MessageLogOpenOutcome::Home(MessageLogEndSummary { last, owed: 3 })
+        MessageLogOpenOutcome::Home(LastIdAndUndeliveredCount { last, owed: 3 })
     );
     Ok(())
 }
@@ -229,17 +229,23 @@ pub async fn opening_a_log_returns_its_tail(log: &impl MessageLog) -> Result<(),
 pub async fn the_tail_is_readable_without_opening_the_log(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    assert_eq!(log.tail(&romeo()).await?, MessageLogEndSummary::default());
+    assert_eq!(
+        log.tail(&romeo()).await?,
+        LastIdAndUndeliveredCount::default()
+    );
     assert_eq!(log.list_logs("montague.example", None, 10).await?, []);
     add(log, message(0)).await?;
     let first = add(log, with_purpose(message(1), &owed())).await?;
     let last = add(log, with_purpose(message(2), &owed())).await?;
-    let tail = |owed| MessageLogEndSummary {
+    let tail = |owed| LastIdAndUndeliveredCount {
         last: Some(last),
         owed,
     };
     assert_eq!(log.tail(&romeo()).await?, tail(2));
-    assert_eq!(log.tail(&juliet()).await?, MessageLogEndSummary::default());
+    assert_eq!(
+        log.tail(&juliet()).await?,
+        LastIdAndUndeliveredCount::default()
+    );
     log.confirm(&romeo(), vec![last]).await?;
     assert_eq!(log.tail(&romeo()).await?, tail(1));
     log.confirm(&romeo(), vec![first]).await?;
@@ -247,7 +253,10 @@ pub async fn the_tail_is_readable_without_opening_the_log(
         .await?;
     assert_eq!(log.tail(&romeo()).await?, tail(0));
     log.erase(&romeo()).await?;
-    assert_eq!(log.tail(&romeo()).await?, MessageLogEndSummary::default());
+    assert_eq!(
+        log.tail(&romeo()).await?,
+        LastIdAndUndeliveredCount::default()
+    );
     Ok(())
 }
 

@@ -7,8 +7,9 @@ use super::{
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, MessageLog, MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _,
-    MessageRetention, MessageStoragePurpose, RetentionOutcome, StoredMessageId,
+    AppendOutcome, LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome,
+    MessageLogPaging as _, MessageRetention, MessageStoragePurpose, RetentionOutcome,
+    StoredMessageId,
 };
 
 /// A retraction (XEP-0424 §5) replaces only the payload, and only in one log.
@@ -219,7 +220,8 @@ pub async fn an_erased_log_is_gone(log: &impl MessageLog) -> Result<(), StoreErr
         "{answer:?}"
     );
     assert_eq!(archive(log).await?.len(), 1);
-    let MessageLogOpenOutcome::Home(MessageLogEndSummary { owed: 0, .. }) = open(log, 1).await?
+    let MessageLogOpenOutcome::Home(LastIdAndUndeliveredCount { owed: 0, .. }) =
+        open(log, 1).await?
     else {
         return Err(StoreError::Corrupt("something is left".to_owned()));
     };

@@ -48,7 +48,7 @@ pub const MAX_ORIGIN_SCAN: usize = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageLogOpenOutcome {
     /// From now on, only the caller may write to the account's message log.
-    Home(MessageLogEndSummary),
+    Home(LastIdAndUndeliveredCount),
     /// A newer actor has taken over the account and opened its message log, so the caller must not write to the log.
     Fenced {
         /// The epoch (fencing token) of the newer actor that has taken over the account.
@@ -58,7 +58,7 @@ pub enum MessageLogOpenOutcome {
 
 /// Summary of a message log: its last message id, and the number of undelivered messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MessageLogEndSummary {
+pub struct LastIdAndUndeliveredCount {
     /// The id of the last message that was ever appended, even if that message has been removed.
     pub last: Option<StoredMessageId>,
     /// Number of undelivered messages: those whose receipt no client has confirmed.
@@ -88,7 +88,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
 
     /// Reads the last message id and the number of undelivered messages of an account. Called at every login, so it
     /// writes nothing and must be cheap for an account without a message log.
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary, StoreError>;
+    async fn tail(&self, account: &BareJid) -> Result<LastIdAndUndeliveredCount, StoreError>;
 
     /// Appends messages in order, and returns one result for each when all are durable. Waits while the backend's
     /// queue is full.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 
 use super::{Authority, Directory, Issued};
-use crate::certificate::CertifiedChain;
+use crate::certificate::CertificateChainAndKey;
 use crate::files::FileContents;
 use crate::{CertificateError, UnexpectedFileContent};
 
@@ -42,13 +42,13 @@ impl Fullchain {
 fn make(
     certificate: impl AsRef<[u8]>,
     key: impl AsRef<[u8]>,
-) -> Result<CertifiedChain, CertificateError> {
+) -> Result<CertificateChainAndKey, CertificateError> {
     let directory = Directory::new();
     let paths: [PathBuf; 2] = ["chain.pem", "key.pem"].map(|name| directory.path(name));
     std::fs::write(&paths[0], certificate).unwrap();
     std::fs::write(&paths[1], key).unwrap();
     let provider = rustls::crypto::aws_lc_rs::default_provider();
-    CertifiedChain::make(&paths, &FileContents::read(&paths)?, &provider)
+    CertificateChainAndKey::make(&paths, &FileContents::read(&paths)?, &provider)
 }
 
 fn utf_16(text: &str) -> Vec<u8> {
@@ -111,7 +111,9 @@ fn a_chain_is_sent_in_order_and_each_certificate_once_s4_4_2() {
 }
 
 /// Extracts the actual content and the message from the error.
-fn instead(made: Result<CertifiedChain, CertificateError>) -> (UnexpectedFileContent, String) {
+fn instead(
+    made: Result<CertificateChainAndKey, CertificateError>,
+) -> (UnexpectedFileContent, String) {
     let error = made.unwrap_err();
     let text = error.to_string();
     match error {

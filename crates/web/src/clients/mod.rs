@@ -27,7 +27,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use async_trait::async_trait;
 use bytes::Bytes;
 use rookery_acme::AcmeChallenges;
-use rookery_delivery::HttpSessions;
+use rookery_delivery::ForwardedBoshHandler;
 use rookery_files::UploadManager;
 use rookery_lifecycle::{AddressRange, ListenError, ReloadableSettings, TaskScope};
 use rookery_tls::CertificateStore;
@@ -252,7 +252,7 @@ impl Default for HttpListenerConfig {
 
 impl WebListener {
     /// Returns this node's BOSH sessions, to which other nodes forward requests.
-    pub fn http_sessions(&self) -> Arc<dyn HttpSessions> {
+    pub fn http_sessions(&self) -> Arc<dyn ForwardedBoshHandler> {
         Arc::new(self.bosh.clone())
     }
 

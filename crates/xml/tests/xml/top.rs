@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use rookery_xml::{StanzaOutline, StreamNamespaces, XmlLimits, read_outline};
+use rookery_xml::{ShallowParsedStanza, StreamNamespaces, XmlLimits, read_outline};
 
 fn slice(stanza: &str, range: Range<usize>) -> &str {
     stanza.get(range).unwrap()
 }
 
 /// Parses a stanza with the namespaces of a typical client stream header.
-fn on_client_stream<R>(stanza: &str, look: impl FnOnce(StanzaOutline<'_>) -> R) -> R {
+fn on_client_stream<R>(stanza: &str, look: impl FnOnce(ShallowParsedStanza<'_>) -> R) -> R {
     let namespaces = StreamNamespaces::with_default("jabber:client")
         .and_prefix("stream", "http://etherx.jabber.org/streams")
         .and_prefix("h", "urn:h");

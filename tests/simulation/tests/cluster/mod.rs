@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_cluster::{
-    AppliedRaftEntry, ClusterSessionTransfer, ClusterView, ClusterViewDependencies, PeerForwarder,
-    PeerQueueLimits, ProposalQueue, ResourceConflictPolicy, SessionTransferService,
+    AppliedRaftEntry, ClusterRouter, ClusterRouterDependencies, ClusterSessionTransfer,
+    PeerForwarder, PeerQueueLimits, ProposalQueue, ResourceConflictPolicy, SessionTransferService,
 };
-use rookery_delivery::{ClusterHandler, DomainServices, SessionId};
+use rookery_delivery::{ClusterEventHandler, DomainServices, SessionId};
 use rookery_lifecycle::TaskScope;
 use rookery_routing::{MemberId, RoutingCommand};
 use rookery_stanza::BareJid;
@@ -39,7 +39,7 @@ pub(crate) struct Cluster {
 /// A node process's handle to the cluster.
 #[derive(Debug)]
 pub(crate) struct ClusterHandle {
-    pub(crate) view: Arc<ClusterView>,
+    pub(crate) view: Arc<ClusterRouter>,
     events: Mutex<Option<mpsc::Receiver<AppliedRaftEntry>>>,
     member: Arc<Member>,
 }
@@ -96,7 +96,7 @@ impl Cluster {
         self.network.connect(node, endpoint);
         let events = member.start(scope);
         let proposals = ProposalQueue::start(member.clone(), run, scope).unwrap();
-        let view = ClusterView::new(ClusterViewDependencies {
+        let view = ClusterRouter::new(ClusterRouterDependencies {
             member: id,
             run,
             first_epoch: 0,
@@ -145,7 +145,7 @@ impl ClusterHandle {
     /// Connects the node's homes and services to the cluster.
     pub(crate) fn open(
         &self,
-        homes: Arc<dyn ClusterHandler>,
+        homes: Arc<dyn ClusterEventHandler>,
         services: DomainServices,
         scope: &TaskScope,
     ) {

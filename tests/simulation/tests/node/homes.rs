@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
     AccountMailboxFull, BindRefused, BindRequest, BoundResource, FlowControlPermit, SenderCredit,
-    SessionDelivery, SessionId, SessionKey, TrafficLoad,
+    SessionDelivery, SessionId, SessionKey, StanzaAndByteCount,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaType, StoredMessageId};
@@ -127,7 +127,7 @@ impl InstrumentedHomes {
 
 /// Creates a permit that belongs to no client's credit.
 fn unowned_permit() -> FlowControlPermit {
-    let load = TrafficLoad {
+    let load = StanzaAndByteCount {
         stanzas: 1,
         bytes: 1,
     };

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, MessageLog,
-    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult,
-    MessageRetention, MessageRow, NewMessageRow, RetentionOutcome,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, LastIdAndUndeliveredCount,
+    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
+    MessageRow, NewMessageRow, RetentionOutcome,
 };
 use tokio::time::{Instant, sleep};
 
@@ -327,7 +327,7 @@ impl MessageLog for FaultyLog {
         opened
     }
 
-    async fn tail(&self, account: &BareJid) -> StoreReturn<MessageLogEndSummary> {
+    async fn tail(&self, account: &BareJid) -> StoreReturn<LastIdAndUndeliveredCount> {
         self.disk.log().tail(account).await
     }
 

@@ -26,8 +26,8 @@ use actix_rt::Arbiter;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rookery_delivery::{
-    ClusterNodes, LocalSessions, SenderCredit, ServiceDirectory as _, ServiceStanzaSink as _,
-    SessionRestorePeers, TrafficLoad,
+    ClusterNodes, ComponentRouteRegistrar as _, LocalSessions, SenderCredit,
+    ServiceStanzaSink as _, SessionRestorePeers, StanzaAndByteCount,
 };
 use rookery_extension::{FeatureRegistry, VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, TaskScope};
@@ -254,7 +254,7 @@ impl Node {
 
     /// Routes a stanza that does not come from a session.
     pub(crate) fn submit(&self, stanza: Stanza) {
-        let load = TrafficLoad {
+        let load = StanzaAndByteCount {
             stanzas: 1,
             bytes: 1,
         };

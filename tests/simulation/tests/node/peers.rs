@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterHandler, ClusterNodes, HomeToSessionMessage, LocalSessions, NodeId, PeerEnvelope,
-    PeerMessage, ReceivedSession, RoutedPayload, SessionId, SessionKey, SessionMoveError,
-    SessionMoveReason, SessionRegistration, SessionTransfer, UnprocessedItems,
+    ClusterEventHandler, ClusterNodes, HomeToSessionMessage, LocalSessions, MovedOrRestoredSession,
+    NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId, SessionKey, SessionMoveError,
+    SessionMoveReason, SessionRegistration, SessionTransfer, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::sleep;
@@ -30,11 +30,11 @@ pub(super) struct InstrumentedNodes {
     pub(super) nodes: Arc<dyn ClusterNodes>,
 }
 
-/// The `ClusterHandler` through which a node's homes receive from other nodes.
+/// The `ClusterEventHandler` through which a node's homes receive from other nodes.
 #[derive(Debug)]
 pub(super) struct InstrumentedHandler {
     pub(super) homes: InstrumentedHomes,
-    pub(super) handler: Arc<dyn ClusterHandler>,
+    pub(super) handler: Arc<dyn ClusterEventHandler>,
 }
 
 /// The `SessionTransfer` port through which sessions move to other nodes.
@@ -145,7 +145,7 @@ impl ClusterNodes for InstrumentedNodes {
         self.nodes.settled_up_to(by)
     }
 
-    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope> {
+    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedPeerMessageRef]) -> Vec<PeerEnvelope> {
         self.nodes.take_back(from, unbegun)
     }
 
@@ -204,7 +204,7 @@ impl InstrumentedHandler {
     }
 }
 
-impl ClusterHandler for InstrumentedHandler {
+impl ClusterEventHandler for InstrumentedHandler {
     fn receive(&self, from: NodeId, mut messages: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         async move {
             self.homes.process.until_running().await;
@@ -305,7 +305,7 @@ impl LocalSessions for InstrumentedSessions {
         self.local_sessions.hand_over(account, stream, to, why)
     }
 
-    fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession> {
+    fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<MovedOrRestoredSession> {
         let arrived = self.local_sessions.restore(session, written)?;
         if self.homes.process.is_dead() {
             return None;
@@ -315,7 +315,7 @@ impl LocalSessions for InstrumentedSessions {
         let carbons = context.checker().moves(StreamId(session.id.0), node);
         let port =
             InstrumentedPort::new((session.clone(), carbons), arrived.port, self.homes.clone());
-        Some(ReceivedSession {
+        Some(MovedOrRestoredSession {
             port: Arc::new(port),
             ..arrived
         })

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_delivery::{
     AccountHomes as _, BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery,
-    SessionKey, SessionPort, StanzaRecoveryMode,
+    SessionDeliverySink, SessionKey, StanzaRecoveryMode,
 };
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::{MessageType, Stanza, StanzaType, ns};
@@ -19,13 +19,13 @@ use crate::hazard::Hazard;
 use crate::inspect;
 use crate::mutant::Mutant;
 
-/// The `SessionPort` that a home delivers to.
+/// The `SessionDeliverySink` that a home delivers to.
 #[derive(Debug)]
 pub(super) struct InstrumentedPort {
     session: SessionKey,
     /// Whether the session has enabled carbons.
     carbons: bool,
-    port: Arc<dyn SessionPort>,
+    port: Arc<dyn SessionDeliverySink>,
     homes: InstrumentedHomes,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct InstrumentedPort {
 impl InstrumentedPort {
     pub(super) fn new(
         (session, carbons): (SessionKey, bool),
-        port: Arc<dyn SessionPort>,
+        port: Arc<dyn SessionDeliverySink>,
         homes: InstrumentedHomes,
     ) -> Self {
         Self {
@@ -130,7 +130,7 @@ impl InstrumentedPort {
     }
 }
 
-impl SessionPort for InstrumentedPort {
+impl SessionDeliverySink for InstrumentedPort {
     fn deliver(&self, mut batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         if self.homes.process.is_dead() {
             return Ok(());

@@ -10,7 +10,7 @@ use rookery_muc::MucService;
 use rookery_pubsub_service::PubsubService;
 use rookery_shards::AccountRouter;
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{AccountDataStore, EntityStorage};
+use rookery_storage::{AccountDataStore, StoreAndMessageLog};
 use rookery_telemetry::MetricRegistry;
 
 use super::external::ExternalLink;
@@ -86,7 +86,7 @@ impl NodeServices {
         }
         let (store, log) = (running.store, running.log);
         let environment = RoomOrPubsubActorDeps {
-            entities: EntityStorage { store, log },
+            entities: StoreAndMessageLog { store, log },
             arbiters: running.arbiters,
             inlet,
             nodes: running.nodes,

@@ -12,7 +12,7 @@ const TERMINATOR: char = '\0';
 
 /// The roster's contacts and pending subscription requests, sorted by JID.
 #[derive(Debug, Default)]
-pub(super) struct CompactContacts {
+pub(super) struct CompactRosterEntries {
     entries: Vec<ContactEntry>,
     /// For each contact: the JID, name and groups, each terminated, then one more terminator. A missing name is empty
     /// (RFC 6121 §2.4.1), and groups are never empty (§2.3.3).
@@ -42,9 +42,9 @@ pub(super) struct ContactView<'a> {
     requests: &'a BTreeMap<BareJid, Vec<u8>>,
 }
 
-// === impl CompactContacts ===
+// === impl CompactRosterEntries ===
 
-impl CompactContacts {
+impl CompactRosterEntries {
     /// Looks up the contact with this bare JID.
     pub(super) fn get(&self, jid: &str) -> Option<ContactView<'_>> {
         let at = self.find(jid).ok()?;
@@ -129,7 +129,7 @@ impl CompactContacts {
     }
 }
 
-impl From<Vec<RosterItem>> for CompactContacts {
+impl From<Vec<RosterItem>> for CompactRosterEntries {
     fn from(items: Vec<RosterItem>) -> Self {
         let mut contacts = Self::default();
         for item in items {
@@ -277,7 +277,7 @@ mod tests {
         )
     }
 
-    fn all(contacts: &CompactContacts) -> Vec<RosterItem> {
+    fn all(contacts: &CompactRosterEntries) -> Vec<RosterItem> {
         contacts.iter().map(ContactView::to_item).collect()
     }
 
@@ -286,7 +286,7 @@ mod tests {
         fn contacts_match_a_sorted_map_after_random_puts_and_removals(
             changes in proptest::collection::vec((item(), any::<bool>()), 0..40)
         ) {
-            let mut contacts = CompactContacts::default();
+            let mut contacts = CompactRosterEntries::default();
             let mut model = BTreeMap::new();
             for (item, put) in changes {
                 let jid = item.jid.clone();
@@ -304,7 +304,7 @@ mod tests {
             prop_assert_eq!(&all(&contacts), &items);
             let requests = items.iter().filter_map(|item| item.pending_in.as_ref());
             prop_assert!(contacts.requests().eq(requests));
-            prop_assert_eq!(all(&CompactContacts::from(items.clone())), items);
+            prop_assert_eq!(all(&CompactRosterEntries::from(items.clone())), items);
         }
     }
 
@@ -314,7 +314,7 @@ mod tests {
             jid: format!("user{number:04}@example.com").parse().unwrap(),
             ..crate::account::roster::blank("nobody@example.com".parse().unwrap())
         };
-        let contacts = CompactContacts::from((0..20).map(item).collect::<Vec<_>>());
+        let contacts = CompactRosterEntries::from((0..20).map(item).collect::<Vec<_>>());
         let bytes =
             contacts.texts.capacity() + contacts.entries.capacity() * size_of::<ContactEntry>();
         assert!(bytes < 1024, "{bytes} bytes");

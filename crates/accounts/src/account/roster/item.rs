@@ -10,14 +10,14 @@ use crate::config::RouterConfig;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RosterSet {
     /// Add or update a contact.
-    Put(RequestedContact),
+    Put(RosterSetItem),
     /// Remove a contact.
     Remove(BareJid),
 }
 
 /// A contact, as given in a roster set.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct RequestedContact {
+pub(super) struct RosterSetItem {
     /// The contact's bare JID.
     pub(super) jid: BareJid,
     /// The contact's name; an empty name counts as none (RFC 6121 §2.4.1).
@@ -52,7 +52,7 @@ pub(super) fn parse_set(query: &Element, config: &RouterConfig) -> Result<Roster
         return Err(StanzaError::new(Condition::NotAcceptable).with_text("the name is too long"));
     }
     let groups = parse_groups(item, config)?;
-    Ok(RosterSet::Put(RequestedContact { jid, name, groups }))
+    Ok(RosterSet::Put(RosterSetItem { jid, name, groups }))
 }
 
 fn parse_groups(item: &Element, config: &RouterConfig) -> Result<Vec<String>, StanzaError> {

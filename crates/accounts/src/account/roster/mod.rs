@@ -12,7 +12,7 @@ use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::{RosterItem, RosterTombstone, RosterUpdate, RosterWrite, Subscription};
 
 use super::{Account, AccountContext, durable};
-use contacts::{CompactContacts, ContactView};
+use contacts::{CompactRosterEntries, ContactView};
 pub(super) use item::removal;
 
 /// How many removed contacts are remembered for clients that have an older roster version (RFC 6121 §2.6).
@@ -23,7 +23,7 @@ const MAX_TOMBSTONES: usize = 100;
 pub(super) struct AccountRoster {
     version: u64,
     floor: u64,
-    contacts: CompactContacts,
+    contacts: CompactRosterEntries,
     /// Recently removed contacts, in the order of the roster versions that removed them.
     tombstones: Vec<RosterTombstone>,
 }

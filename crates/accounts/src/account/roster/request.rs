@@ -5,7 +5,7 @@ use rookery_stanza::{BareJid, Condition, IqType, Jid, PresenceType, Stanza, Stan
 use rookery_storage::{RosterItem, RosterUpdate, Subscription};
 use rookery_xml::Element;
 
-use super::item::{self, RequestedContact, RosterSet};
+use super::item::{self, RosterSet, RosterSetItem};
 use super::{RosterChange, blank, has_from, has_to};
 use crate::account::effect::{
     AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWrite,
@@ -89,12 +89,12 @@ impl Account {
     fn roster_put(
         &mut self,
         request: Stanza,
-        contact: RequestedContact,
+        contact: RosterSetItem,
         state: Option<Subscription>,
         cx: &AccountContext<'_>,
         step: &mut AccountActionsAndWrites,
     ) {
-        let RequestedContact { jid, name, groups } = contact;
+        let RosterSetItem { jid, name, groups } = contact;
         if jid == self.jid {
             return step.next_effects().bounce(request, Condition::NotAllowed); // §2.3.3, the last note
         }

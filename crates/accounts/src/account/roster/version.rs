@@ -8,7 +8,7 @@
 
 use std::hash::{DefaultHasher, Hasher};
 
-use super::contacts::CompactContacts;
+use super::contacts::CompactRosterEntries;
 
 /// The bit that is set in every unique roster version. Earlier releases counted versions from 1 for each account.
 const UNIQUE_BIT: u64 = 1 << 52;
@@ -30,7 +30,7 @@ pub(super) fn is_unique(version: u64) -> bool {
 }
 
 /// Derives a version from a hash of the contacts, for a roster that has no unique version yet.
-pub(super) fn of_contacts(contacts: &CompactContacts) -> u64 {
+pub(super) fn of_contacts(contacts: &CompactRosterEntries) -> u64 {
     let mut hasher = DefaultHasher::new();
     for contact in contacts.iter().filter(|contact| contact.is_listed()) {
         contact.hash(&mut hasher);

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use rookery_delivery::SessionDelivery;
 use rookery_extension::{
-    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, WaitingMessage,
-    WaitingMessageHandler,
+    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, UndeliveredMessage,
+    UndeliveredMessageHandler,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaError, StoredMessageId};
@@ -22,10 +22,10 @@ const JULIET: &str = "juliet@example.com/balcony";
 #[derive(Clone, Debug, Default)]
 struct PushRecorder(Arc<Mutex<Vec<String>>>, Arc<AtomicBool>);
 
-impl WaitingMessageHandler for PushRecorder {
+impl UndeliveredMessageHandler for PushRecorder {
     fn on_messages_waiting(
         &self,
-        messages: &[WaitingMessage<'_>],
+        messages: &[UndeliveredMessage<'_>],
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
         let ids = messages.iter().map(|message| message.stanza.id.as_deref());

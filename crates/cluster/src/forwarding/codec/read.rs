@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rookery_delivery::{
-    BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationNotice,
-    HomeToSessionMessage, PeerMessage, ReturnedMessages, RoutedPayload, SessionCloseReason,
+    BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationBlockNotice,
+    HomeToSessionMessage, PeerMessage, ReturnedPeerMessages, RoutedPayload, SessionCloseReason,
     SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
-    StanzaRecoveryMode, UnprocessedItems,
+    StanzaRecoveryMode, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::payload::archive::{
     ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastArchived,
@@ -71,7 +71,7 @@ fn content_of(content: WireContent, now: Instant) -> Result<PeerMessage, PeerMes
             let ingress = single.ingress.map(ingress);
             let stanza = stanza(single.stanza)?;
             if single.notice {
-                PeerMessage::Notice(FederationNotice::from_stanza(stanza))
+                PeerMessage::Notice(FederationBlockNotice::from_stanza(stanza))
             } else if single.for_service {
                 PeerMessage::ForService(stanza, ingress)
             } else {
@@ -105,7 +105,7 @@ fn content_of(content: WireContent, now: Instant) -> Result<PeerMessage, PeerMes
         }
         WireContent::AskToRegister(it) => PeerMessage::AskToRegister(account(&it)?),
         WireContent::Recall(it) => PeerMessage::Recall(account(&it)?),
-        WireContent::Returned(it) => PeerMessage::Returned(ReturnedMessages {
+        WireContent::Returned(it) => PeerMessage::Returned(ReturnedPeerMessages {
             key: account(&it.account)?,
             unprocessed: it.unbegun.into_iter().map(decode_unprocessed).collect(),
             last_examined: it.upto,
@@ -126,8 +126,8 @@ fn registration(it: wire::Registration) -> Result<SessionRegistration, PeerMessa
     })
 }
 
-fn decode_unprocessed(it: wire::Unprocessed) -> UnprocessedItems {
-    UnprocessedItems {
+fn decode_unprocessed(it: wire::Unprocessed) -> UnprocessedPeerMessageRef {
+    UnprocessedPeerMessageRef {
         number: it.number,
         items: it.items,
     }

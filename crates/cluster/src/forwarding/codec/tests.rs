@@ -10,10 +10,10 @@ use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
     AcknowledgeableStanzas, BatchRejectReason, BindParams, BoundResource, ClientStanza,
-    FederationNotice, FlowControlPermit, HomeToSessionMessage, PeerEnvelope, PeerMessage,
-    ReturnedMessages, RoutedPayload, SenderCredit, SessionCloseReason, SessionDelivery, SessionId,
-    SessionKey, SessionRegistration, SessionToHomeMessage, StanzaRecoveryMode, TrafficLoad,
-    UnprocessedItems,
+    FederationBlockNotice, FlowControlPermit, HomeToSessionMessage, PeerEnvelope, PeerMessage,
+    ReturnedPeerMessages, RoutedPayload, SenderCredit, SessionCloseReason, SessionDelivery,
+    SessionId, SessionKey, SessionRegistration, SessionToHomeMessage, StanzaAndByteCount,
+    StanzaRecoveryMode, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::payload::archive::{
     ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastArchived,
@@ -218,13 +218,15 @@ fn registrations() -> impl Strategy<Value = SessionRegistration> {
     )
 }
 
-fn returned_messages() -> impl Strategy<Value = ReturnedMessages> {
+fn returned_messages() -> impl Strategy<Value = ReturnedPeerMessages> {
     let unbegun = (any::<u64>(), vec(any::<u32>(), 0..4));
-    let unbegun = unbegun.prop_map(|(number, items)| UnprocessedItems { number, items });
-    (jids(), vec(unbegun, 0..4), any::<u64>()).prop_map(|(jid, unbegun, upto)| ReturnedMessages {
-        key: jid.bare(),
-        unprocessed: unbegun,
-        last_examined: upto,
+    let unbegun = unbegun.prop_map(|(number, items)| UnprocessedPeerMessageRef { number, items });
+    (jids(), vec(unbegun, 0..4), any::<u64>()).prop_map(|(jid, unbegun, upto)| {
+        ReturnedPeerMessages {
+            key: jid.bare(),
+            unprocessed: unbegun,
+            last_examined: upto,
+        }
     })
 }
 
@@ -251,7 +253,7 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
             Just(PeerMessage::Flush)
         ],
         returned_messages().prop_map(PeerMessage::Returned),
-        jids().prop_map(|it| PeerMessage::Notice(FederationNotice::Suspended(it))),
+        jids().prop_map(|it| PeerMessage::Notice(FederationBlockNotice::Suspended(it))),
         stanzas().prop_map(|stanza| PeerMessage::ForService(stanza, None)),
         (accounts(), closes()).prop_map(|(account, why)| PeerMessage::CloseAccount(account, why)),
     ]
@@ -260,7 +262,7 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
 
 /// A permit for input that was read this many microseconds ago.
 fn permit(now: Instant, age: u64, is_awaited: bool) -> FlowControlPermit {
-    let nothing = TrafficLoad {
+    let nothing = StanzaAndByteCount {
         stanzas: 0,
         bytes: 0,
     };

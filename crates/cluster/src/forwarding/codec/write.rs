@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use rookery_delivery::{
     BatchRejectReason, ClientStanza, FlowControlPermit, HomeToSessionMessage, PeerEnvelope,
     PeerMessage, RoutedPayload, SessionCloseReason, SessionDelivery, SessionKey,
-    SessionRegistration, SessionToHomeMessage, StanzaRecoveryMode, UnprocessedItems,
+    SessionRegistration, SessionToHomeMessage, StanzaRecoveryMode, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::payload::archive::{ArchiveMetadata, ArchivedMessageIdAndTime};
 use rookery_stanza::payload::client_state::ClientState;
@@ -265,7 +265,7 @@ impl PeerMessageEncoder {
     }
 }
 
-fn encode_unprocessed(it: &UnprocessedItems) -> wire::Unprocessed {
+fn encode_unprocessed(it: &UnprocessedPeerMessageRef) -> wire::Unprocessed {
     wire::Unprocessed {
         number: it.number,
         items: it.items.clone(),

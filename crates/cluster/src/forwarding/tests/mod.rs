@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rookery_delivery::{
     BindParams, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit, SessionId,
-    SessionKey, SessionToHomeMessage, TrafficLoad, UnprocessedItems,
+    SessionKey, SessionToHomeMessage, StanzaAndByteCount, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::{MessageType, Stanza};
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ const SECOND: NodeId = NodeId(2);
 
 /// Unlimited credit, whose in-flight count shows how many messages are unsettled.
 fn credit() -> Arc<SenderCredit> {
-    SenderCredit::new(TrafficLoad {
+    SenderCredit::new(StanzaAndByteCount {
         stanzas: usize::MAX,
         bytes: usize::MAX,
     })
@@ -29,7 +29,7 @@ fn credit() -> Arc<SenderCredit> {
 
 /// A peer message that holds credit.
 fn credited(id: u64, credit: &Arc<SenderCredit>) -> PeerEnvelope {
-    let one = TrafficLoad {
+    let one = StanzaAndByteCount {
         stanzas: 1,
         bytes: 1,
     };
@@ -116,7 +116,7 @@ async fn unprocessed_messages_are_taken_back_unsettled() {
     for _ in 1..=3 {
         held.push(second.next().await);
     }
-    let unbegun = |number| UnprocessedItems {
+    let unbegun = |number| UnprocessedPeerMessageRef {
         number,
         items: vec![0],
     };
@@ -175,7 +175,7 @@ async fn an_error_that_holds_its_senders_credit_is_never_refused() {
             .forwarder
             .post(SECOND, PeerEnvelope { permit, ..envelope })
     };
-    let (load, now) = (TrafficLoad::default(), Instant::now().into_std());
+    let (load, now) = (StanzaAndByteCount::default(), Instant::now().into_std());
     let credit = SenderCredit::new(load);
     assert!((0..10).all(|_| error(Some(credit.take(load, now))).is_ok()));
     assert!(error(None).is_err());

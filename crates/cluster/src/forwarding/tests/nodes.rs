@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterHandler, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionKey,
+    ClusterEventHandler, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionKey,
 };
 use rookery_lifecycle::TaskScope;
 use rookery_routing::NodeProcessId;
@@ -101,7 +101,7 @@ impl RoutingTableView for FakeTable {
 
 // === impl RecordingHandler ===
 
-impl ClusterHandler for RecordingHandler {
+impl ClusterEventHandler for RecordingHandler {
     fn receive(&self, _: NodeId, peer_messages: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             for envelope in peer_messages {

@@ -23,12 +23,12 @@ pub(crate) enum RaftLogRecord {
 
 #[derive(Clone, PartialEq, Message)]
 struct RaftLogRecordProto {
-    #[prost(oneof = "RecordKindMessage", tags = "1, 2, 3, 4, 5")]
-    kind: Option<RecordKindMessage>,
+    #[prost(oneof = "RecordKindProto", tags = "1, 2, 3, 4, 5")]
+    kind: Option<RecordKindProto>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum RecordKindMessage {
+enum RecordKindProto {
     #[prost(message, tag = "1")]
     Vote(wire::Vote),
     #[prost(message, tag = "2")]
@@ -53,11 +53,11 @@ impl RaftLogRecord {
     /// Writes the record at the end of `bytes`.
     pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
         let kind = match self {
-            Self::Vote(vote) => RecordKindMessage::Vote(message::vote(vote)),
-            Self::Entry(entry) => RecordKindMessage::Entry(message::entry(entry)),
-            Self::Truncated(from) => RecordKindMessage::Truncated(*from),
-            Self::Purged(id) => RecordKindMessage::Purged(message::log_id(id)),
-            Self::Committed(id) => RecordKindMessage::Committed(message::log_id(id)),
+            Self::Vote(vote) => RecordKindProto::Vote(message::vote(vote)),
+            Self::Entry(entry) => RecordKindProto::Entry(message::entry(entry)),
+            Self::Truncated(from) => RecordKindProto::Truncated(*from),
+            Self::Purged(id) => RecordKindProto::Purged(message::log_id(id)),
+            Self::Committed(id) => RecordKindProto::Committed(message::log_id(id)),
         };
         let body = RaftLogRecordProto { kind: Some(kind) }.encode_to_vec();
         bytes.put_u32_le(u32::try_from(body.len()).unwrap_or(u32::MAX));
@@ -81,11 +81,11 @@ impl RaftLogRecord {
             return None;
         }
         let record = match RaftLogRecordProto::decode(body).ok()?.kind? {
-            RecordKindMessage::Vote(vote) => Self::Vote(message::read_vote(Some(vote)).ok()?),
-            RecordKindMessage::Entry(entry) => Self::Entry(message::read_entry(entry).ok()?),
-            RecordKindMessage::Truncated(from) => Self::Truncated(from),
-            RecordKindMessage::Purged(id) => Self::Purged(message::read_log_id(id)),
-            RecordKindMessage::Committed(id) => Self::Committed(message::read_log_id(id)),
+            RecordKindProto::Vote(vote) => Self::Vote(message::read_vote(Some(vote)).ok()?),
+            RecordKindProto::Entry(entry) => Self::Entry(message::read_entry(entry).ok()?),
+            RecordKindProto::Truncated(from) => Self::Truncated(from),
+            RecordKindProto::Purged(id) => Self::Purged(message::read_log_id(id)),
+            RecordKindProto::Committed(id) => Self::Committed(message::read_log_id(id)),
         };
         *bytes = rest;
         Some(record)

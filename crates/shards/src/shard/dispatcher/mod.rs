@@ -13,15 +13,15 @@ use rookery_stanza::{
     Condition, Jid, PresenceType, Stanza, StanzaDedupId, StanzaError, StanzaType,
 };
 
-use super::message::FeatureReply;
-use super::tasks::ShardTasks;
+use super::message::FeatureIqAnswered;
+use super::tasks::ShardTaskSpawner;
 use super::todo::{FollowUpQueue, ShardFollowUp};
 use crate::metrics::{MessageLossReason, RouterMetrics, RoutingOutcome};
 
 /// Routes the outgoing stanzas of one worker thread's accounts to other accounts and to services such as rooms.
 pub(super) struct StanzaDispatcher {
     env: Arc<AccountEnv>,
-    tasks: ShardTasks,
+    tasks: ShardTaskSpawner,
     clock: Clock,
     metrics: RouterMetrics,
     /// The stanzas that wait to be sent to the accounts of each other worker thread.
@@ -33,7 +33,7 @@ pub(super) struct StanzaDispatcher {
 }
 
 impl StanzaDispatcher {
-    pub(super) fn new(rules: Arc<AccountEnv>, tasks: ShardTasks, clock: Clock) -> Self {
+    pub(super) fn new(rules: Arc<AccountEnv>, tasks: ShardTaskSpawner, clock: Clock) -> Self {
         Self {
             env: rules,
             metrics: tasks.metrics.clone(),
@@ -214,7 +214,7 @@ impl StanzaDispatcher {
             shards
                 .send_to_shard(
                     index,
-                    FeatureReply {
+                    FeatureIqAnswered {
                         request: asked,
                         answer,
                         permit: held,
@@ -225,7 +225,7 @@ impl StanzaDispatcher {
         if !self.tasks.spawn("iq-answer", task) {
             let answer = Err(Condition::ResourceConstraint.into());
             self.follow_ups
-                .push_back(ShardFollowUp::Replied(Box::new(FeatureReply {
+                .push_back(ShardFollowUp::Replied(Box::new(FeatureIqAnswered {
                     request,
                     answer,
                     permit: permit.cloned(),
@@ -234,8 +234,8 @@ impl StanzaDispatcher {
     }
 
     /// Sends a feature's answer to an IQ request back to the requester.
-    pub(super) fn replied(&mut self, replied: FeatureReply) {
-        let FeatureReply {
+    pub(super) fn replied(&mut self, replied: FeatureIqAnswered) {
+        let FeatureIqAnswered {
             request,
             answer,
             permit,

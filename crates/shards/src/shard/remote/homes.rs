@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use rookery_accounts::{AccountInput, InputOrigin, QueuedInput};
 use rookery_delivery::{
     ClusterNodes, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope, PeerMessage,
-    ReturnedMessages, SessionId, SessionRegistration,
+    ReturnedPeerMessages, SessionId, SessionRegistration,
 };
 use rookery_homes::HomeOutbox;
 use rookery_stanza::{BareJid, Condition};
@@ -138,7 +138,7 @@ impl HomeRoutingProtocol<'_> {
     }
 
     /// Handles the unprocessed inputs that a former home has returned.
-    pub(super) fn handle_returned(&mut self, from: NodeId, back: &ReturnedMessages) {
+    pub(super) fn handle_returned(&mut self, from: NodeId, back: &ReturnedPeerMessages) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };

@@ -2,8 +2,8 @@
 
 use rookery_accounts::{AccountHome, AccountInput, InputOrigin, QueuedInput};
 use rookery_delivery::{
-    FlowControlPermit, HomeToSessionMessage, InputSource, NodeId, PeerMessage, ReceivedSession,
-    SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
+    FlowControlPermit, HomeToSessionMessage, InputSource, MovedOrRestoredSession, NodeId,
+    PeerMessage, SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
     StanzaRecoveryMode,
 };
 use rookery_stanza::{BareJid, StanzaType};
@@ -214,7 +214,7 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    fn register_arrived(&mut self, key: SessionKey, arrived: ReceivedSession) {
+    fn register_arrived(&mut self, key: SessionKey, arrived: MovedOrRestoredSession) {
         let account = key.jid.bare();
         let registration = self.local.sessions.move_in(&key, arrived);
         let there = self
@@ -263,7 +263,7 @@ impl HomeRoutingProtocol<'_> {
         let SessionRegistration {
             state, unconfirmed, ..
         } = known;
-        let arrived = ReceivedSession {
+        let arrived = MovedOrRestoredSession {
             state,
             unconfirmed,
             ..arrived

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use rookery_accounts::{AccountInput, InputOrigin, ResourceBind, messages};
+use rookery_accounts::{AccountInput, InputOrigin, ResourceBindRequest, messages};
 use rookery_delivery::{
     ClientStanza, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage, RoutedPayload,
     SessionId, SessionKey, SessionToHomeMessage,
@@ -89,7 +89,7 @@ impl HomeRoutingProtocol<'_> {
         &mut self,
         node: NodeId,
         account: &BareJid,
-        bind: ResourceBind,
+        bind: ResourceBindRequest,
         permit: Option<FlowControlPermit>,
     ) {
         let resource = bind.resource.as_ref().unwrap_or(&bind.random);

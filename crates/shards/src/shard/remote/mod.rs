@@ -33,11 +33,11 @@ use rookery_delivery::{
     ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, InputSource, NodeId,
     PeerMessage, SessionCloseReason, SessionId,
 };
-use rookery_homes::PendingMessageReturns;
+use rookery_homes::PeerMessagesToReturn;
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 
-use super::LocalHomes;
+use super::WorkerLocalAccounts;
 use super::slots::LoadedAccountTable;
 use crate::metrics::RouterMetrics;
 
@@ -49,7 +49,7 @@ pub(super) use remote_session::RemoteSession;
 ///
 /// It calls the local homes, and they never call it. Its state is [`ShardClusterState`], which they also read.
 pub(super) struct HomeRoutingProtocol<'a> {
-    pub(super) local: &'a mut LocalHomes,
+    pub(super) local: &'a mut WorkerLocalAccounts,
 }
 
 /// One worker thread's state about other nodes: remote homes, homes that are moving, and nodes that are down.
@@ -70,7 +70,7 @@ pub(super) struct ShardClusterState {
     /// New homes on this node that wait for the account's sessions to register.
     awaiting_registrations: BTreeSet<BareJid>,
     /// Unprocessed inputs whose home has moved. They are sent back to their nodes after the current actor message.
-    pub(super) returns: PendingMessageReturns,
+    pub(super) returns: PeerMessagesToReturn,
     /// Accounts whose new homes have asked this node to list its sessions. They need an answer even if it has none.
     registration_requests: BTreeSet<BareJid>,
     /// Nodes that are down. Their late messages are ignored.
@@ -128,7 +128,7 @@ impl ShardClusterState {
             held_inputs: BTreeMap::new(),
             leaving: BTreeSet::new(),
             awaiting_registrations: BTreeSet::new(),
-            returns: PendingMessageReturns::default(),
+            returns: PeerMessagesToReturn::default(),
             registration_requests: BTreeSet::new(),
             down_nodes: BTreeSet::new(),
             last_failover: None,

@@ -6,7 +6,7 @@ use rookery_accounts::{AccountInput, QueuedInput};
 use rookery_delivery::{InputSource, NodeId, PeerMessage, SessionId, SessionRegistration};
 use rookery_stanza::BareJid;
 
-use super::super::slot::{LoadedAccountHome, PendingRegistrations};
+use super::super::slot::{AwaitedSessionRegistrations, LoadedAccountHome};
 use super::super::slots::LoadedAccountTable;
 use super::HomeRoutingProtocol;
 use super::{HomeLocation, ShardClusterState};
@@ -78,7 +78,7 @@ impl ShardClusterState {
             return;
         }
         self.awaiting_registrations.insert(account.clone());
-        slot.shared().pending_registrations = Some(PendingRegistrations {
+        slot.shared().pending_registrations = Some(AwaitedSessionRegistrations {
             nodes,
             registered: BTreeSet::new(),
             since: now,

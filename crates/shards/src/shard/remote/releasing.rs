@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rookery_delivery::{
     FlowControlPermit, HomeToSessionMessage, InFlightCounter, SenderCredit, SessionId, SessionKey,
-    TrafficLoad,
+    StanzaAndByteCount,
 };
 use rookery_stanza::{BareJid, Jid, Stanza};
 
@@ -86,7 +86,7 @@ impl ShardClusterState {
     /// Creates a permit that holds no flow-control credit, and serves only to observe when a stanza has been
     /// processed.
     pub(super) fn empty_permit(&self) -> FlowControlPermit {
-        let nothing = TrafficLoad::default();
+        let nothing = StanzaAndByteCount::default();
         SenderCredit::new(nothing).take(nothing, self.clock.now().into_std())
     }
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_delivery::{
     BatchRejectReason, ClusterNodes, FlowControlPermit, HomeToSessionMessage, NodeId, PeerEnvelope,
-    PeerMessage, RejectedBatch, SenderCredit, SessionCloseReason, SessionDelivery, SessionKey,
-    SessionPort, TrafficLoad,
+    PeerMessage, RejectedBatch, SenderCredit, SessionCloseReason, SessionDelivery,
+    SessionDeliverySink, SessionKey, StanzaAndByteCount,
 };
 use rookery_lifecycle::Clock;
 
@@ -46,7 +46,7 @@ impl RemoteSession {
             node,
             key,
             clock: clock.clone(),
-            sent: SenderCredit::new(TrafficLoad {
+            sent: SenderCredit::new(StanzaAndByteCount {
                 stanzas: usize::MAX,
                 bytes: MAX_QUEUED_BYTES,
             }),
@@ -71,7 +71,7 @@ impl RemoteSession {
             let why = BatchRejectReason::Busy;
             return Err(RejectedBatch { why, batch });
         }
-        let load = TrafficLoad {
+        let load = StanzaAndByteCount {
             stanzas: batch.len(),
             bytes: batch.iter().map(|delivery| delivery.stanza.size()).sum(),
         };
@@ -132,7 +132,7 @@ impl RemoteSession {
     }
 }
 
-impl SessionPort for RemoteSession {
+impl SessionDeliverySink for RemoteSession {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.send_batch(batch, Vec::new())
     }

@@ -130,7 +130,7 @@ pub(super) fn input_of(
     Some(match from_session {
         SessionToHomeMessage::Bind(terms) => {
             let resource = key.jid.resource().unwrap_or_default().to_owned();
-            AccountInput::Bind(account::ResourceBind {
+            AccountInput::Bind(account::ResourceBindRequest {
                 session,
                 random: resource.clone(),
                 resource: Some(resource),

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_delivery::{
-    FlowControlPermit, ReceivedSession, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
-    SessionRegistration,
+    FlowControlPermit, MovedOrRestoredSession, SessionCloseReason, SessionDelivery, SessionId,
+    SessionKey, SessionRegistration,
 };
 use rookery_stanza::{BareJid, StoredMessageId};
 
 use super::ShardSessions;
-use super::port::{CachedHomeState, SessionDeliveryState};
+use super::port::{CachedSessionRegistration, SessionDeliveryState};
 use crate::metrics::{SessionStateLabel, StaleRouteAction};
 use crate::shard::remote::RemoteSession;
 use crate::shard::slot::LoadedAccountHome;
@@ -72,10 +72,10 @@ impl ShardSessions {
         confirmed: &[StoredMessageId],
     ) {
         if let Some(port) = self.ports.get_mut(&session) {
-            let mut known = CachedHomeState {
+            let mut known = CachedSessionRegistration {
                 state,
                 confirmed: confirmed.iter().copied().collect(),
-                ..CachedHomeState::default()
+                ..CachedSessionRegistration::default()
             };
             for row in unconfirmed {
                 known.unconfirmed.add(row);
@@ -162,9 +162,9 @@ impl ShardSessions {
     pub(in crate::shard) fn move_in(
         &mut self,
         key: &SessionKey,
-        arrived: ReceivedSession,
+        arrived: MovedOrRestoredSession,
     ) -> SessionRegistration {
-        let ReceivedSession {
+        let MovedOrRestoredSession {
             port,
             state,
             unconfirmed,

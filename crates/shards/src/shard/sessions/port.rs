@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_accounts::UnconfirmedMessageIds;
 use rookery_delivery::{
-    BindRefused, BoundResource, FlowControlPermit, SessionDelivery, SessionPort,
+    BindRefused, BoundResource, FlowControlPermit, SessionDelivery, SessionDeliverySink,
 };
 use rookery_stanza::{Jid, StoredMessageId};
 use tokio::sync::{Semaphore, oneshot};
@@ -17,7 +17,7 @@ use crate::shard::remote::RemoteSession;
 
 /// A shard's handle and delivery state for a bound session.
 pub(in crate::shard) struct SessionDeliveryState {
-    pub(in crate::shard) port: Arc<dyn SessionPort>,
+    pub(in crate::shard) port: Arc<dyn SessionDeliverySink>,
     pub(in crate::shard) jid: Jid,
     /// The handle of the session, if the session is on another node.
     pub(in crate::shard) remote_port: Option<Arc<RemoteSession>>,
@@ -33,7 +33,7 @@ pub(in crate::shard) struct SessionDeliveryState {
     /// A local session's requests to pause deliveries, so that it can move to another node.
     pub(in crate::shard) suspension: DeliveryPauseRequests,
     /// The session's cached state, if the session is local and its home is remote.
-    pub(in crate::shard) cached_state: Option<Box<CachedHomeState>>,
+    pub(in crate::shard) cached_state: Option<Box<CachedSessionRegistration>>,
     /// Lets only one of the session's queries stream its results at a time. Created on first use.
     pub(in crate::shard) results: Option<Arc<Semaphore>>,
 }
@@ -49,7 +49,7 @@ pub(in crate::shard) struct DeliveryPauseRequests {
 
 /// The state of a local session whose home is remote, cached for registration with the next home.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct CachedHomeState {
+pub(in crate::shard) struct CachedSessionRegistration {
     /// The serialised session state that the home last sent.
     pub(in crate::shard) state: Bytes,
     /// Stored messages that were delivered to the session and that its client has not confirmed.
@@ -60,7 +60,7 @@ pub(in crate::shard) struct CachedHomeState {
 
 /// A session that waits for its resource.
 pub(in crate::shard) struct BindingSession {
-    pub(in crate::shard) port: Arc<dyn SessionPort>,
+    pub(in crate::shard) port: Arc<dyn SessionDeliverySink>,
     pub(in crate::shard) answer: BindReply,
     /// Stanzas that arrived for the session before its bind result: messages to the account's other clients whose
     /// store write finished during the bind.
@@ -96,7 +96,7 @@ impl BindingSession {
 impl SessionDeliveryState {
     /// Creates the entry for a session on this node.
     pub(in crate::shard) fn local(
-        port: Arc<dyn SessionPort>,
+        port: Arc<dyn SessionDeliverySink>,
         jid: Jid,
         state: SessionStateLabel,
     ) -> Self {

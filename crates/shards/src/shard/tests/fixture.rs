@@ -15,7 +15,8 @@ use rookery_accounts::RouterConfig;
 use rookery_delivery::{
     AccountHomes, BatchRejectReason, BindParams, BindRefused, BindRequest, BoundResource,
     DomainService, DomainServices, FlowControlPermit, RejectedBatch, SenderCredit,
-    SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionPort, TrafficLoad,
+    SessionCloseReason, SessionDelivery, SessionDeliverySink, SessionId, SessionKey,
+    StanzaAndByteCount,
 };
 use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler, IqHandlerScope,
@@ -41,7 +42,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) type BindStatus = BoxFuture<'static, Result<BoundResource, BindRefused>>;
 
 /// The load of one small stanza, for tests in which the load does not matter.
-pub(super) const ONE_STANZA: TrafficLoad = TrafficLoad {
+pub(super) const ONE_STANZA: StanzaAndByteCount = StanzaAndByteCount {
     stanzas: 1,
     bytes: 100,
 };
@@ -130,7 +131,7 @@ pub(super) fn take_permit(credit: &Arc<SenderCredit>) -> FlowControlPermit {
     credit.take(ONE_STANZA, tokio::time::Instant::now().into_std())
 }
 
-impl SessionPort for ChannelPort {
+impl SessionDeliverySink for ChannelPort {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.deliveries
             .try_send(batch)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_accounts::RouterConfig;
-use rookery_delivery::{RejectedBatch, SessionCloseReason, SessionDelivery, SessionPort};
+use rookery_delivery::{RejectedBatch, SessionCloseReason, SessionDelivery, SessionDeliverySink};
 use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler, IqHandlerScope,
     IqMethod, IqRequest, ResultMessageSink, ResultMessageStream, SenderRelation,
@@ -115,7 +115,7 @@ impl SlowReaderPort {
     }
 }
 
-impl SessionPort for SlowReaderPort {
+impl SessionDeliverySink for SlowReaderPort {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         assert!(batch.iter().all(|it| it.custody.is_copy()));
@@ -146,7 +146,7 @@ fn kilobytes(count: usize) -> impl Iterator<Item = Stanza> + Send {
 #[tokio::test(start_paused = true)]
 async fn results_pause_while_the_clients_queue_is_full() {
     let slow = Arc::new(SlowReaderPort::default());
-    let port: Arc<dyn SessionPort> = slow.clone();
+    let port: Arc<dyn SessionDeliverySink> = slow.clone();
     let mut reader = QueryResultSender::new(&port);
     let (mut messages, mut taken) = (kilobytes(400), 0);
     let mut sent = reader.send(&mut messages);
@@ -163,7 +163,7 @@ async fn results_pause_while_the_clients_queue_is_full() {
 #[tokio::test(start_paused = true)]
 async fn a_result_above_the_high_water_mark_waits_for_the_queue_to_drain() {
     let slow = Arc::new(SlowReaderPort::default());
-    let port: Arc<dyn SessionPort> = slow.clone();
+    let port: Arc<dyn SessionDeliverySink> = slow.clone();
     slow.queued.store(40 * 1024, Ordering::Relaxed);
     let body = Element::new("body", "jabber:client").with_text("x".repeat(200 * 1024));
     let large = Stanza::message(MessageType::Chat).with_payload(body);
@@ -180,7 +180,7 @@ async fn a_result_above_the_high_water_mark_waits_for_the_queue_to_drain() {
 async fn a_page_does_not_wait_for_a_detached_session_xep0198_s5() {
     let slow = Arc::new(SlowReaderPort::default());
     slow.is_away.store(true, Ordering::Relaxed);
-    let port: Arc<dyn SessionPort> = slow.clone();
+    let port: Arc<dyn SessionDeliverySink> = slow.clone();
     let mut reader = QueryResultSender::new(&port);
     let began = Instant::now();
     assert_eq!(reader.send(&mut kilobytes(250)).await, Ok(()));
@@ -192,7 +192,7 @@ async fn a_page_does_not_wait_for_a_detached_session_xep0198_s5() {
 
 #[tokio::test(start_paused = true)]
 async fn a_query_is_aborted_if_its_client_stalls_or_disconnects() {
-    let slow: Arc<dyn SessionPort> = Arc::new(SlowReaderPort::default());
+    let slow: Arc<dyn SessionDeliverySink> = Arc::new(SlowReaderPort::default());
     let began = Instant::now();
     let mut reader = QueryResultSender::new(&slow);
     let refused = reader.send(&mut kilobytes(400)).await.unwrap_err();

@@ -11,7 +11,7 @@ use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, 
 
 use super::rows::{IndexRowChange, IndexRowWriter, NewIndexRow};
 use super::{checkpoint, signed, split_jid};
-use crate::log::entry::{MessageEntry, MessageLogEvent, MessagesDeliveredEvent};
+use crate::log::entry::{MessageLogEvent, MessageStoredEvent, MessagesDeliveredEvent};
 use crate::log::frame::RecordPosition;
 use crate::log::journal::JournalPosition;
 use crate::log::pace::IndexerPacer;
@@ -23,7 +23,7 @@ const MAX_CHANGES_PER_TRANSACTION: usize = 1 << 14;
 
 /// One record of the message log with its position, but without its payload.
 #[derive(Debug)]
-pub(crate) struct JournalChange {
+pub(crate) struct PositionedLogEvent {
     pub(crate) place: RecordPosition,
     pub(crate) event: MessageLogEvent,
 }
@@ -80,7 +80,7 @@ impl IndexUpdater {
     pub(crate) fn apply(
         &mut self,
         connection: &mut Connection,
-        changes: &[Arc<JournalChange>],
+        changes: &[Arc<PositionedLogEvent>],
         position: JournalPosition,
     ) -> rusqlite::Result<()> {
         let done = self
@@ -98,13 +98,13 @@ impl IndexUpdater {
     fn collect_changes(
         &mut self,
         connection: &mut Connection,
-        changes: &[Arc<JournalChange>],
+        changes: &[Arc<PositionedLogEvent>],
     ) -> rusqlite::Result<IndexRowChangeBatch> {
         let transaction = begin(connection)?;
         let mut batch = IndexRowChangeBatch::default();
         for change in changes {
             self.pace();
-            let JournalChange { place, event } = &**change;
+            let PositionedLogEvent { place, event } = &**change;
             match event {
                 MessageLogEvent::Message(message) => {
                     self.add_message(&transaction, &mut batch, *place, message)?;
@@ -187,7 +187,7 @@ impl IndexUpdater {
         connection: &Connection,
         batch: &mut IndexRowChangeBatch,
         place: RecordPosition,
-        message: &MessageEntry,
+        message: &MessageStoredEvent,
     ) -> rusqlite::Result<()> {
         for row in &message.rows {
             let mut account = self.find_or_create_account(connection, &row.account)?;

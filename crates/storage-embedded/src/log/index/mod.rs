@@ -23,7 +23,7 @@ use super::frame::RecordPosition;
 use super::journal::JournalPosition;
 use crate::open::EmbeddedOpenError;
 
-pub(crate) use apply::{IndexThrottle, IndexUpdater, JournalChange};
+pub(crate) use apply::{IndexThrottle, IndexUpdater, PositionedLogEvent};
 pub(crate) use copy_check::{IndexFileOrigin, check};
 pub(crate) use export::open_to_read;
 pub(crate) use lost::{

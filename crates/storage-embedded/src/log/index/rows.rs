@@ -6,7 +6,7 @@ use rookery_storage::message_log::StoredMessageId;
 use rusqlite::{CachedStatement, Connection, params};
 
 use super::{hash, signed};
-use crate::log::entry::{AccountMessageCopyProto, MessageEntry};
+use crate::log::entry::{AccountMessageCopyProto, MessageStoredEvent};
 use crate::log::frame::RecordPosition;
 
 /// A change to one index row.
@@ -180,7 +180,7 @@ impl NewIndexRow {
     pub(super) fn of(
         account: i64,
         place: RecordPosition,
-        message: &MessageEntry,
+        message: &MessageStoredEvent,
         row: &AccountMessageCopyProto,
     ) -> Self {
         let (bare, resource) = match row.with.split_once('/') {

@@ -11,7 +11,7 @@ use rookery_stanza::BareJid;
 
 use super::{
     AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivedOrUndelivered,
-    DEDUP_WINDOW_MS, MAX_ORIGIN_SCAN, MessageIdDigest, MessageLog, MessageLogEndSummary,
+    DEDUP_WINDOW_MS, LastIdAndUndeliveredCount, MAX_ORIGIN_SCAN, MessageIdDigest, MessageLog,
     MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
     MessageStoragePurpose, NewMessageRow, RetentionOutcome, StanzaDedupId, StoredMessageId,
 };
@@ -116,7 +116,7 @@ impl MessageLog for MemoryMessageLog {
         Ok(MessageLogOpenOutcome::Home(log.tail()))
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary, StoreError> {
+    async fn tail(&self, account: &BareJid) -> Result<LastIdAndUndeliveredCount, StoreError> {
         self.query(account, MemoryAccountLog::tail)
     }
 
@@ -285,8 +285,8 @@ impl MemoryAccountLog {
         AppendOutcome::Stored(id)
     }
 
-    fn tail(&self) -> MessageLogEndSummary {
-        MessageLogEndSummary {
+    fn tail(&self) -> LastIdAndUndeliveredCount {
+        LastIdAndUndeliveredCount {
             last: self.last,
             owed: self.rows.values().filter(|kept| kept.owed).count() as u64,
         }

@@ -30,8 +30,8 @@ impl TestServer {
         }
     }
 
-    fn entities(&self) -> EntityStorage {
-        EntityStorage {
+    fn entities(&self) -> StoreAndMessageLog {
+        StoreAndMessageLog {
             store: Arc::<MemoryStore>::clone(&self.store),
             log: Arc::<MemoryMessageLog>::clone(&self.log),
         }
@@ -151,7 +151,7 @@ impl TestServer {
                 count(&done.steps) + count(&done.unblocked),
                 done.answer.fenced,
             );
-            let AccountWorkAfterStoreJob {
+            let StoreJobFollowUp {
                 steps,
                 mut turn,
                 has_panicked: is_broken,

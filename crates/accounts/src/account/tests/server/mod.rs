@@ -26,15 +26,15 @@ use rookery_storage::message_log::{
     MemoryMessageLog, MessageLog, MessageLogPaging as _, MessageRow, StanzaDedupId,
 };
 use rookery_storage::{
-    AccountRecordStore, AccountStore, EntityOpenOutcome, EntityStorage, ScramCredentials,
-    ScramKeys, StoreError, WriteFencingToken,
+    AccountRecordStore, AccountStore, EntityOpenOutcome, ScramCredentials, ScramKeys,
+    StoreAndMessageLog, StoreError, WriteFencingToken,
 };
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::super::{
     Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEnv, AccountHome,
-    AccountInput, AccountNextAction, AccountStoreOperation, AccountWorkAfterStoreJob, InputOrigin,
-    QueuedInput, ResourceBind, StepsAwaitingStore, UnconfirmedMessageSummary,
+    AccountInput, AccountNextAction, AccountStoreOperation, InputOrigin, QueuedInput,
+    ResourceBindRequest, StepsAwaitingStore, StoreJobFollowUp, UnconfirmedMessageSummary,
 };
 use crate::config::RouterConfig;
 use crate::job::{AccountStoreJob, open_account};
@@ -192,7 +192,7 @@ impl TestServer {
     ) -> u64 {
         self.sessions += 1;
         let session = self.sessions;
-        let bind = ResourceBind {
+        let bind = ResourceBindRequest {
             session: SessionId(session),
             resource: resource.map(str::to_owned),
             random: format!("random-{session}"),
