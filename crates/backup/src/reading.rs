@@ -89,8 +89,8 @@ impl<R: Read> BackupReader<R> {
         }
     }
 
-    /// Skips the rest of the current file and reads the next record. Returns `None` at the verified end of the
-    /// backup.
+    /// Reads the next record, first skipping any unread chunks of the uploaded file before it. Returns `None` at the
+    /// verified end of the backup.
     pub(crate) fn next(&mut self) -> Result<Option<BackupRecord>, BackupError> {
         while self.chunk()?.is_some() {}
         let Some(piece) = read(&mut self.from)? else {

@@ -252,7 +252,7 @@ pub enum RoutingEvent {
     Up(NodeProcessId),
     /// A node process has ended. Sessions that waited for a resource held on that node now get it.
     Down(NodeProcessId),
-    /// The members or their states have changed. Owners that are chosen by hashing a JID may have changed too.
+    /// The cluster's nodes or their states have changed, so a JID may now hash to a different node.
     MembersChanged,
     /// A component has connected, so its streams on other nodes must be closed.
     Attached {

@@ -31,8 +31,9 @@ impl ClusterRouter {
         // Catch up on changes from before this task started.
         self.publish_own_state();
         if !self.others().is_empty() {
-            // Drop the sessions of nodes that died before this one started. Other nodes have sent their unavailable
-            // presence, and this node would otherwise repeat it when the next node dies.
+            // Silently drop the sessions of nodes that died before this node started. Other nodes have already sent
+            // unavailable presence for those sessions. If they stayed, this node would send it again when the next
+            // node dies.
             (0..ClusterRoutingTable::PARTS).for_each(|part| drop(self.table.sweep(part)));
         }
         // The next routing table partition to clear of dead nodes' sessions, and the delay before doing so.

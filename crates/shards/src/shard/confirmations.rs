@@ -1,5 +1,5 @@
-//! Persists clients' delivery confirmations in the message log. Only reads of unconfirmed messages wait for these
-//! writes.
+//! Persists clients' delivery confirmations in the message log, in the background. Nothing waits for these writes,
+//! except a read of the unconfirmed messages.
 //!
 //! A single node batches confirmations briefly, so that one write covers many messages. In a cluster they are written
 //! at once, because the home may have to move at any moment.

@@ -50,7 +50,7 @@ pub enum MamQueryError {
     /// `with` is not a valid JID (§4.1.1).
     #[error("in the archive query, the field 'with' is not a valid JID")]
     BadJid,
-    /// A time does not follow XEP-0082 (§4.1.2).
+    /// A time field (XEP-0313 §4.1.2) is not an XEP-0082 timestamp.
     #[error("in the archive query, the field {0} is not a valid timestamp")]
     BadTime(&'static str),
     /// `include-groupchat` is neither true nor false.
