@@ -63,7 +63,7 @@ impl Account {
                 self.answer_offline(request, survey.owed, cx, step);
             }
             (AccountStoreOperation::Append(append), answer) => {
-                self.finish_append(*append, answer, cx, step)
+                self.finish_append(*append, answer, cx, step);
             }
             (AccountStoreOperation::Roster(update), StoreOperationResult::Done) => {
                 self.push_to_components(&update, cx, step.next_effects());
@@ -98,7 +98,7 @@ impl Account {
     ) {
         match answer {
             StoreOperationResult::Duplicate(row) if append.is_distinct_from(row) => {
-                self.append_with_new_id(append, step)
+                self.append_with_new_id(append, step);
             }
             StoreOperationResult::Duplicate(row) if self.has_delivered(&append, row) => {
                 step.next_effects().settled(
