@@ -3,8 +3,8 @@
 //! There is no database of files. A file's path contains its owner and expiry time, and its URL resolves to that path
 //! with the server's secret. So there is no metadata to keep consistent, on one node or many.
 //!
-//! * [`UploadManager`] is the entry point: [`slot`](Files::slot) serves XMPP requests, and [`receive`](Files::receive) and
-//!   [`find`](Files::find) serve HTTP;
+//! * [`UploadManager`] is the entry point: [`slot`](UploadManager::slot) serves XMPP requests, and [`receive`](UploadManager::receive) and
+//!   [`find`](UploadManager::find) serve HTTP;
 //! * `address`: URLs and their upload signatures;
 //! * `file_store`: a directory or a bucket; `bucket`: the S3 client and its credentials;
 //! * `backup`: copying files to and from a backup; `download`: streaming a file;
