@@ -475,6 +475,6 @@ fn the_error_gives_the_position_of_a_damaged_record() {
     let error = log.journal.segments.read(place).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the record at offset 16 of segment 1 is damaged"
+        "the record at offset 16 of message log segment 1 is damaged"
     );
 }
