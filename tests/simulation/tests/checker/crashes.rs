@@ -14,11 +14,6 @@ impl Checker {
         self.copied.clear();
         self.has_crashed = true;
         self.has_member_crashed |= !is_alone;
-        for sent in self.messages.values_mut() {
-            if sent.handed_before_crash.is_empty() {
-                sent.handed_before_crash.clone_from(&sent.handed_unstored);
-            }
-        }
         self.exited((node, is_alone), disk)
     }
 

@@ -75,10 +75,6 @@ pub(crate) struct TrackedMessage {
     is_uncopied: bool,
     /// Whether a client of the recipient has read it.
     has_arrived: bool,
-    /// The sessions that it was delivered to without a row.
-    handed_unstored: Vec<StreamId>,
-    /// The value of `handed_unstored` at the first crash after such a delivery.
-    handed_before_crash: Vec<StreamId>,
 }
 
 /// An IQ request that a client has sent.
@@ -179,8 +175,6 @@ impl TrackedMessage {
             is_refused: false,
             is_uncopied: false,
             has_arrived: false,
-            handed_unstored: Vec::new(),
-            handed_before_crash: Vec::new(),
         }
     }
 
@@ -352,9 +346,6 @@ impl Checker {
                     .get(&to)
                     .is_some_and(|it| number <= it.broadcast_after);
             self.classify_row(to, row, (is_delayed, is_early));
-        } else if let Some(sent) = self.messages.get_mut(&number) {
-            sent.handed_unstored
-                .extend((!stanza.is_error()).then_some(to));
         }
         if is_delayed {
             hazards.push(Hazard::ReplayedWithDelay);

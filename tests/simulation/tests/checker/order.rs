@@ -150,10 +150,7 @@ impl Checker {
         if self.has_member_crashed && self.messages[&number].is_refused {
             return;
         }
-        // Exception: an unstored message that is resent after a crash is routed again, and may reach another session.
-        let had_it = &self.messages[&number].handed_before_crash;
-        let is_repeat = row.is_none() && !had_it.is_empty() && !had_it.contains(&stream);
-        if !is_delayed && !is_repeat {
+        if !is_delayed {
             self.message_in_order(stream, (from, number), is_owed);
         }
         let Some(row) = row else {
