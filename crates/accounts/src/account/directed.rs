@@ -92,12 +92,12 @@ impl Account {
         let lost: BTreeSet<&Jid> = sessions
             .filter(|it| self.sessions.at(it).is_none())
             .collect();
-        let fallen = lost.into_iter().map(|jid| CrashedSessionPresence {
+        let crashed = lost.into_iter().map(|jid| CrashedSessionPresence {
             jid: jid.clone(),
             was_available: false,
             directed_recipients: BTreeSet::new(),
         });
-        self.announce_lost_sessions(fallen.collect(), cx, step);
+        self.announce_lost_sessions(crashed.collect(), cx, step);
     }
 
     /// Forgets the recipients whose directed presence from this session has ended. Returns the store writes that

@@ -319,10 +319,10 @@ impl Account {
     /// Records delivery confirmations that could not be persisted, so that their messages are not delivered again.
     /// Beyond a limit the oldest are forgotten, and those messages may be delivered twice.
     pub fn confirmations_failed(&mut self, rows: Vec<StoredMessageId>) {
-        let unnoted = &mut self.owed.unpersisted;
-        unnoted.extend(rows);
-        while unnoted.len() > MAX_UNPERSISTED_ROWS {
-            unnoted.pop_first();
+        let unpersisted = &mut self.owed.unpersisted;
+        unpersisted.extend(rows);
+        while unpersisted.len() > MAX_UNPERSISTED_ROWS {
+            unpersisted.pop_first();
         }
     }
 

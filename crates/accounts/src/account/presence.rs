@@ -163,7 +163,7 @@ impl Account {
 
     /// Consumes an account that has panicked, and returns its sessions that have sent presence.
     pub fn into_lost_sessions(mut self) -> Vec<CrashedSessionPresence> {
-        let fallen = |session: &mut AccountSession| {
+        let crashed = |session: &mut AccountSession| {
             let (was_available, shared) = session.end_presence();
             let jid = session.key.jid.clone();
             (was_available || !shared.is_empty()).then_some(CrashedSessionPresence {
@@ -172,7 +172,7 @@ impl Account {
                 directed_recipients: shared,
             })
         };
-        self.sessions.iter_mut().filter_map(fallen).collect()
+        self.sessions.iter_mut().filter_map(crashed).collect()
     }
 
     /// Sends unavailable presence for sessions that were lost in a crash (§4.5.2).
@@ -217,12 +217,12 @@ impl Account {
         cx: &AccountContext<'_>,
         step: &mut AccountActionsAndWrites,
     ) {
-        let fallen = CrashedSessionPresence {
+        let crashed = CrashedSessionPresence {
             jid,
             was_available: true,
             directed_recipients: BTreeSet::new(),
         };
-        self.announce_lost_sessions(vec![fallen], cx, step);
+        self.announce_lost_sessions(vec![crashed], cx, step);
     }
 
     /// Sends unavailable presence to subscribers, if the resource was available, and to the recipients of its

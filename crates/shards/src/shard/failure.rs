@@ -34,12 +34,12 @@ impl WorkerLocalAccounts {
         let (sessions, binding) = slot.home.account.session_ids();
         let mut anew = Account::new(account.clone(), ingress);
         anew.keep_log_position(&slot.home.account);
-        let fallen = std::mem::replace(&mut slot.home.account, anew).into_lost_sessions();
+        let crashed = std::mem::replace(&mut slot.home.account, anew).into_lost_sessions();
         slot.home.scheduler.is_stale = true;
-        if !fallen.is_empty() {
+        if !crashed.is_empty() {
             slot.home
                 .queue
-                .push_front((AccountInput::SessionsLost(fallen), InputOrigin::default()));
+                .push_front((AccountInput::SessionsLost(crashed), InputOrigin::default()));
         }
         tracing::error!(%account, sessions = sessions.len(), "bug: an account state machine panicked; closing that account's sessions");
         self.end_sessions(account, sessions, binding);

@@ -222,7 +222,7 @@ impl HomeRoutingProtocol<'_> {
             .into_iter()
             .filter_map(|id| Some((id, slot.home.account.serialize_session(id)?)))
             .collect();
-        let (held, unnoted) = (
+        let (held, unpersisted) = (
             slot.home.account.take_held(),
             slot.home.account.unpersisted_confirmations(),
         );
@@ -248,7 +248,9 @@ impl HomeRoutingProtocol<'_> {
                 self.reroute_deliveries(&account, batch);
             }
             if here.contains(&id) {
-                self.local.sessions.cache_state(id, state, rows, &unnoted);
+                self.local
+                    .sessions
+                    .cache_state(id, state, rows, &unpersisted);
                 sessions.push(id);
             } else {
                 late.push(self.remove_remote_session(account, id, &state));

@@ -269,14 +269,14 @@ impl HomeRoutingProtocol<'_> {
         super::shrink_if_sparse(&mut remote.homes);
         let closing = std::mem::take(&mut remote.closing);
         // Also retry the confirmations that former homes could not persist.
-        let unnoted = self
+        let unpersisted = self
             .local
             .slots
             .watched()
             .filter(|slot| slot.home.account.has_unpersisted_confirmations());
         self.local
             .unpersisted
-            .extend(unnoted.map(|slot| slot.home.account.jid().clone()));
+            .extend(unpersisted.map(|slot| slot.home.account.jid().clone()));
         for (account, reason) in closing {
             self.close_account_anywhere(&account, reason, InputOrigin::default());
         }
