@@ -6,6 +6,7 @@ use rookery_xml::Element;
 
 use crate::actor::Disposition;
 use crate::error::StepError;
+use crate::expectation;
 
 use super::{HOST, ID_PREFIX, SceneRunner};
 
@@ -15,7 +16,7 @@ const ROUNDS: usize = 3;
 
 impl SceneRunner<'_> {
     /// Waits until every stanza caused by earlier steps has arrived. In each round, every logged-in client pings
-    /// every account and sends a marker message to every client.
+    /// every account, room and pubsub service, and sends a marker message to every client.
     pub(super) async fn barrier(&mut self) -> Result<(), StepError> {
         for _ in 0..ROUNDS {
             self.round += 1;
@@ -31,6 +32,7 @@ impl SceneRunner<'_> {
                 .iter()
                 .map(|local| format!("{}@{HOST}", self.names.local(local)))
                 .chain([HOST.to_owned()])
+                .chain(self.services.iter().cloned())
                 .collect();
             for (name, _) in &present {
                 let stanzas = barrier_stanzas(&mark, &accounts, &present);
@@ -104,6 +106,23 @@ impl SceneRunner<'_> {
         };
         self.actor(name)?.read_until(is_last).await
     }
+}
+
+/// The bare JIDs of the rooms and pubsub services that these stanzas are addressed to. Scenes also send malformed
+/// XML, which addresses none.
+pub(super) fn addressed_services(stanzas: &[u8]) -> Vec<String> {
+    let stanzas = expectation::parse(&String::from_utf8_lossy(stanzas)).unwrap_or_default();
+    let service = |stanza: &Element| {
+        let bare = stanza.attribute("to")?.split('/').next()?;
+        let (local, domain) = bare.split_once('@').unwrap_or(("", bare));
+        let is_service = matches!(domain.strip_suffix(HOST)?, "conference." | "pubsub.");
+        // Other names may be invalid, or need escaping.
+        let is_plain = local
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || it == '-');
+        (is_service && is_plain).then(|| bare.to_owned())
+    };
+    stanzas.iter().filter_map(service).collect()
 }
 
 /// Whether the element is a marker or a ping response of this round.

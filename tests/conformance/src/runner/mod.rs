@@ -4,7 +4,7 @@ mod barrier;
 mod closing;
 mod comparison;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use rookery_testkit::{Client, ClientError, Server, Trust};
@@ -42,6 +42,8 @@ pub struct SceneRunner<'a> {
     names: AccountNames,
     actors: BTreeMap<String, Actor>,
     variables: Variables,
+    /// The rooms and pubsub services that the scene has sent stanzas to.
+    services: BTreeSet<String>,
     round: usize,
 }
 
@@ -60,6 +62,7 @@ impl<'a> SceneRunner<'a> {
             },
             actors: BTreeMap::new(),
             variables: Variables::new(),
+            services: BTreeSet::new(),
             round: 0,
         }
     }
@@ -103,7 +106,9 @@ impl<'a> SceneRunner<'a> {
             Action::Appear(role) => self.add_actor(name, role).await,
             Action::Send(text) => {
                 let bytes = template::expand(text, &self.names, &self.variables);
-                self.send(name, &bytes.map_err(StepError::Script)?).await
+                let bytes = bytes.map_err(StepError::Script)?;
+                self.services.extend(barrier::addressed_services(&bytes));
+                self.send(name, &bytes).await
             }
             Action::Receive(mode, text) => self.receive(name, *mode, text).await,
             Action::ReceiveNothing => {
