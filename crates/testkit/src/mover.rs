@@ -13,6 +13,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// Drains a node and undrains it until this is dropped.
 #[derive(Debug)]
 pub(crate) struct HomeMover {
+    node: Arc<Server>,
     ends: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -23,18 +24,20 @@ impl HomeMover {
     #[expect(clippy::disallowed_methods, reason = "it runs commands, which block")]
     pub(crate) fn start(node: Server) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
-        let ended = ends.clone();
+        let node = Arc::new(node);
+        let (moving, ended) = (node.clone(), ends.clone());
         let thread = std::thread::spawn(move || {
             for command in ["drain", "undrain"].iter().cycle() {
                 if ended.load(Ordering::Relaxed) {
                     break;
                 }
                 // A failed command is retried in the next cycle.
-                drop(node.command(&["node", command]));
+                drop(moving.command(&["node", command]));
                 std::thread::sleep(PAUSE);
             }
         });
         Self {
+            node,
             ends,
             thread: Some(thread),
         }
@@ -44,6 +47,8 @@ impl HomeMover {
 impl Drop for HomeMover {
     fn drop(&mut self) {
         self.ends.store(true, Ordering::Relaxed);
+        // The other nodes may be gone, so a drain would block this thread, and the tests on it, until its timeout.
+        drop(self.node.child().kill());
         if let Some(thread) = self.thread.take() {
             drop(thread.join());
         }

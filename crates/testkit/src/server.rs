@@ -130,7 +130,7 @@ impl Server {
         child.wait()
     }
 
-    fn child(&self) -> MutexGuard<'_, Child> {
+    pub(crate) fn child(&self) -> MutexGuard<'_, Child> {
         self.child.lock()
     }
 
