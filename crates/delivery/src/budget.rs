@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use rookery_telemetry::Gauge;
 
 /// Counts the bytes queued for one session against a limit.
@@ -12,7 +13,7 @@ pub struct SessionQueueByteLimit {
     /// The client has lost its connection, so the queue is not being read.
     is_detached: AtomicBool,
     /// The session has ended and accepts no more stanzas.
-    is_closed: AtomicBool,
+    is_closed: Mutex<bool>,
     /// Bytes queued for all sessions together.
     total_queued: Gauge,
 }
@@ -26,7 +27,7 @@ impl SessionQueueByteLimit {
             queued: AtomicUsize::new(0),
             limit,
             is_detached: AtomicBool::new(false),
-            is_closed: AtomicBool::new(false),
+            is_closed: Mutex::new(false),
             total_queued: all,
         }
     }
@@ -69,14 +70,15 @@ impl SessionQueueByteLimit {
         self.is_detached.load(Ordering::Relaxed)
     }
 
-    /// Marks the session as ended.
+    /// Marks the session as ended. Waits for a delivery in progress, so that all accepted stanzas are in the
+    /// session's mailbox when this returns.
     pub fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
+        *self.is_closed.lock() = true;
     }
 
-    /// Whether the session has ended.
-    pub fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::Relaxed)
+    /// Returns a guard that keeps the session from ending, or `None` if it has ended.
+    pub fn keep_open(&self) -> Option<impl Sized> {
+        Some(self.is_closed.lock()).filter(|is_closed| !**is_closed)
     }
 
     /// Bytes in the queue now.

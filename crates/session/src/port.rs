@@ -58,10 +58,11 @@ impl SessionDeliveryHandle {
 
 impl SessionDeliverySink for SessionDeliveryHandle {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
-        if self.budget.is_closed() {
+        // A batch that reached the mailbox after the session's unbind would be rerouted behind newer stanzas.
+        let Some(_open) = self.budget.keep_open() else {
             let why = BatchRejectReason::Gone;
             return Err(RejectedBatch { why, batch });
-        }
+        };
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         if self.is_overrun.load(Ordering::Relaxed) || !self.budget.try_reserve(bytes) {
             self.metrics

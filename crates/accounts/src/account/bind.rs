@@ -222,8 +222,7 @@ impl Account {
         // that has since crashed.
         step.next_effects().push(AccountEffect::Forget(key.id));
         if let Some(session) = &mut ended {
-            returned.extend(session.take_unlogged());
-            returned.extend(session.take_held());
+            returned.extend(session.take_undelivered());
             self.wake_to_rejoin(session, cx, step);
             self.gone_offline(session, cx, step);
             if self.sessions.is_empty() {

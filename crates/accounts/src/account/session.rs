@@ -69,7 +69,10 @@ pub(crate) struct AccountSession {
 /// Deliveries for a closing session, which are rerouted once it has unbound.
 #[derive(Debug, Default)]
 pub(super) struct ClosingSessionDeliveries {
-    deliveries: Vec<SessionDelivery>,
+    /// Deliveries that the session rejected. They are older than `withheld`, even if the rejection arrived later.
+    rejected: Vec<SessionDelivery>,
+    /// Deliveries that were never sent to the session.
+    withheld: Vec<SessionDelivery>,
     bytes: usize,
 }
 
@@ -134,7 +137,8 @@ impl AccountSession {
             _ if delivery.custody != StanzaRecoveryMode::Session => {}
             StanzaType::Iq(kind) if kind.is_request() => refuse_request(delivery.stanza, out),
             StanzaType::Message(_) | StanzaType::Iq(_) if held.has_room(&delivery) => {
-                held.push(delivery);
+                held.bytes += delivery.stanza.size();
+                held.withheld.push(delivery);
             }
             StanzaType::Message(_) | StanzaType::Iq(_) => {
                 if let StanzaType::Message(_) = delivery.stanza.kind {
@@ -192,15 +196,23 @@ impl AccountSession {
             if delivery.stanza.is_request() {
                 refuse_request(delivery.stanza, out);
             } else {
-                held.push(delivery);
+                held.bytes += delivery.stanza.size();
+                held.rejected.push(delivery);
             }
         }
     }
 
-    /// Takes the stanzas that were buffered while the session was closing.
+    /// Takes the stanzas that were buffered while the session was closing, oldest first.
     pub(crate) fn take_held(&mut self) -> Vec<SessionDelivery> {
         let held = self.held.take().unwrap_or_default();
-        held.deliveries
+        held.rejected.into_iter().chain(held.withheld).collect()
+    }
+
+    /// Takes all stanzas that wait for a session that has ended, oldest first.
+    pub(super) fn take_undelivered(&mut self) -> Vec<SessionDelivery> {
+        let held = self.held.take().unwrap_or_default();
+        let older = held.rejected.into_iter().chain(self.take_unlogged());
+        older.chain(held.withheld).collect()
     }
 
     /// The session's presence priority; `None` unless it is available.
@@ -308,12 +320,7 @@ impl AccountSession {
 impl ClosingSessionDeliveries {
     fn has_room(&self, delivery: &SessionDelivery) -> bool {
         let bytes = self.bytes.saturating_add(delivery.stanza.size());
-        self.deliveries.len() < MAX_HELD_DELIVERIES && bytes <= MAX_HELD_BYTES
-    }
-
-    pub(super) fn push(&mut self, delivery: SessionDelivery) {
-        self.bytes += delivery.stanza.size();
-        self.deliveries.push(delivery);
+        self.rejected.len() + self.withheld.len() < MAX_HELD_DELIVERIES && bytes <= MAX_HELD_BYTES
     }
 }
 
@@ -356,5 +363,33 @@ pub(super) fn refuse_request(request: Stanza, out: &mut AccountEffects) {
     // A request without a sender is a roster push, which needs no answer.
     if request.from.is_some() {
         out.bounce(request, rookery_stanza::Condition::ServiceUnavailable);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_delivery::SessionId;
+    use rookery_stanza::MessageType;
+
+    use super::*;
+
+    #[test]
+    fn rejected_messages_are_rerouted_before_later_ones_s10_1() {
+        let jid = "juliet@example.com/balcony".parse().unwrap();
+        let mut session = AccountSession::new(SessionKey {
+            jid,
+            id: SessionId(1),
+        });
+        let out = &mut AccountEffects::default();
+        let message = |id: &str| Stanza::message(MessageType::Chat).with_id(id);
+        session.hold_rejected(vec![message("1").into()], out);
+        session.deliver(message("3"), out);
+        session.hold_rejected(vec![message("2").into()], out);
+        let held = session.take_undelivered();
+        let ids: Vec<_> = held
+            .iter()
+            .filter_map(|it| it.stanza.id.as_deref())
+            .collect();
+        assert_eq!(ids, ["1", "2", "3"]);
     }
 }

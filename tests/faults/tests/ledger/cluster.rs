@@ -13,7 +13,7 @@ use super::pair::PairLedger;
 use super::progress::{EventCounter, SeededRng};
 use super::recipient::{RecipientKind, receive_messages, receive_rest};
 use super::sender::send;
-use super::{Round, assert_complete, env_number, recipient_name, sender_name};
+use super::{LedgerPlan, Round, assert_complete, env_number, recipient_name, sender_name};
 
 /// Time allowed for the other nodes to take over from an unresponsive node, even on a busy machine.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -169,6 +169,7 @@ async fn survives(fault: NodeFault, node: usize) {
         resumed: EventCounter::after(u64::MAX),
         // All recipients use stream management: without it, messages in flight at the end of the test are lost.
         kind: |index| MANAGED_KINDS[index % 3],
+        is_plain_sender: LedgerPlan::default().is_plain_sender,
         cut_every: 30,
         absence: pairs as u64,
     };

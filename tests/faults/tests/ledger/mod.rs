@@ -41,6 +41,8 @@ struct LedgerPlan {
     /// Whether random unsynced sectors may survive a power loss.
     keeps_any: bool,
     kind: fn(usize) -> RecipientKind,
+    /// Whether a pair's sender uses no stream management.
+    is_plain_sender: fn(usize) -> bool,
     /// A connection breaks once in this many client steps, on average.
     cut_every: u64,
 }
@@ -60,6 +62,7 @@ struct Round<'a> {
     /// Counts streams that were resumed.
     resumed: EventCounter,
     kind: fn(usize) -> RecipientKind,
+    is_plain_sender: fn(usize) -> bool,
     cut_every: u64,
     /// Number of events for which a late recipient stays offline.
     absence: u64,
@@ -88,6 +91,7 @@ impl Default for LedgerPlan {
             is_full_for_a_while: false,
             keeps_any: true,
             kind: RecipientKind::of,
+            is_plain_sender: |index| index % 10 == 9,
             cut_every: 100,
         }
     }
@@ -170,6 +174,7 @@ impl<'a> Round<'a> {
             refused: EventCounter::after(pairs),
             resumed: EventCounter::after(1),
             kind: plan.kind,
+            is_plain_sender: plan.is_plain_sender,
             cut_every: plan.cut_every,
             absence: pairs * 2,
         }
@@ -290,6 +295,20 @@ async fn acknowledged_messages_survive_power_loss_without_an_archive() {
     let plan = LedgerPlan {
         extra: "[archive]\nenabled = false\n",
         disk: Some(Disk::new().unwrap()),
+        ..LedgerPlan::small()
+    };
+    assert_survived_kills(&play(plan).await);
+}
+
+/// Without an archive and stream management, a message is stored only if its recipient does not take it.
+#[tokio::test]
+async fn unstored_messages_keep_their_order_when_the_recipient_logs_out() {
+    let plan = LedgerPlan {
+        extra: "[archive]\nenabled = false\n",
+        disk: Some(Disk::new().unwrap()),
+        kind: |_| RecipientKind::Intermittent,
+        is_plain_sender: |index| index % 4 != 0,
+        cut_every: 8,
         ..LedgerPlan::small()
     };
     assert_survived_kills(&play(plan).await);

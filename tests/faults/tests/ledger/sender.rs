@@ -23,11 +23,6 @@ struct Sender<'a> {
     window: SenderWindow,
 }
 
-/// Whether this pair's sender uses no stream management.
-fn is_plain_sender(index: usize) -> bool {
-    index % 10 == 9
-}
-
 /// Sends messages until the server goes down.
 pub(super) async fn send(
     round: &Round<'_>,
@@ -35,7 +30,7 @@ pub(super) async fn send(
     pair: &RefCell<PairLedger>,
     mut rng: SeededRng,
 ) -> Result<(), ClientError> {
-    if is_plain_sender(index) {
+    if (round.is_plain_sender)(index) {
         return send_without_acknowledgements(round, index, pair, &mut rng).await;
     }
     let mut sender = Sender::begin(round, index, pair).await?;
