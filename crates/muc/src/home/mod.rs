@@ -103,6 +103,7 @@ pub(crate) enum RoomActionAfterWrite {
     Archive(Stanza, bool),
     Moderate(MessageRetraction, Box<ModerationRequest>),
     Erase(Box<MessageErasureRequest>),
+    CheckSession(Jid),
 }
 
 // === impl RoomWritesAndActions ===
@@ -439,6 +440,9 @@ impl LoadedRoom {
                 out.push(RoomActionAfterWrite::Moderate(retraction, moderation));
             }
             RoomEffect::Erase(erasure) => out.push(RoomActionAfterWrite::Erase(erasure)),
+            RoomEffect::CheckSession(client) => {
+                out.push(RoomActionAfterWrite::CheckSession(client));
+            }
         }
     }
 }

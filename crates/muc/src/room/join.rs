@@ -20,7 +20,7 @@ use crate::ns;
 const MAX_REPEATED_JOINS: usize = 100;
 
 /// How long after a join its sender's node may still resend it, in milliseconds.
-const RESENT_JOIN_WINDOW_MS: u64 = 60_000;
+pub(super) const RESENT_JOIN_WINDOW_MS: u64 = 60_000;
 
 /// How many admins may join beyond the occupant limit (§7.2.9).
 const EXTRA_ADMIN_SLOTS: usize = 100;

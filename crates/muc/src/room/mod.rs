@@ -42,6 +42,7 @@ pub(crate) mod record;
 mod registration;
 mod removal;
 mod roles;
+mod sessions;
 mod settings;
 mod step;
 mod subject;
@@ -53,7 +54,6 @@ mod voice;
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
-use rookery_delivery::{BindStatus, SessionId};
 use rookery_stanza::{BareJid, Condition, Jid, PresenceType, Stanza, StanzaError, StanzaType};
 use rookery_xml::Element;
 use sha2::Sha256;
@@ -94,6 +94,7 @@ pub struct Room {
     history: DiscussionHistory,
     /// The clients whose joins were in flight when the room's previous node crashed, and may therefore arrive again.
     replayed_joins: Vec<occupants::OccupantClient>,
+    replaced_sessions: Vec<sessions::ReplacedSession>,
     /// Only the owner may join until the room is configured (§10.1).
     is_locked: bool,
     /// The vCard and the hash of its avatar (XEP-0486).
@@ -138,6 +139,7 @@ impl Room {
             occupants: Occupants::default(),
             history: DiscussionHistory::default(),
             replayed_joins: Vec::new(),
+            replaced_sessions: Vec::new(),
             is_locked: true,
             vcard: None,
             hats: hats::RoomHats::default(),
@@ -162,23 +164,6 @@ impl Room {
     /// The full JIDs of all clients in the room.
     pub fn clients(&self) -> Vec<Jid> {
         self.occupants.client_jids()
-    }
-
-    /// Whether the session with which a client joined has ended or been replaced.
-    pub(crate) fn is_stale_session(&self, client: &Jid, now: BindStatus) -> bool {
-        let mut clients = self
-            .occupants
-            .of(client)
-            .into_iter()
-            .flat_map(|it| &it.clients);
-        let session = clients.find(|it| it.jid == *client).map(|it| it.session);
-        match now {
-            BindStatus::Unbound => true,
-            BindStatus::Session(id) => {
-                session.is_some_and(|session| session > 0 && session != id.0)
-            }
-            BindStatus::Unknown => false,
-        }
     }
 
     /// Whether the room is destroyed when its last occupant leaves.
@@ -284,25 +269,17 @@ impl Room {
         incoming: IncomingRoomStanza<'_>,
         step: &mut RoomStateTransition,
     ) -> StanzaHandlingResult {
-        let IncomingRoomStanza {
-            stanza,
-            from,
-            session,
-            ..
-        } = incoming;
+        let IncomingRoomStanza { stanza, from, .. } = incoming;
         match kind {
             PresenceType::Available if incoming.to.is_bare() => refuse(Condition::JidMalformed), // §7.2.1
-            PresenceType::Available => self.handle_available_presence(incoming, step),
-            // Ignore a late unavailable presence from an earlier session: the same JID has already rejoined with a new
-            // session.
-            PresenceType::Unavailable
-                if session > 0
-                    && self.is_stale_session(from, BindStatus::Session(SessionId(session))) =>
-            {
-                Ok(())
+            PresenceType::Available => {
+                self.remember_replaced_session(incoming);
+                self.handle_available_presence(incoming, step)
             }
             PresenceType::Unavailable => {
-                self.handle_leave(from, stanza.clone(), step);
+                if !self.remove_session(incoming, step) {
+                    self.handle_leave(from, stanza.clone(), step);
+                }
                 Ok(())
             }
             PresenceType::Error => {

@@ -50,6 +50,8 @@ pub enum RoomEffect {
     NotifyAbsent(Stanza, Vec<Jid>),
     /// Sends the discussion history to a joining client.
     History(Jid, HistoryLimits),
+    /// Looks up the session of a client in the room, and removes the client if its session has ended.
+    CheckSession(Jid),
     /// Answers a request to the room's archive.
     Archive {
         /// The archive query IQ.

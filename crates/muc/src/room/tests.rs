@@ -102,7 +102,8 @@ impl TestRoom {
                 }
                 RoomActionAfterWrite::Archive(..)
                 | RoomActionAfterWrite::Moderate(..)
-                | RoomActionAfterWrite::Erase(_) => {}
+                | RoomActionAfterWrite::Erase(_)
+                | RoomActionAfterWrite::CheckSession(_) => {}
             }
         }
         for stanza in &sent {

@@ -122,8 +122,15 @@ impl RoomActorState {
                     Some(RoomActorEvent::Erased(erased.await, erasure))
                 });
             }
+            RoomActionAfterWrite::CheckSession(client) => self.check_sessions(vec![client], output),
         }
         None
+    }
+
+    /// Looks up the sessions of these clients, so that the room can remove those whose sessions have ended.
+    fn check_sessions(&self, clients: Vec<Jid>, output: &mut RoomOrPubsubOutput<Self>) {
+        let bound = self.context.inlet.bind_statuses(clients.clone());
+        output.spawn(bound.map(|bound| Some(RoomActorEvent::Sessions(clients, bound))));
     }
 }
 
@@ -201,9 +208,7 @@ impl RoomOrPubsubStateMachine for RoomActorState {
     fn nodes_changed(&mut self, output: &mut RoomOrPubsubOutput<Self>) {
         self.closing_since = None;
         if let Some(home) = &self.home {
-            let clients = home.room.clients();
-            let bound = self.context.inlet.bind_statuses(clients.clone());
-            output.spawn(bound.map(|bound| Some(RoomActorEvent::Sessions(clients, bound))));
+            self.check_sessions(home.room.clients(), output);
         }
     }
 

@@ -1,0 +1,169 @@
+//! Tells apart the sessions that join a room with the same full JID.
+//!
+//! Session ids have no order, and after a crash different nodes resend the presence of an ended session and of its
+//! successor. So the join and the departure of the ended session may both arrive after the successor's join.
+
+use rookery_delivery::BindStatus;
+use rookery_stanza::Jid;
+
+use super::join::{RESENT_JOIN_WINDOW_MS, write_occupant};
+use super::occupants::OccupantClient;
+use super::step::{RoomEffect, RoomStateTransition};
+use super::{IncomingRoomStanza, Room};
+
+/// A session that another session with the same JID has replaced in the room, and that has not left.
+#[derive(Debug)]
+pub(super) struct ReplacedSession {
+    jid: Jid,
+    session: u64,
+    successor: u64,
+    /// When it was replaced, in unix milliseconds.
+    since: u64,
+}
+
+impl Room {
+    /// Whether the session with which a client joined has ended or been replaced.
+    pub(crate) fn is_stale_session(&self, client: &Jid, now: BindStatus) -> bool {
+        match now {
+            BindStatus::Unbound => true,
+            BindStatus::Session(id) => self.other_session(client, id.0).is_some(),
+            BindStatus::Unknown => false,
+        }
+    }
+
+    /// Remembers the session that this available presence is about to replace, if any.
+    pub(super) fn remember_replaced_session(&mut self, presence: IncomingRoomStanza<'_>) {
+        let IncomingRoomStanza { from, now, .. } = presence;
+        let Some(session) = self.other_session(from, presence.session) else {
+            return;
+        };
+        self.replaced_sessions
+            .retain(|it| it.jid != *from && now < it.since + RESENT_JOIN_WINDOW_MS);
+        self.replaced_sessions.push(ReplacedSession {
+            jid: from.clone(),
+            session,
+            successor: presence.session,
+            since: now,
+        });
+    }
+
+    /// Handles the unavailable presence of one session. Returns whether another session keeps the JID in the room.
+    pub(super) fn remove_session(
+        &mut self,
+        presence: IncomingRoomStanza<'_>,
+        step: &mut RoomStateTransition,
+    ) -> bool {
+        let IncomingRoomStanza {
+            from, session, now, ..
+        } = presence;
+        let is_related = |it: &ReplacedSession| {
+            it.jid == *from && (it.session == session || it.successor == session)
+        };
+        let index = self.replaced_sessions.iter().position(is_related);
+        let replaced = index.map(|index| self.replaced_sessions.swap_remove(index));
+        if self.other_session(from, session).is_some() {
+            return true;
+        }
+        let replaced =
+            replaced.filter(|it| it.successor == session && now < it.since + RESENT_JOIN_WINDOW_MS);
+        replaced.is_some_and(|it| self.restore_session(from, it.session, step))
+    }
+
+    /// Puts a replaced session back, and asks whether it still exists. Returns false if the JID is not in the room.
+    fn restore_session(&mut self, jid: &Jid, session: u64, step: &mut RoomStateTransition) -> bool {
+        let Some((occupant, client)) = self.occupants.of(jid).zip(self.client(jid)) else {
+            return false;
+        };
+        let client = OccupantClient {
+            session,
+            ..client.clone()
+        };
+        write_occupant(occupant, &client, step);
+        self.occupants.put(occupant.clone(), client);
+        step.effects.push(RoomEffect::CheckSession(jid.clone()));
+        true
+    }
+
+    /// The session with which a client is in the room, if that differs from `session` and both are known.
+    fn other_session(&self, client: &Jid, session: u64) -> Option<u64> {
+        let current = self.client(client)?.session;
+        (session > 0 && current > 0 && current != session).then_some(current)
+    }
+
+    fn client(&self, jid: &Jid) -> Option<&OccupantClient> {
+        let clients = &self.occupants.of(jid)?.clients;
+        clients.iter().find(|it| it.jid == *jid)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rookery_delivery::SessionId;
+    use rookery_stanza::{PresenceType, Stanza};
+    use rookery_xml::Element;
+
+    use super::*;
+    use crate::config::MucConfig;
+    use crate::ns;
+    use crate::room::SharedRoomConfig;
+
+    const JOIN: PresenceType = PresenceType::Available;
+    const LEAVE: PresenceType = PresenceType::Unavailable;
+
+    fn romeo() -> Jid {
+        Jid::parse("romeo@example.com/phone").unwrap()
+    }
+
+    /// Plays presence from these sessions, `interval` milliseconds apart. Returns the session that is then in the room,
+    /// and whether the room asked to check it.
+    fn play(presences: &[(PresenceType, u64)], interval: u64) -> (Option<SessionId>, bool) {
+        let config = SharedRoomConfig {
+            config: rookery_lifecycle::ReloadableSettings::new(MucConfig::default()),
+            secret: vec![7; 32],
+        };
+        let to = Jid::parse("cave@rooms.example/romeo").unwrap();
+        let mut room = Room::new(to.bare(), Arc::new(config));
+        let mut is_checked = false;
+        for (now, (kind, session)) in (1..).map(|it| it * interval).zip(presences) {
+            let mut stanza = Stanza::presence(*kind)
+                .with_from(romeo())
+                .with_to(to.clone());
+            stanza.append(Element::new("x", ns::MUC));
+            let effects = room.handle(stanza, *session, now).effects;
+            is_checked |= effects
+                .iter()
+                .any(|it| matches!(it, RoomEffect::CheckSession(_)));
+        }
+        (
+            room.client(&romeo()).map(|it| SessionId(it.session)),
+            is_checked,
+        )
+    }
+
+    #[test]
+    fn the_surviving_session_stays_in_any_order_of_arrival() {
+        let survivor = Some(SessionId(2));
+        assert_eq!(
+            play(&[(JOIN, 1), (LEAVE, 1), (JOIN, 2)], 1),
+            (survivor, false)
+        );
+        assert_eq!(
+            play(&[(JOIN, 1), (JOIN, 2), (LEAVE, 1)], 1),
+            (survivor, false)
+        );
+        assert_eq!(
+            play(&[(JOIN, 2), (JOIN, 1), (LEAVE, 1)], 1),
+            (survivor, true)
+        );
+    }
+
+    #[test]
+    fn a_session_that_has_left_or_was_replaced_long_ago_is_not_restored() {
+        let both = [(JOIN, 1), (JOIN, 2), (LEAVE, 1), (LEAVE, 2)];
+        assert_eq!(play(&both, 1), (None, false));
+        let one = [(JOIN, 1), (JOIN, 2), (LEAVE, 2)];
+        assert_eq!(play(&one, RESENT_JOIN_WINDOW_MS), (None, false));
+    }
+}
