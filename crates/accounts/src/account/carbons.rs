@@ -9,7 +9,7 @@ use rookery_delivery::{SessionDelivery, SessionId, StanzaRecoveryMode};
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::{Stanza, StanzaType, ns};
 
-use super::effect::AccountEffects;
+use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
@@ -30,6 +30,21 @@ impl Account {
         self.sessions
             .iter()
             .any(|session| session.follows(ns::CARBONS))
+    }
+
+    /// Removes the carbons of messages that their sessions have. A step's carbons can wait for a read of the message
+    /// log, which may deliver the same message as an offline message.
+    pub fn drop_redundant_carbons(&self, step: &mut AccountActionsAndWrites) {
+        let has = |session, row| {
+            let session = self.sessions.get(session);
+            session.is_some_and(|it| it.unconfirmed.contains(row))
+        };
+        step.effects.0.retain(|effect| match effect {
+            AccountEffect::Deliver(session, delivery) => {
+                !matches!(delivery.custody, StanzaRecoveryMode::Copy(Some(row)) if has(*session, row))
+            }
+            _ => true,
+        });
     }
 
     /// Whether any session other than `sender` has enabled carbons.

@@ -303,6 +303,7 @@ impl WorkerLocalAccounts {
                 return;
             };
             slot.home.hold(&mut turn, &mut step, &cause);
+            slot.home.account.drop_redundant_carbons(&mut step);
             self.perform_all(&account, &mut step, &cause);
         }
         if let (Some(epoch), Some(remote), Some(slot)) =

@@ -2,6 +2,7 @@
 //!
 //! A script fixes the actions; the seed varies the timing. `SIMULATION_SEED=N` runs one timing and prints its events.
 
+mod ending;
 mod shutdown;
 
 use crate::setup::Setup;

@@ -1,0 +1,45 @@
+//! Scenarios in which a session ends while stanzas from it or for it are delayed.
+
+use super::{CHAT, ROOMS, run_scenario};
+use crate::setup::Setup;
+
+/// The join and the departure of an ended session were resent after its successor's join, and removed the successor.
+#[test]
+fn two_sessions_with_one_jid_join_a_room_on_a_frozen_node() {
+    run_scenario(ROOMS, async |sim| {
+        sim.log_in("juliet/one", 2).await;
+        sim.run_for(500).await;
+        let romeo = sim.begin_login("romeo/one", 0);
+        sim.run_for(60).await;
+        sim.freeze(2);
+        sim.run_for(1000).await;
+        sim.log_out(romeo);
+        sim.run_for(4000).await;
+        sim.resume_on(romeo, 1);
+        sim.run_for(20_000).await;
+    });
+}
+
+/// A carbon waited for a read of the log. The offline recipient ended, so that read delivered the message itself.
+#[test]
+fn the_offline_recipient_ends_while_a_carbon_waits() {
+    run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
+        let romeo = sim.log_in("romeo/one", 0).await;
+        let mut sessions = Vec::new();
+        for name in ["juliet/one", "juliet/two", "juliet/three"] {
+            sessions.push(sim.log_in(name, 0).await);
+        }
+        for _ in 0..10 {
+            let (first, second) = (sessions[0], sessions[1]);
+            (0..3).for_each(|_| sim.send_to(romeo, &sim.jid(first), false));
+            for session in [first, second] {
+                sim.run_for(12).await;
+                sim.log_out(session);
+            }
+            sim.run_for(300).await;
+            sessions.rotate_left(2);
+            sim.reconnect();
+            sim.run_for(300).await;
+        }
+    });
+}
