@@ -239,7 +239,15 @@ impl SessionRestorePeers for ClusterSessionTransfer {
             let mut absent: Vec<_> = table.members().iter().map(|(id, _)| id).collect();
             while Instant::now() < until {
                 let members = table.members();
-                absent.retain(|id| *id != self.view.own && members.serving().all(|it| it != *id));
+                // A node that started after this one may have served only briefly, between two polls.
+                let has_returned = |id| {
+                    let is_new = members.run(id) > Some(self.view.run);
+                    let is_draining = members
+                        .get(id)
+                        .is_some_and(|it| it.state == MemberState::Draining);
+                    is_new && is_draining || members.serving().any(|it| it == id)
+                };
+                absent.retain(|id| *id != self.view.own && !has_returned(*id));
                 if absent.is_empty() {
                     return;
                 }

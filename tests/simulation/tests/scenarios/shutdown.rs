@@ -127,3 +127,16 @@ fn all_nodes_stop_again_just_after_a_restart() {
         sim.restart_all_after(0);
     });
 }
+
+/// The last node served so briefly that the others missed its return. Their rooms kept waiting for its saved sessions,
+/// and blocked its shutdown.
+#[test]
+fn the_last_node_to_return_stops_again_at_once() {
+    run_scenario(ALL, async |sim| {
+        traffic_during(sim, 3, |_| {}).await;
+        sim.restart_all();
+        sim.until_nodes_serve().await;
+        let node = sim.random_below(3);
+        sim.drain(node);
+    });
+}
