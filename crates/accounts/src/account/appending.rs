@@ -141,7 +141,13 @@ impl PendingMessageAppend {
             ActionAfterLogAppend::SendCarbons => {
                 out.push(AccountEffect::ArchiveCopyLost(self.stanza));
             }
-            ActionAfterLogAppend::Forward(_) | ActionAfterLogAppend::DeliverTo(_) => {
+            // The error must not queue behind the session's later messages. A crash could then lose it after they were
+            // forwarded, and this message would be resent behind them.
+            ActionAfterLogAppend::Forward(session) => {
+                let error = Box::new(Condition::ResourceConstraint.into());
+                out.push(AccountEffect::Return(session, self.stanza, error));
+            }
+            ActionAfterLogAppend::DeliverTo(_) => {
                 out.bounce(self.stanza, Condition::ResourceConstraint);
             }
         }
