@@ -110,13 +110,19 @@ impl Checker {
         if !is_repeat && moved.is_none_or(|moved| moved > Duration::from_secs(1)) {
             self.expect_copies((&account, number), known);
         }
-        if let Some(to) = to {
-            let bound = to.into_iter().filter(|(_, is_bound)| *is_bound);
-            let bound = bound.map(|(id, _)| id).collect();
-            // Keep the first addressees: sessions that bound before the append was retried do not count.
-            self.addressees.entry((account, row)).or_insert(bound);
-        }
         hazards
+    }
+
+    /// Records the sessions that a row was addressed to, as soon as the log has it: its node may crash before it
+    /// learns of that.
+    pub(crate) fn written(&mut self, pending: &PendingRow, row: StoredMessageId) {
+        if let Some(to) = &pending.to {
+            let bound = to.iter().filter(|(_, is_bound)| *is_bound);
+            let bound = bound.map(|(id, _)| *id).collect();
+            // Keep the first addressees: sessions that bound before the append was retried do not count.
+            let key = (pending.account.clone(), row);
+            self.addressees.entry(key).or_insert(bound);
+        }
     }
 
     /// Records that the log has stored the confirmation of these rows. Returns whether an earlier attempt failed.

@@ -116,6 +116,16 @@ pub(super) async fn pause(context: &RunContext, what: &'static str, account: &Ba
 // === impl PendingAppend ===
 
 impl PendingAppend<'_> {
+    /// Reports the rows that the log has written to the checker.
+    fn written(&self, appended: &[AppendOutcome]) {
+        let mut checker = self.context.checker();
+        for (row, appended) in self.rows.iter().zip(appended) {
+            if let AppendOutcome::Stored(id) | AppendOutcome::Duplicate(id) = appended {
+                checker.written(row, *id);
+            }
+        }
+    }
+
     /// Reports the appended rows to the checker.
     fn answered(mut self, appended: &[AppendOutcome]) {
         let mut checker = self.context.checker();
@@ -187,6 +197,7 @@ impl FaultyLog {
         }
         let appended = fault.is_done().then(|| self.write_rows(messages.clone()));
         drop(turn);
+        unanswered.written(appended.as_deref().unwrap_or_default());
         if fault.hangs() {
             context.record(Hazard::StoreHung);
             sleep(StoreFault::HANG_DURATION).await;
