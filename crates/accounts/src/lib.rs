@@ -22,7 +22,7 @@ pub use account::{
     CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob, InputOrigin, InputQueue,
     IqResult, QueuedInput, ResourceBindRequest, StepsAwaitingStore, StoreJobFollowUp,
     StoreJobResults, UnconfirmedMessageIds, UnconfirmedMessageSummary, decode_legacy_sessions,
-    messages, removal_notice,
+    messages, removal_notice, stamp_resent_message,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
 pub use decide::{StanzaDestination, destination_of};

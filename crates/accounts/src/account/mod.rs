@@ -86,6 +86,7 @@ pub(crate) use store_requests::PendingMessageAppend;
 
 pub(crate) use log_summary::MessageLogSummary;
 pub use subscription::removal_notice;
+pub use undelivered::stamp_resent_message;
 
 use crate::config::RouterConfig;
 use bind::PendingBind;

@@ -1,5 +1,6 @@
 //! Reroutes the stanzas that a session had not delivered to its client when it ended.
 
+use rookery_archive::{ConversationSide, MessageHandling};
 use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
@@ -125,5 +126,29 @@ impl Account {
                 reason: None,
             },
         }
+    }
+}
+
+/// Adds a delay stamp (XEP-0203) to a message that is resent after a crash, if it is of a kind that is never stored.
+/// `received` is in unix milliseconds.
+///
+/// Such a message has no stanza id by which to detect a duplicate, so it may arrive again behind later messages. The
+/// stamp has no `from`, because the sender's home removes stamps in the server's name.
+pub fn stamp_resent_message(message: &mut Stanza, received: u64) {
+    let is_for_user = matches!(
+        message.kind,
+        StanzaType::Message(MessageType::Chat | MessageType::Normal | MessageType::Headline)
+    );
+    if !is_for_user || message.has(DelayedDelivery::NAME, ns::DELAY) {
+        return;
+    }
+    let handling = MessageHandling::of(message, ConversationSide::Recipient);
+    if !handling.stored_until_delivered && !handling.archived {
+        let delay = DelayedDelivery {
+            from: None,
+            stamp: i64::try_from(received).unwrap_or(i64::MAX),
+            reason: None,
+        };
+        message.append(delay.to_element());
     }
 }

@@ -43,3 +43,24 @@ fn the_offline_recipient_ends_while_a_carbon_waits() {
         }
     });
 }
+
+/// An unstored message was resent after a crash that also ended its recipient. It reached another session behind later
+/// messages, and nothing marked it as late.
+#[test]
+fn an_unstored_message_is_resent_after_its_recipient_crashed() {
+    run_scenario(CHAT, async |sim| {
+        let recipient = sim.log_in("juliet/one", 1).await;
+        let other = sim.log_in("juliet/two", 0).await;
+        sim.log_in("juliet/three", 2).await;
+        let romeo = sim.log_in("romeo/one", 0).await;
+        for _ in 0..6 {
+            for sender in [romeo, other] {
+                sim.send_to(sender, &sim.jid(recipient), true);
+                sim.send_to(sender, &sim.jid(recipient).bare().to_jid(), true);
+            }
+            sim.run_for(6).await;
+        }
+        sim.crash(1);
+        sim.run_for(100).await;
+    });
+}

@@ -296,7 +296,8 @@ impl HomeRoutingProtocol<'_> {
         remote.last_failover = Some(self.local.clock.now().into_std());
         remote.returns.forget(node);
         for envelope in unsettled {
-            if let Some(envelope) = self.bounce_requests(envelope) {
+            if let Some(mut envelope) = self.bounce_requests(envelope) {
+                self.stamp_resent_messages(&mut envelope);
                 let stale = self.local.metrics.stale.of(StaleRouteAction::Rerouted);
                 stale.add(super::returned::count(&envelope.message, |_| true));
                 self.requeue_returned(node, envelope, HomeOutbox::unsettled);

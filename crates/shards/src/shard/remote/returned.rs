@@ -78,6 +78,24 @@ impl HomeRoutingProtocol<'_> {
         Vec::from_iter(input.map(|input| (account, input, cause)))
     }
 
+    /// Marks the unstored messages in a peer message whose node is down as delayed.
+    pub(super) fn stamp_resent_messages(&self, envelope: &mut PeerEnvelope) {
+        let now = self.local.clock.now().into_std();
+        let age = (envelope.permit.as_ref()).map_or(0, |it| (now - it.since()).as_millis());
+        let received = (self.local.now).saturating_sub(age.try_into().unwrap_or(u64::MAX));
+        match &mut envelope.message {
+            PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => {
+                account::stamp_resent_message(stanza, received);
+            }
+            PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => {
+                for sent in batch {
+                    account::stamp_resent_message(&mut sent.stanza, received);
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Bounces the IQ requests in a peer message whose node is down. They are not resent, because they may have been
     /// executed.
     pub(super) fn bounce_requests(&mut self, mut envelope: PeerEnvelope) -> Option<PeerEnvelope> {
