@@ -189,6 +189,8 @@ impl Checker {
         let session = self.sessions.get_mut(&stream);
         session.is_some_and(|session| {
             session.moving = MoveProgress::Leaves;
+            // A session moves without its connection.
+            session.is_away |= session.node != Some(node);
             session.has_arrived_at(node);
             session.carbons
         })
