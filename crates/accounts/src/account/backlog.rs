@@ -310,13 +310,21 @@ impl Account {
                 && routed.iter().any(|it| it == resource)
         };
         match self.sessions.get(id) {
-            Some(session) if is_routed(session) => !session.has(row.id),
+            Some(session) if is_routed(session) => {
+                !session.has(row.id) && !self.is_confirmed_in_backlog(row.id)
+            }
             _ => {
                 let is_awaited =
                     self.sessions.have_row(row.id) || self.sessions.iter().any(is_routed);
                 self.owed.offline_recipient == Some(id) && !is_awaited
             }
         }
+    }
+
+    /// Whether a client has confirmed this message, which the log still lists because another session waits for it.
+    fn is_confirmed_in_backlog(&self, row: StoredMessageId) -> bool {
+        let mut backlogs = self.sessions.iter().filter_map(|it| it.backlog.as_ref());
+        backlogs.any(|backlog| backlog.routed_rows.get(&row) == Some(&true))
     }
 
     /// Parses a message from the message log and delivers it with a delay stamp (XEP-0203).

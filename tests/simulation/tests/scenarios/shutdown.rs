@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ALL, CHAT, run_scenario};
+use super::{ALL, CHAT, run_scenario, run_scenario_from};
 use crate::node::{COMPONENT, PUBSUB, REMOTE_USER};
 use crate::setup::Setup;
 use crate::simulator::Simulator;
@@ -138,5 +138,27 @@ fn the_last_node_to_return_stops_again_at_once() {
         sim.until_nodes_serve().await;
         let node = sim.random_below(3);
         sim.drain(node);
+    });
+}
+
+/// A client confirmed a message that a moving session still waited for. The next home's scan of the log was delayed by
+/// the store, and gave the client the message again.
+#[test]
+fn a_message_is_confirmed_before_the_next_home_has_read_the_log() {
+    run_scenario_from(550, CHAT, async |sim| {
+        let first = sim.log_in("romeo/one", 0).await;
+        sim.log_in("romeo/two", 0).await;
+        sim.log_in("romeo/three", 2).await;
+        let juliet = sim.log_in("juliet/one", 1).await;
+        let romeo = sim.jid(first).bare().to_jid();
+        (0..3).for_each(|_| sim.send_to(juliet, &romeo, false));
+        sim.run_for(10).await;
+        sim.set_store_failing(true);
+        sim.drain(0);
+        for _ in 0..10 {
+            sim.send_to(juliet, &romeo, false);
+            sim.run_for(20).await;
+        }
+        sim.set_store_failing(false);
     });
 }
