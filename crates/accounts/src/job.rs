@@ -12,7 +12,7 @@ use rookery_storage::{
     AccountRecordUpdate, EntityOpenOutcome, RosterUpdate, StoreAndMessageLog, StoreError,
     WriteFencingToken, removal,
 };
-use tokio::sync::RwLock;
+use tokio::sync::watch;
 
 use crate::account::{
     Account, AccountStoreOperation, DIRECTED, MessageLogSummary, PAGE_ROWS, StepsAwaitingStore,
@@ -121,12 +121,12 @@ impl AccountStoreJob {
         self.summarizes_log || self.awaits_confirmations || self.read.is_some()
     }
 
-    /// Runs the job's writes, and then its reads. In between, waits on the lock `confirming` until pending delivery
-    /// confirmations are written.
+    /// Runs the job's writes, and then its reads. In between, waits until `confirming` has no receivers: each
+    /// pending write of delivery confirmations holds one.
     pub async fn run(
         self,
         entities: &StoreAndMessageLog,
-        confirming: Option<&RwLock<()>>,
+        confirming: Option<&watch::Sender<()>>,
     ) -> StoreJobResults {
         let (store, log, fence) = (
             &*entities.store,
@@ -158,7 +158,7 @@ impl AccountStoreJob {
             answers.outcome = Some(Box::new(ask.await));
         }
         if let Some(confirming) = confirming {
-            drop(confirming.write().await);
+            confirming.closed().await;
         }
         if self.summarizes_log {
             let survey = MessageLogSummary::read(log, &self.account).await;

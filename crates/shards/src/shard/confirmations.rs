@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::message_log::MessageLog;
-use tokio::sync::{Notify, OwnedRwLockReadGuard};
+use tokio::sync::{Notify, watch};
 
 use super::WorkerLocalAccounts;
 use super::message::ConfirmationWriteResult;
@@ -38,7 +38,7 @@ struct UnpersistedConfirmations {
     /// Whether this is a retry of a failed write.
     is_retry: bool,
     /// Blocks reads of the account's unconfirmed messages until the write is done.
-    _confirming: Option<OwnedRwLockReadGuard<()>>,
+    _confirming: watch::Receiver<()>,
 }
 
 // === impl DeliveryConfirmationBatch ===
@@ -102,14 +102,17 @@ impl StoreJobBatcher {
 
     /// Makes the shard continue with an account's queue once its pending confirmation writes have finished.
     pub(super) fn resume_after_confirmations(&self, slot: &mut LoadedAccountHome) {
-        let (lock, (shards, index)) = (slot.confirming(), self.tasks.address());
+        if slot.awaits_confirmations {
+            return;
+        }
+        let (confirming, (shards, index)) = (slot.confirming().clone(), self.tasks.address());
         let finished = ConfirmationWriteResult {
             account: slot.home.account.jid().clone(),
             rows: Vec::new(),
             is_persisted: true,
         };
-        self.tasks.spawn_here("log-confirm", async move {
-            drop(lock.write().await);
+        slot.awaits_confirmations = self.tasks.spawn_here("log-confirm", async move {
+            confirming.closed().await;
             shards.send_to_shard(index, finished).await;
         });
     }
@@ -145,6 +148,7 @@ impl WorkerLocalAccounts {
             return;
         };
         if noted.is_persisted {
+            slot.awaits_confirmations = false;
             slot.home.account.confirmations_persisted(&noted.rows);
             return self.resume_account(&noted.account);
         }
@@ -179,7 +183,7 @@ impl UnpersistedConfirmations {
         Self {
             rows,
             is_retry: again,
-            _confirming: slot.confirming().try_read_owned().ok(),
+            _confirming: slot.confirming().subscribe(),
         }
     }
 

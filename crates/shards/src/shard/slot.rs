@@ -1,12 +1,11 @@
 //! An account's *home* on this node: its state in memory, and the scheduling of its stanzas and store writes.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use rookery_accounts::{Account, AccountHome, AccountInputBatch, StepsAwaitingStore};
 use rookery_delivery::{FlowControlPermit, InFlightCounter, NodeId, SessionId};
 use rookery_stanza::BareJid;
-use tokio::sync::RwLock;
+use tokio::sync::watch;
 
 /// The cluster state of a home. Not allocated on a single node.
 #[derive(Debug, Default)]
@@ -44,9 +43,11 @@ pub(super) struct LoadedAccountHome {
     pub(super) idle_since: u64,
     /// Whether the home is on the list that the idle sweep checks.
     pub(super) watched: bool,
-    /// Pending confirmation writes hold this lock. Reads of unconfirmed messages wait for it, so that no confirmed
-    /// message is delivered again.
-    confirming: Option<Arc<RwLock<()>>>,
+    /// Each pending confirmation write holds a receiver. Reads of unconfirmed messages wait until there is none, so
+    /// that no confirmed message is delivered again.
+    confirming: Option<watch::Sender<()>>,
+    /// Whether a task will continue with the account's queue once those writes have finished.
+    pub(super) awaits_confirmations: bool,
     shared: Option<Box<HomeClusterState>>,
 }
 
@@ -57,6 +58,7 @@ impl LoadedAccountHome {
             idle_since: 0,
             watched: false,
             confirming: None,
+            awaits_confirmations: false,
             shared: None,
         }
     }
@@ -128,22 +130,21 @@ impl LoadedAccountHome {
             && !self.is_persisting_confirmations()
     }
 
-    /// The lock that makes reads of unconfirmed messages wait for pending confirmation writes.
-    pub(super) fn confirming(&mut self) -> Arc<RwLock<()>> {
-        Arc::clone(self.confirming.get_or_insert_default())
+    /// The channel that makes reads of unconfirmed messages wait for pending confirmation writes.
+    pub(super) fn confirming(&mut self) -> &watch::Sender<()> {
+        self.confirming.get_or_insert_default()
     }
 
     /// Whether a write of delivery confirmations is pending.
     pub(super) fn is_persisting_confirmations(&self) -> bool {
         let confirming = self.confirming.as_ref();
-        confirming.is_some_and(|lock| lock.try_write().is_err())
+        confirming.is_some_and(|it| !it.is_closed())
     }
 
     /// Marks the home as idle, and frees spare memory.
     pub(super) fn mark_idle(&mut self, now: u64) {
         self.idle_since = now;
         self.home.queue.shrink();
-        // Drop the lock if no task holds it.
-        self.confirming.take_if(|lock| Arc::strong_count(lock) == 1);
+        self.confirming.take_if(|it| it.is_closed());
     }
 }

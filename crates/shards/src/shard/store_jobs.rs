@@ -7,7 +7,7 @@ use rookery_accounts::{AccountStoreJob, StepsAwaitingStore, StoreJobResults, ope
 use rookery_extension::InstalledFeatures;
 use rookery_storage::{StoreAndMessageLog, StoreError, WriteFencingToken};
 use rookery_telemetry::TraceSpan;
-use tokio::sync::RwLock;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::absent::AccountExistenceChecks;
@@ -101,7 +101,7 @@ impl StoreJobBatcher {
         self.count += 1;
         let number = self.count;
         let mut job = AccountStoreJob::of(&mut slot.home.account, &mut steps);
-        let confirming = job.reads().then(|| slot.confirming());
+        let confirming = job.reads().then(|| slot.confirming().clone());
         if confirming.is_some() {
             self.confirmations.hurry();
         }
@@ -135,11 +135,11 @@ impl StoreJobBatcher {
         number: u64,
         job: AccountStoreJob,
         span: Option<TraceSpan>,
-        confirming: Option<Arc<RwLock<()>>>,
+        confirming: Option<watch::Sender<()>>,
     ) -> Option<StoreJobsFinished> {
         let (entities, (shards, index)) = (self.entities.clone(), self.tasks.address());
         let task = async move {
-            let answers = timeout(STORE_TIMEOUT, job.run(&entities, confirming.as_deref())).await;
+            let answers = timeout(STORE_TIMEOUT, job.run(&entities, confirming.as_ref())).await;
             let answers = answers.unwrap_or_else(|_| StoreJobResults::unknown());
             drop(span);
             let written = StoreJobsFinished::one(place, number, answers);

@@ -162,3 +162,19 @@ fn a_message_is_confirmed_before_the_next_home_has_read_the_log() {
         sim.set_store_failing(false);
     });
 }
+
+/// Two tasks waited for the same confirmations. Each took the other for a pending write, and they never stopped.
+#[test]
+fn stanzas_arrive_while_a_moving_session_waits_for_its_confirmations() {
+    run_scenario(CHAT, async |sim| {
+        let juliet = sim.log_in("juliet/one", 1).await;
+        let romeo = sim.log_in("romeo/one", 0).await;
+        for round in 0..40 {
+            (0..3).for_each(|_| sim.send_to(romeo, &sim.jid(juliet), false));
+            if round == 20 {
+                sim.drain(1);
+            }
+            sim.run_for(6).await;
+        }
+    });
+}
