@@ -32,11 +32,15 @@ mod setup;
 mod simulator;
 mod stanzas;
 
+use std::future::poll_fn;
 use std::ops::Range;
+use std::pin::pin;
+use std::task::Poll;
 use std::thread;
 
 use actix_rt::System;
 use tokio::runtime::Builder;
+use tokio::time::Instant;
 
 use crate::context::RunContext;
 use crate::hazard::{HazardCounts, MIN_OCCURRENCES};
@@ -52,6 +56,9 @@ const MAX_RUNS_PER_MUTANT: u64 = 2500;
 
 /// Number of seeds that are executed twice to check determinism.
 const DETERMINISM_RUNS: u64 = 100;
+
+/// A run that is polled this often without its clock advancing is in a busy loop.
+const MAX_POLLS_PER_INSTANT: u32 = 20_000;
 
 /// Result of one run.
 #[derive(Debug, PartialEq, Eq)]
@@ -88,18 +95,37 @@ fn run(
         let mut runtime = Builder::new_current_thread();
         runtime.enable_time().start_paused(true).build().unwrap()
     };
-    System::with_tokio_rt(runtime).block_on(async {
+    let has_ended = System::with_tokio_rt(runtime).block_on(unless_spinning(async {
         let mut sim = Simulator::new(seed, &context).await;
         script(&mut sim).await;
         sim.end().await;
-    });
+    }));
     let mut checker = context.checker();
+    if !has_ended {
+        checker.violate(|| "tasks keep waking each other, and time does not advance".to_owned());
+    }
     let violation = checker.violation.take();
     RunOutcome {
         violation: violation.map(|violation| format!("seed {seed}: {violation}")),
         hazards: context.hazards(),
         trace: checker.trace,
     }
+}
+
+/// Drives a run to its end. Returns false if it is abandoned because its tasks never become idle.
+async fn unless_spinning(run: impl Future<Output = ()>) -> bool {
+    let (mut run, mut since, mut polls) = (pin!(run), Instant::now(), 0);
+    // The runtime polls this future between any two batches of tasks.
+    poll_fn(|cx| {
+        let now = Instant::now();
+        polls = if now == since { polls + 1 } else { 0 };
+        since = now;
+        if polls > MAX_POLLS_PER_INSTANT {
+            return Poll::Ready(false);
+        }
+        run.as_mut().poll(cx).map(|()| true)
+    })
+    .await
 }
 
 #[expect(
