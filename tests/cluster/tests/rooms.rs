@@ -1,5 +1,6 @@
 //! Rooms survive the loss of their node: they continue on another, and no occupant has to rejoin.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rookery_testkit::{Client, Cluster};
@@ -18,14 +19,24 @@ fn room(number: usize) -> String {
     format!("room{number}@conference.localhost")
 }
 
-async fn join(client: &mut Client, number: usize, nick: &str) {
+async fn send_join(client: &mut Client, number: usize, nick: &str) {
     let room = room(number);
     let join = format!(
         "<presence to='{room}/{nick}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
     );
     client.send(join).await.unwrap();
+}
+
+/// Waits for the subject, which ends a join. Returns its sender.
+async fn joined_room(client: &mut Client) -> String {
     let is_over = |it: &Element| it.child("subject", "jabber:client").is_some();
-    client.until(is_over).await.unwrap();
+    let subject = client.until(is_over).await.unwrap();
+    subject.attribute("from").unwrap().to_owned()
+}
+
+async fn join(client: &mut Client, number: usize, nick: &str) {
+    send_join(client, number, nick).await;
+    joined_room(client).await;
 }
 
 /// Logs in one client on each of three nodes, and has them join all rooms.
@@ -105,6 +116,41 @@ async fn rooms_survive_a_graceful_shutdown_of_their_node() {
     talk(&mut alice, &mut bob, "meanwhile").await;
     cluster.nodes[2].exited().await.unwrap();
     talk(&mut alice, &mut bob, "afterwards").await;
+}
+
+/// One node resends the departure of the old session, and another the join of the new one, in any order.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_logs_in_again_while_its_rooms_are_down_stays_in_them() {
+    let mut cluster = nodes(3).await;
+    for node in &cluster.nodes {
+        let voters = "rookery_raft_members{role=\"voter\"}";
+        node.until_metric(voters, 3.0).await.unwrap();
+    }
+    let [alice, bob, _carol] = join_all_rooms(&cluster).await;
+    // This occupant keeps the temporary rooms from being destroyed.
+    let mut dave = online(&cluster, 0, 3, "here").await;
+    for number in 0..ROOMS {
+        join(&mut dave, number, "user3").await;
+    }
+    cluster.nodes[2].signal("STOP").unwrap();
+    let again = async |client: Client, node, user| {
+        client.log_out().await.unwrap();
+        let mut client = online(&cluster, node, user, "here").await;
+        for number in 0..ROOMS {
+            send_join(&mut client, number, &format!("user{user}")).await;
+        }
+        client
+    };
+    let (mut alice, mut bob) = tokio::join!(again(alice, 1, 0), again(bob, 0, 1));
+    cluster.nodes[2].kill().unwrap();
+    for client in [&mut alice, &mut bob] {
+        let mut joined = BTreeSet::new();
+        while joined.len() < ROOMS {
+            joined.insert(joined_room(client).await);
+        }
+    }
+    talk(&mut alice, &mut bob, "from alice").await;
+    talk(&mut bob, &mut alice, "from bob").await;
 }
 
 /// Sends numbered messages to all rooms and kills a node halfway. The surviving occupants get each message once and

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{ExceededLimit, SessionKey};
+use rookery_delivery::{ExceededLimit, SessionId, SessionKey};
 use rookery_extension::{FilterVerdict, VirtualHost};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType, ns};
@@ -129,17 +129,14 @@ impl Account {
                 }
                 if cx.env.hosts.is_component(to.domain()) {
                     self.record_directed(&session.jid, to, cx, step);
-                    step.next_effects()
-                        .push(AccountEffect::SendSessionPresence(stanza, id));
-                } else {
-                    self.route_or_receive(stanza, to, cx, step);
                 }
+                self.send_directed(id, stanza, to, cx, step);
             }
             StanzaType::Presence(PresenceType::Unavailable) => {
                 if let Some(session) = self.sessions.get_mut(session.id) {
                     session.remove_directed_recipient(to);
                 }
-                self.route_or_receive(stanza, to, cx, step);
+                self.send_directed(session.id, stanza, to, cx, step);
             }
             // The user's subscription request to this contact is still unanswered, so drop the probe. Silence does not
             // reveal whether the contact's account exists.
@@ -157,6 +154,23 @@ impl Account {
                 step.next_effects().bounce(stanza, Condition::Forbidden);
             }
             StanzaType::Iq(_) => self.route_or_receive(stanza, to, cx, step),
+        }
+    }
+
+    /// Sends a session's directed presence (RFC 6121 §4.6).
+    fn send_directed(
+        &mut self,
+        session: SessionId,
+        stanza: Stanza,
+        to: &Jid,
+        cx: &AccountContext<'_>,
+        step: &mut AccountActionsAndWrites,
+    ) {
+        if cx.env.hosts.is_component(to.domain()) {
+            let presence = AccountEffect::SendSessionPresence(stanza, session);
+            step.next_effects().push(presence);
+        } else {
+            self.route_or_receive(stanza, to, cx, step);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_delivery::SessionKey;
+use rookery_delivery::{SessionId, SessionKey};
 use rookery_extension::{FeatureStateMap, PresenceEvent, SessionView};
 use rookery_stanza::payload::room_status;
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaType, ns};
@@ -14,6 +14,8 @@ use crate::labels::RoutingOutcome;
 
 /// The presence state of a session that has become unavailable.
 struct UnavailableSessionState {
+    /// `None` if the session was lost in a crash.
+    id: Option<SessionId>,
     was_available: bool,
     /// The recipients of the session's directed presence.
     directed_recipients: BTreeSet<Jid>,
@@ -28,6 +30,7 @@ impl UnavailableSessionState {
         let kept = session.view().feature_state.clone();
         let (was_available, shared) = session.end_presence();
         Self {
+            id: Some(session.key.id),
             was_available,
             directed_recipients: shared,
             feature_state: kept,
@@ -200,6 +203,7 @@ impl Account {
             }
             let stanza = Stanza::presence(PresenceType::Unavailable).with_from(jid.clone());
             let ended = UnavailableSessionState {
+                id: None,
                 was_available,
                 directed_recipients: shared,
                 feature_state: FeatureStateMap::default(),
@@ -236,6 +240,21 @@ impl Account {
         step: &mut AccountActionsAndWrites,
     ) {
         let mut shared = ended.directed_recipients;
+        if let Some(id) = ended.id {
+            // Send to rooms ahead of any store write: the session's resource is freed without waiting for writes.
+            let hosts = &cx.env.hosts;
+            shared.retain(|to| {
+                let is_service =
+                    hosts.is_component(to.domain()) && hosts.is_local_domain(to.domain());
+                if !is_service || self.may_see(to) {
+                    return true;
+                }
+                let presence = stanza.clone().with_to(to.clone());
+                step.next_effects()
+                    .push(AccountEffect::SendSessionPresence(presence, id));
+                false
+            });
+        }
         if ended.was_available {
             self.last_unavailable = Some(cx.now);
             shared.retain(|jid| !self.may_see(jid));

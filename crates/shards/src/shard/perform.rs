@@ -66,21 +66,10 @@ impl WorkerLocalAccounts {
             AccountEffect::Results(request, results) => {
                 self.results(account, *request, results, permit);
             }
-            AccountEffect::FanOut { stanza, mut to } => {
+            AccountEffect::SendSessionPresence(ref presence, session) => {
                 let remote = self.remote.as_ref();
-                let rooms = remote.and_then(|it| it.take_rooms(&stanza, &mut to));
-                if let Some((rooms, session, permit)) = rooms {
-                    for room in rooms {
-                        // Include the session id, so that a room ignores this departure if the client has rejoined.
-                        let departure = AccountEffect::SendSessionPresence(
-                            stanza.clone().with_to(room),
-                            session,
-                        );
-                        self.dispatcher.send(departure, Some(&permit));
-                    }
-                }
-                self.dispatcher
-                    .send(AccountEffect::FanOut { stanza, to }, permit);
+                let departure = remote.and_then(|it| it.departure_permit(presence, session));
+                self.dispatcher.send(effect, departure.as_ref().or(permit));
             }
             other => self.dispatcher.send(other, permit),
         }

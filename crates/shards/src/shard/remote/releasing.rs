@@ -7,7 +7,7 @@ use rookery_delivery::{
     FlowControlPermit, HomeToSessionMessage, InFlightCounter, SenderCredit, SessionId, SessionKey,
     StanzaAndByteCount,
 };
-use rookery_stanza::{BareJid, Jid, Stanza};
+use rookery_stanza::{BareJid, Stanza};
 
 use super::{RemoteSession, ShardClusterState};
 use crate::shard::slots::LoadedAccountTable;
@@ -59,28 +59,21 @@ impl ShardClusterState {
         });
     }
 
-    /// Removes the local rooms from the recipients of an ended session's last presence, and returns them.
-    ///
-    /// Also returns the session id, and a permit that delays the release of the session's resource. Without that delay
-    /// the next session, which may have another home, could join a room ahead of this presence.
-    pub(in crate::shard) fn take_rooms(
+    /// If this is the presence of an ended session to a local room, returns a permit that delays the release of the
+    /// session's resource. Without that delay the next session, which may have another home, could join the room ahead
+    /// of this presence.
+    pub(in crate::shard) fn departure_permit(
         &self,
         presence: &Stanza,
-        to: &mut Vec<Jid>,
-    ) -> Option<(Vec<Jid>, SessionId, FlowControlPermit)> {
-        let released = self.released.last()?;
-        if presence.from.as_ref() != Some(&released.session.jid) {
+        session: SessionId,
+    ) -> Option<FlowControlPermit> {
+        let released = self.released.last().filter(|it| it.session.id == session)?;
+        if !self.services.has_rooms(presence.to.as_ref()?.domain()) {
             return None;
         }
-        let is_room = |it: &mut Jid| self.services.has_rooms(it.domain());
-        let rooms: Vec<Jid> = to.extract_if(.., is_room).collect();
         let permit = released.permit.clone();
         let permit = permit.unwrap_or_else(|| self.empty_permit());
-        Some((
-            rooms,
-            released.session.id,
-            permit.counted_on(&released.departures),
-        ))
+        Some(permit.counted_on(&released.departures))
     }
 
     /// Creates a permit that holds no flow-control credit, and serves only to observe when a stanza has been
