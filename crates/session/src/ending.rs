@@ -4,7 +4,9 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix::fut::wrap_future;
 use actix::{AsyncContext, Context, Handler, Message};
+use futures_util::FutureExt as _;
 use rookery_delivery::{SenderCredit, SessionCloseReason, SessionDelivery};
 use rookery_stanza::StanzaType;
 use tokio::time::Instant;
@@ -81,19 +83,32 @@ impl SessionActor {
     /// Ends the session, and hands all stanzas that the client did not get back to the account's actor for rerouting.
     ///
     /// That includes stanzas still in the session's mailbox. They are rerouted ahead of newer ones (RFC 6120 §10.1).
-    pub(crate) fn finish(
-        &mut self,
-        mut undelivered: Vec<SessionDelivery>,
-        ctx: &mut SessionActixContext,
-    ) {
+    pub(crate) fn finish(&mut self, returned: Vec<SessionDelivery>, ctx: &mut SessionActixContext) {
         self.attachment = SessionConnectionState::Ended;
         self.budget.close();
+        let earlier = self.returned_count.min(self.undelivered.len());
+        let mut undelivered: Vec<_> = self.undelivered.drain(..earlier).chain(returned).collect();
+        self.returned_count = undelivered.len();
         undelivered.extend(self.end_stream_management(ctx));
         undelivered.extend(self.gate.open());
         undelivered.append(&mut self.undelivered);
         self.undelivered = undelivered;
         // actix delivers this message once the mailbox is empty, and keeps the actor alive until then.
         ctx.notify(SessionMailboxDrained);
+    }
+
+    /// Pauses the session until its closed connection has handed back the stanzas that were still on their way to it.
+    /// Returned after the unbind, they would be rerouted behind newer ones.
+    ///
+    /// A session with stream management keeps its own copies, and need not wait.
+    pub(crate) fn await_late_returns(&self, ctx: &mut SessionActixContext) {
+        if let (SessionConnectionState::Connected(connection), None) =
+            (&self.attachment, &self.managed)
+        {
+            // The mailbox is FIFO, so the connection handles this empty batch last.
+            let handled = connection.send(SessionToConnection::Deliver(Vec::new()));
+            ctx.wait(wrap_future(handled.timeout(IN_FLIGHT_TIMEOUT).map(drop)));
+        }
     }
 
     /// Remembers the stanzas from a closed connection that are still being processed, so that unbinding waits for
@@ -139,6 +154,7 @@ impl Handler<SessionMailboxDrained> for SessionActor {
             return;
         }
         let mut undelivered = mem::take(&mut self.undelivered);
+        self.returned_count = 0;
         self.budget.release(total_bytes(&undelivered));
         undelivered.retain(needs_rerouting);
         self.unbind(undelivered, ctx);

@@ -127,6 +127,7 @@ impl SessionActor {
                 managed: None,
                 gate: InactiveClientFilter::default(),
                 undelivered: Vec::new(),
+                returned_count: 0,
                 retried_confirmations: 0,
                 in_flight: None,
                 positions: std::mem::take(&mut saved.positions),

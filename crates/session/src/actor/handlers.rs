@@ -79,9 +79,11 @@ impl Handler<ConnectionClosed> for SessionActor {
                     self.requeue_undelivered(closed, ctx);
                     self.report_detached(ctx);
                 } else {
+                    self.await_late_returns(ctx);
                     self.finish(closed.undelivered, ctx);
                 }
             }
+            SessionConnectionState::Ended if is_present && closed.undelivered.is_empty() => {}
             SessionConnectionState::Ending | SessionConnectionState::Ended if is_present => {
                 self.finish(closed.undelivered, ctx);
             }

@@ -62,6 +62,8 @@ pub struct SessionActor {
     pub(crate) gate: InactiveClientFilter,
     /// Stanzas that could not be sent because the connection or session had ended, or the session was moving.
     pub(crate) undelivered: Vec<SessionDelivery>,
+    /// How many of those stanzas, at the front, the connection has handed back. They are older than the others.
+    pub(crate) returned_count: usize,
     /// Number of delivery confirmations that wait for a retry, because the mailbox of the account's actor was full.
     pub(crate) retried_confirmations: u32,
     /// The client's stanzas that the server was still processing when the connection closed.
@@ -125,6 +127,7 @@ impl SessionActor {
                 managed: None,
                 gate: InactiveClientFilter::default(),
                 undelivered: Vec::new(),
+                returned_count: 0,
                 retried_confirmations: 0,
                 in_flight: None,
                 positions: LastDeliveredMessageIds::default(),
