@@ -7,7 +7,7 @@ use rookery_testkit::{Client, ClientError, Cluster};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use crate::support::{account, body, nodes, online};
+use crate::support::{account, body, online, start_with};
 
 /// How long the last messages may take.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,7 +73,9 @@ async fn write(cluster: &Cluster, user: usize, to: usize, messages: u32) {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_arrive_once_and_in_order_while_the_recipient_changes_nodes() {
     const MESSAGES: u32 = 500;
-    let cluster = nodes(3).await;
+    // The recipient may be slow to log in, so its offline storage must have room for all messages.
+    let room = 3 * MESSAGES;
+    let cluster = start_with(3, 4, &format!("[router]\noffline_messages = {room}\n")).await;
     let writers = (1..4).map(|user| write(&cluster, user, 0, MESSAGES));
     let (mut received, _) = tokio::join!(
         roam(&cluster, 0, 40),

@@ -16,8 +16,13 @@ pub(crate) async fn three_nodes(accounts: usize) -> Cluster {
 
 /// Starts `count` nodes with this many accounts.
 pub(crate) async fn start(count: usize, accounts: usize) -> Cluster {
+    start_with(count, accounts, "").await
+}
+
+/// Like [`start`], with further configuration in TOML.
+pub(crate) async fn start_with(count: usize, accounts: usize, configuration: &str) -> Cluster {
     let options = Options {
-        extra: "\n[auth]\niterations = 4096\n".to_owned(),
+        extra: format!("\n[auth]\niterations = 4096\n{configuration}"),
         accounts: (0..accounts)
             .map(|number| format!("user{number}"))
             .collect(),
