@@ -2,9 +2,9 @@
 //!
 //! | bytes | field of a block |
 //! |---|---|
-//! | 4 | length of what follows the checksum |
+//! | 4 | length of the data |
 //! | 4 | checksum (CRC-32) over the previous block's checksum, the length, and the data |
-//! | | its records, compressed (DEFLATE, RFC 1951): each with its length in 4 bytes before it |
+//! | | data: the records, each prefixed with a 4-byte length, compressed (DEFLATE, RFC 1951) |
 //!
 //! Each checksum covers the previous one, so missing or reordered blocks are detected. The first block's checksum
 //! covers that of the file's first line. All numbers are big-endian.

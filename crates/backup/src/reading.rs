@@ -154,8 +154,8 @@ impl<R: Read> BackupReader<R> {
         Ok(())
     }
 
-    /// Checks that the preceding messages and files belong to this account. Called when the account's own record is
-    /// read, which follows them in the backup.
+    /// Checks that the messages and files read so far belong to this account. Called on reading the
+    /// account's own record, which comes after its messages and files in a backup.
     fn close(&mut self, account: &BareJid) -> Result<(), BackupError> {
         let reading = self.current_account.take();
         if reading.is_some_and(|(reading, _)| reading != *account) {

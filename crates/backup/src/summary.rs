@@ -15,7 +15,8 @@ pub struct BackupSummary {
     pub hosts: BTreeMap<String, BackupHostTotals>,
     /// Number of messages that could not be read from the store, and are missing from the backup.
     pub missing: u64,
-    /// Message and file counts of the account in progress, which are not yet added to its host's totals.
+    /// Message and file counts of the account that is being written or read. They are added to its
+    /// host's totals when the account is complete.
     pub(crate) pending: BackupHostTotals,
     pub(crate) pending_missing: u64,
 }
@@ -44,7 +45,8 @@ impl BackupSummary {
         self.hosts.values().fold(self.pending, add)
     }
 
-    /// Counts messages of the account in progress. They are added to the host's totals when the account is complete.
+    /// Counts messages of the account that is being written or read. They are added to its host's
+    /// totals when the account is complete.
     pub(crate) fn count_messages(&mut self, rows: usize, missing: u64) {
         self.pending.messages += rows as u64;
         self.pending_missing += missing;
@@ -60,7 +62,7 @@ impl BackupSummary {
         self.discard_pending();
     }
 
-    /// Discards the message and file counts of the account in progress.
+    /// Resets the message and file counts of the account that is being written or read.
     pub(crate) fn discard_pending(&mut self) {
         self.pending = BackupHostTotals::default();
         self.pending_missing = 0;

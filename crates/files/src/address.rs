@@ -164,7 +164,8 @@ impl FileLocation {
     }
 }
 
-/// File name suffix of the empty file that marks an upload folder's account as deleted.
+/// Name suffix of the marker file that is left in an account's upload folder when the account is
+/// deleted.
 pub(crate) const DELETED: &str = "deleted";
 
 /// Extracts the expiry time from a file's path. Returns `None` unless the path has exactly the format of an upload, so

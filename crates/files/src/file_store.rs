@@ -133,8 +133,8 @@ pub(crate) struct UploadQuotaUsage {
     pub(crate) bytes_last_day: u64,
     /// Time of the oldest upload in the last 24 hours, in seconds since the Unix epoch.
     pub(crate) oldest_upload_last_day: Option<u64>,
-    /// Set if an earlier account of this name was deleted. Upload slots that expire by this time belong to that earlier
-    /// account, and are refused.
+    /// If an earlier account with this JID was deleted: when its last upload slot expires, in
+    /// seconds since the Unix epoch. Uploads to slots that expire no later than that are refused.
     pub(crate) deleted: Option<u64>,
 }
 
@@ -234,7 +234,8 @@ impl FileStore {
         }
     }
 
-    /// Sums an account's usage at `now`, in seconds since the Unix epoch.
+    /// Sums the sizes of an account's files, in total and for the 24 hours before `now` (seconds
+    /// since the Unix epoch).
     pub(crate) async fn usage(
         &self,
         owner: FileOwnerId,
@@ -288,8 +289,8 @@ impl FileStore {
         let files = self.store.list(Some(&Path::from(folder.as_str())));
         let files = files.try_filter(move |file| {
             let name = file.location.filename().unwrap_or_default();
-            // Skip files uploaded after the account was deleted. If this removal is a retry, such files may belong to a
-            // new account of the same name.
+            // Skip files written after the deleted account's last upload slot expired. If this
+            // removal is a retry, they may belong to a new account with the same JID.
             std::future::ready(!name.ends_with(DELETED) && file.last_modified.timestamp() <= until)
         });
         let paths = files.map_ok(|file| file.location).boxed();

@@ -257,7 +257,8 @@ impl UploadManager {
         let place = FileLocation::from_token(token, &self.secret);
         let place = place.filter(|_| claims.verify(token, &self.secret) && now <= claims.until);
         let place = place.ok_or(FileTransferError::NotAllowed)?;
-        // Check the quota again: a client may request many slots and use them concurrently.
+        // The quota was checked when the slot was issued. Check it again, because a client may
+        // request many slots before it uses any of them.
         let _turn = self.lock_uploads(place.owner).await?;
         let usage = self.check_quota(&place, claims.size, now).await;
         let usage = usage.map_err(|refusal| match refusal {
@@ -288,7 +289,8 @@ impl UploadManager {
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
             Arc::clone(turns.entry(owner).or_default())
         };
-        // The lock's reference count gives the number of uploads: each holds one reference, and the map one more.
+        // Each running or waiting upload holds one `Arc` of the account's lock, and the lock map
+        // holds one more.
         if Arc::strong_count(&turn) > MAX_UPLOADS_PER_ACCOUNT + 1 {
             return Err(FileTransferError::Busy);
         }

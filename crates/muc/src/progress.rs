@@ -5,16 +5,16 @@ use std::collections::VecDeque;
 
 use rookery_delivery::InFlightCounter;
 
-/// Maximum number of time periods for which a room counts its undelivered stanzas separately. Once this many periods
-/// have undelivered stanzas, the room extends the current period instead of starting a new one.
+/// A room counts its undelivered stanzas per time period, to find the time up to which all are
+/// delivered. This is the most periods it tracks; at the limit, the current period is extended.
 const MAX_PERIODS: usize = 8;
 
 /// Tracks which of the stanzas that a room has sent to its occupants have been delivered.
 #[derive(Debug)]
 pub(crate) struct RoomDeliveryProgress {
-    /// Counts the undelivered stanzas of the current period, which began when the room last computed its progress.
+    /// Counts the undelivered stanzas among those sent since the last entry of `periods` ended.
     current: InFlightCounter,
-    /// Timestamp of the last incoming stanza for which the room has sent its resulting stanzas.
+    /// Timestamp of the last incoming stanza whose replies and broadcasts have been sent.
     sent_until: u64,
     /// Earlier time periods that still have undelivered stanzas, each with its end timestamp.
     periods: VecDeque<(u64, InFlightCounter)>,
@@ -33,8 +33,8 @@ impl RoomDeliveryProgress {
         }
     }
 
-    /// Returns the delivery tracker to attach to the stanzas sent for one input. `time` is the input's timestamp, if
-    /// the input was a stanza.
+    /// Returns the counter of undelivered stanzas that the room's outgoing stanzas must be attached
+    /// to. `time` is the timestamp of the incoming stanza that caused them, if any.
     pub(crate) fn track_send(&mut self, time: Option<u64>) -> &InFlightCounter {
         self.sent_until = time.unwrap_or(self.sent_until);
         &self.current

@@ -269,8 +269,8 @@ impl RoomOrPubsubStateMachine for LoadedPubsubDomain {
         output.is_stale = true;
     }
 
-    /// Runs the store operation that a batch of pubsub requests needs. A batch needs at most one, because it ends at
-    /// the first request that uses the store.
+    /// Runs the store operation for a batch of pubsub requests. There is at most one, because a
+    /// request that uses the store ends its batch.
     fn write(&mut self, steps: Vec<&mut PubsubDomainAction>) -> StoreFuture<PubsubStoreResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps

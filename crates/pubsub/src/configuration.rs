@@ -22,7 +22,7 @@ pub enum PubsubServiceKind {
     Shared,
 }
 
-/// Who may subscribe and read (§4.5).
+/// Who may subscribe to a node and read its items (XEP-0060 §4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessModel {
     /// Anyone may subscribe and read items.
@@ -37,7 +37,7 @@ pub enum AccessModel {
     Whitelist,
 }
 
-/// When the last published item is sent again.
+/// When a node sends its last published item to a subscriber (`pubsub#send_last_published_item`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendLastItemPolicy {
     /// The last published item is never resent.
@@ -188,7 +188,7 @@ impl PubsubNodeConfig {
             .unwrap_or_default()
     }
 
-    /// When the last item is sent again.
+    /// When the node sends its last published item to a subscriber.
     pub fn send_last(&self) -> SendLastItemPolicy {
         match self.get("send_last_published_item") {
             "on_sub" => SendLastItemPolicy::OnSubscription,
@@ -232,7 +232,8 @@ impl PubsubNodeConfig {
         self.get(name).parse().ok()
     }
 
-    /// The form fields selected by `shown`: all for the owner (§8.2.2), or the public metadata (§5.4).
+    /// Builds form fields for the settings that `shown` accepts. Callers select all settings for
+    /// the owner's form (§8.2.2), or only the public ones for node metadata (§5.4).
     pub(crate) fn fields(&self, mut shown: impl FnMut(&str) -> bool) -> Vec<FormField> {
         let settings = SETTINGS.iter().filter(|setting| shown(setting.name));
         let fields = settings.map(|setting| {

@@ -86,7 +86,7 @@ pub(crate) fn message(from: &BareJid, id: &str, headline: bool, content: Element
     message.with_id(Arc::from(id)).with_payload(content)
 }
 
-/// The notification of the last published item, with a `<delay/>` (§6.1.7).
+/// The notification of the last published item, with a `<delay/>` (XEP-0060 §6.1.7).
 pub(crate) fn last(
     from: &BareJid,
     id: &str,

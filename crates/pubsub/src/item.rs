@@ -17,7 +17,8 @@ pub struct PubsubItem {
 }
 
 impl PubsubItem {
-    /// The `<item/>` element, in the namespace of an answer or of an event.
+    /// Builds the `<item/>` element in `namespace`, which differs between IQ results and event
+    /// notifications.
     pub(crate) fn to_element(&self, namespace: &'static str, with_publisher: bool) -> Element {
         let item = Element::new("item", namespace).with_attribute("id", self.id.to_string());
         let item = match &self.payload {

@@ -21,7 +21,7 @@ pub struct PubsubNode {
     pub(crate) affiliations: Vec<(BareJid, PubsubAffiliation)>,
     /// The explicit subscriptions.
     pub(crate) subscriptions: Vec<PubsubSubscription>,
-    /// The last published item, if the node resends it.
+    /// The last published item, cached if the node is configured to send it to subscribers again.
     pub last: Option<PubsubItem>,
     /// The account that created the node; for PEP, the owning account.
     pub(crate) creator: BareJid,

@@ -11,7 +11,8 @@ use crate::configuration::AccessModel;
 use crate::node::PubsubNode;
 use crate::store;
 
-/// All pubsub nodes of an account or of a pubsub domain, by name. Cloning is cheap only for an account's few nodes.
+/// All pubsub nodes of an account or of a pubsub domain, by name. Cloning copies the map, which is
+/// cheap for an account but not for a domain with many nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PubsubNodeMap {
     by_name: BTreeMap<Arc<str>, Arc<PubsubNode>>,

@@ -33,7 +33,8 @@ pub enum ParsedPubsubRequest {
     Publish {
         /// The node's name.
         node: Box<str>,
-        /// The id of the item, if it has one, and its payloads; without an item only the event is published.
+        /// The item's optional id and its payloads. `None` if the request has no item, so that only
+        /// a notification is sent.
         item: Option<(Option<Box<str>>, Vec<Element>)>,
         /// The publish options: preconditions on the node's configuration (§7.1.5).
         options: Option<DataForm>,

@@ -126,7 +126,7 @@ impl Socks5Relay {
             if let Some((socket, peer)) = handle_accept(outcome, "relay").await {
                 // SOCKS5 is unauthenticated, so limit the connection rate, or one address could use up `max_streams`.
                 if !limiter.admit(peer.ip(), Instant::now()) {
-                    tracing::debug!(%peer, "relay connection refused: too many connections from this address");
+                    tracing::debug!(%peer, "SOCKS5 connection refused: too many connections from this address");
                     continue;
                 }
                 let serving = self.clone().serve(socket, peer);
@@ -147,7 +147,7 @@ impl Socks5Relay {
                 // of an activated stream are no longer in this map.
                 self.shared.waiting.lock().remove(&stream);
             }
-            Err(error) => tracing::debug!(%peer, %error, "relay connection refused"),
+            Err(error) => tracing::debug!(%peer, %error, "SOCKS5 handshake failed or was refused"),
         }
     }
 
@@ -212,7 +212,7 @@ impl Socks5Relay {
                 () = wait_until_idle(&carried) => None,
             };
             relay.shared.streams.add(-1);
-            tracing::debug!(?ended, "a file was relayed");
+            tracing::debug!(?ended, "SOCKS5 file transfer ended");
         };
         let carrying = self.shared.tasks.spawn("stream", carrying);
         carrying.map_err(|_| StreamActivationError)

@@ -160,7 +160,7 @@ impl DomainService for Socks5ProxyXmppService {
         if let Some(passed) = inlet.submit_with_backpressure(routed.into_iter().collect())
             && scope.spawn("answer of the relay", passed).is_err()
         {
-            tracing::debug!("relay response not sent: the node is stopping");
+            tracing::debug!("file transfer proxy IQ response not sent: the node is stopping");
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ const NO_METHOD: u8 = 0xff;
 const CONNECT: u8 = 1;
 const DOMAIN: u8 = 3;
 
-/// Reply codes (§6).
+/// SOCKS5 reply codes (RFC 1928 §6).
 const SUCCEEDED: u8 = 0;
 const NOT_ALLOWED: u8 = 2;
 

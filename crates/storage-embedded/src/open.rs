@@ -17,13 +17,15 @@ use crate::store::wal_path;
 /// Largest database file that is checked page by page on open; the check takes about a second at this size. In a larger
 /// file, damage is noticed only when the damaged page is read.
 const MAX_CHECKED_BYTES: u64 = 256 << 20;
-/// SQLite busy timeout. Short lock waits occur when the write-ahead log restarts.
+/// How long SQLite waits for a lock (busy timeout). Short waits are normal when SQLite resets its
+/// write-ahead log.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The writer's page cache, in KiB.
 const WRITER_CACHE_KIB: i64 = 16 << 10;
-/// Page cache per reader, in KiB: enough for interior pages. The OS caches the file for all readers.
+/// SQLite page cache per reader, in KiB. It only needs to hold the interior B-tree pages, because
+/// the OS caches the file for all readers.
 const READER_CACHE_KIB: i64 = 64;
-/// The write-ahead log is truncated to this size when it restarts.
+/// SQLite truncates its write-ahead log to this many bytes when it resets that log.
 const WAL_SIZE_LIMIT: i64 = 32 << 20;
 /// Prepared statements that a connection keeps.
 const STATEMENT_CACHE_SIZE: usize = 64;

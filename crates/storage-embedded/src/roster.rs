@@ -19,7 +19,8 @@ fn column(version: u64) -> i64 {
     version.cast_signed()
 }
 
-/// A roster's [`version`](Roster::version) and [`floor`](Roster::floor), as SQLite stores them.
+/// The SQLite form of a roster's [`version`](Roster::version), and of the oldest version that
+/// supports incremental updates ([`floor`](Roster::floor)).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RosterVersionColumns {
     pub(crate) version: i64,

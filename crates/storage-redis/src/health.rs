@@ -90,7 +90,7 @@ impl RedisHealth {
             if let Some(fault) = &fault {
                 tracing::error!(fault, "Redis is unusable, so this node is marked not ready");
             } else {
-                tracing::info!("the store in Redis is ready");
+                tracing::info!("the Redis store is ready");
             }
             *known = fault;
         }
@@ -193,8 +193,8 @@ async fn query_health(
     }
     let mut findings = preflight::check_info(&info, config);
     match (wait, failure::first_error(answers.next().as_slice())) {
-        // Report a rejected `WAIT` or `WAITAOF` only if there is no other fault. A Redis that lacks the command is
-        // already reported as too old, and a second fault would add nothing.
+        // Report that Redis rejects `WAIT` or `WAITAOF` only if no other fault was found. A version
+        // that lacks the command is already reported as too old.
         (Some(wait), Some(RedisFailure::Permanent(why))) if findings.faults.is_empty() => {
             findings.add_refused_command(wait, &why);
         }

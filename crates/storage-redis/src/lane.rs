@@ -70,7 +70,8 @@ pub(crate) struct WriteConnection {
 pub(crate) struct DummyWriteKeyForWait {
     /// The Redis key for the dummy write that ends each batch; `None` while the server owns no hash slot.
     key: Option<String>,
-    /// How many keys for the dummy write Redis has rejected because their hash slots moved. Selects the next key.
+    /// How often Redis has rejected the key of the dummy write because its hash slot had moved.
+    /// Used as the index of the next candidate key.
     refused: usize,
 }
 

@@ -25,8 +25,8 @@ use crate::slot::SLOTS;
 /// Minimum interval between refreshes of the slot map.
 const SLOT_MAP_TTL: Duration = Duration::from_millis(200);
 
-/// Each write batch ends with a dummy write, whose key must be in a hash slot of the batch's server. Up to this many
-/// hash tags are tried to find such a key, which is enough even if the server owns a single slot.
+/// Maximum number of hash tags tried to find a key that a given Redis server owns, for the dummy
+/// write that ends each batch. This is enough even if the server owns a single hash slot.
 const MAX_MARK_TAGS: usize = 200_000;
 
 /// Routes each hash slot to its Redis server: holds the known servers and the slot map.

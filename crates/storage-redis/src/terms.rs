@@ -150,7 +150,8 @@ pub(crate) async fn reconcile(
         return Ok(());
     }
     change(wire, account, &stale, "ZREM").await?;
-    // A concurrent update may have stored the just removed search terms again, so add the valid entries back.
+    // A concurrent update may have made some of the removed entries valid again. Check the records
+    // once more, and add those entries back.
     let true_ones = expected_entries(wire, account, &kinds).await?;
     add_entries(wire, account, &(&true_ones & &stale)).await
 }
@@ -163,15 +164,16 @@ pub(crate) async fn reconcile_entries(
     entries: &BTreeSet<SearchIndexEntry>,
 ) -> Result<(), StoreError> {
     let current = current_among(wire, account, entries).await?;
-    // Add the valid search index entries again. They were first added before their records were written, and in that
-    // interval a concurrent update may have removed them as stale.
+    // Add the valid index entries once more. An entry is first added before its record is written,
+    // so a concurrent update may have removed it as stale in between.
     add_entries(wire, account, &current).await?;
     let stale = entries - &current;
     if stale.is_empty() {
         return Ok(());
     }
     change(wire, account, &stale, "ZREM").await?;
-    // A concurrent update may have stored the just removed search terms again, so add those entries back.
+    // A concurrent update may have made some of the removed entries valid again. Check the records
+    // once more, and add those entries back.
     add_entries(wire, account, &current_among(wire, account, &stale).await?).await
 }
 

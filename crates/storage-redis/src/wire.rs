@@ -240,7 +240,7 @@ impl RedisDispatcher {
             let mut asking = Pipeline::new();
             for (nth, command) in pipe.cmd_iter().enumerate() {
                 let is_there = matches!(values.get(nth), Some(Value::ServerError(_)));
-                // One `ASKING` covers a whole transaction.
+                // Send `ASKING` once before a transaction, or else before each redirected command.
                 if (is_transaction && nth == 0) || (!is_transaction && is_there) {
                     asking.cmd("ASKING");
                 }

@@ -8,9 +8,10 @@ use std::fmt;
 /// Times are seconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredClient {
-    /// The account's password salt at the time when the client last used the password or got a login token.
+    /// The account's password salt when this client last used the password or got a login token.
     ///
-    /// A new password has a new salt. So if the salts differ, the client's password login and tokens are outdated.
+    /// Changing the password changes the salt. If this salt is not the account's current one, the
+    /// client's tokens and `knows_password` are outdated.
     pub salt: Vec<u8>,
     /// Time of the client's first login.
     pub first_seen: u64,

@@ -59,8 +59,9 @@ struct FencedStoreWriterState {
     entity: BareJid,
     kind: StoredEntityKind,
     fence: WriteFencingToken,
-    /// Assigns a message id and the epoch (fencing token) to each appended message. An unclustered server has no epoch
-    /// of its own: if a cluster wrote the message log earlier, the server adopts the epoch stored there.
+    /// Assigns an id and the epoch (fencing token) to each appended message. A standalone server
+    /// has no epoch, so it uses the one stored in the message log, which a cluster may have written
+    /// earlier.
     writer: Mutex<MessageIdAssigner>,
 }
 
@@ -240,8 +241,9 @@ impl FencedStoreWriter {
             }
             match fenced {
                 None => return Ok(appended),
-                // The stored epoch (fencing token) is not above ours, so no other actor has taken over. Instead the
-                // store lost our epoch in a failover. Opening the message log again stores the epoch anew.
+                // The log's epoch (fencing token) is not higher than this writer's, so no other
+                // actor has taken over: the store lost the epoch in a failover. Reopening the log
+                // restores it.
                 Some(epoch) if epoch <= own => {
                     return Err(unavailable("the message log has lost its fencing token"));
                 }

@@ -135,7 +135,7 @@ pub fn outcome_to_stanza_result(written: RecordUpdateOutcome) -> Result<(), Stan
         // The requester is an anonymous user without a stored account, or the account was just removed.
         RecordUpdateOutcome::NoSuchAccount => Err(Condition::ServiceUnavailable.into()),
         RecordUpdateOutcome::QuotaExceeded => {
-            Err(StanzaError::new(Condition::ResourceConstraint).with_text("the account is full"))
+            Err(StanzaError::new(Condition::ResourceConstraint).with_text("account is over quota"))
         }
     }
 }

@@ -31,9 +31,9 @@ pub struct RosterItem {
     pub groups: Vec<String>,
     /// The state of the subscription.
     pub subscription: Subscription,
-    /// The user's subscription request is pending: `ask='subscribe'` (pending out).
+    /// Whether the user's subscription request to the contact is pending (`ask='subscribe'`).
     pub pending_out: bool,
-    /// The user has pre-approved a subscription request (RFC 6121 §3.4).
+    /// Whether the user has pre-approved a subscription request from the contact (RFC 6121 §3.4).
     pub approved: bool,
     /// The contact's pending subscription request, as a whole `<presence/>` (pending in).
     pub pending_in: Option<Vec<u8>>,

@@ -41,7 +41,8 @@ pub(crate) enum BackupRecord {
     },
     /// The next bytes of the current uploaded file.
     Chunk(Bytes),
-    /// An account's data, and the id of the last message that was ever appended to its message log.
+    /// An account's data, and the id of the last message ever appended to its message log. It comes
+    /// after the account's messages and files.
     Account(Box<AccountBackup>, Option<StoredMessageId>),
     /// Tells a restore to discard the preceding messages and files of this account. The account was deleted, or its
     /// password changed, while the backup was reading it.

@@ -1,9 +1,11 @@
-//! The I/O-free part of the actor that owns a room (the room's *home*). It timestamps the room's stanzas, and records
-//! how far their delivery has progressed.
+//! The I/O-free part of the actor that owns a room (the room's *home*). It timestamps the room's
+//! stanzas, and records how far their delivery has progressed.
 //!
-//! Each input yields a step: store writes, and the stanzas to send once those writes are durable.
+//! Each input to the room yields a *step* (`RoomWritesAndActions`): store writes, and the stanzas
+//! to send once those writes are durable.
 //!
-//! *Room time* is the timestamp that the room gives each stanza: unix milliseconds, made strictly increasing.
+//! *Room time* is the timestamp that the room gives each stanza: unix milliseconds, made strictly
+//! increasing.
 
 use rookery_delivery::InFlightCounter;
 use rookery_homes::ScheduledStep as _;
@@ -30,14 +32,15 @@ pub(crate) struct LoadedRoom {
     pub(crate) room: Room,
     /// The room is not in the store yet.
     is_new: bool,
-    /// Timestamp of the last stanza that the room handled. No two stanzas get the same timestamp, so a client was in
-    /// the room for a message exactly if its join has the earlier timestamp.
+    /// Timestamp of the last stanza that the room handled. Timestamps are unique, so comparing a
+    /// join's with a message's shows whether the client had joined before the message.
     room_time: u64,
-    /// Archive id of the newest message that, like all earlier ones, has been sent to all occupants.
+    /// Archive id up to which all of the room's messages have been sent to the occupants.
     newest_sent: Option<StoredMessageId>,
-    /// Archive id of the newest message in the last write to the store.
+    /// Archive id of the newest message that the room's most recent store write contained.
     newest_written: Option<StoredMessageId>,
-    /// Id of this node process. It is stored with the room, so that other nodes can see who sends the room's stanzas.
+    /// Id of this server process. It is stored with the room, so that other cluster nodes can see
+    /// which node hosts the room.
     holder: u64,
     progress: RoomDeliveryProgress,
     /// Number of messages archived since the room last stored its delivery progress.
@@ -48,8 +51,8 @@ pub(crate) struct LoadedRoom {
 #[derive(Debug, Default)]
 pub(crate) struct RoomWritesAndActions {
     write: RoomStoreWrite,
-    /// Timestamp of the stanza that caused these actions. Once they are performed, the room has sent all its output up
-    /// to that time.
+    /// Timestamp of the incoming stanza that caused these actions. The room uses it to track how
+    /// far delivery has progressed.
     time: Option<u64>,
     /// Whether these writes include a groupchat message to which the store has yet to assign an archive id.
     awaits_row: bool,
@@ -72,8 +75,8 @@ pub(crate) struct RoomReadFromStore {
     pub(crate) newest: Option<StoredMessageId>,
 }
 
-/// One write to the store: first the retractions, then the messages, then the records. If any part fails, the room is
-/// reloaded.
+/// A room's changes that are written to the store together, in this order: retractions, messages,
+/// records. If any part fails, the room is reloaded.
 #[derive(Debug, Default)]
 pub(crate) struct RoomStoreWrite {
     /// Whether this write must first create the room in the store.
@@ -184,8 +187,9 @@ impl LoadedRoom {
             newest_sent: newest,
             ..Self::new(room, false, holder)
         };
-        // Record in the store that this node hosts the room before handling any stanza. If the room moves again, its
-        // next node then waits for this one to finish, instead of resending stanzas that this one is still sending.
+        // Before handling any stanza, record in the store that this node hosts the room. If the
+        // room moves again, the new node then waits for this node to unload it, instead of
+        // resending stanzas that are still on their way.
         let mut claim = RoomWritesAndActions::default();
         if home.room.occupants() > 0 && !home.holds_checkpoint() {
             home.write_checkpoint(holder, &mut claim);
@@ -208,7 +212,8 @@ impl LoadedRoom {
         self.holds_checkpoint() && self.room.checkpoint.settled_until != self.progress.sent_until()
     }
 
-    /// Whether the room has occupants, and its delivery progress record names this node process as hosting the room.
+    /// Whether the room has occupants and its checkpoint (delivery progress record) names this node
+    /// as the room's host.
     pub(crate) fn holds_checkpoint(&self) -> bool {
         self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
     }
@@ -308,8 +313,8 @@ impl LoadedRoom {
             effects: decided.effects,
             ..RoomWritesAndActions::default()
         };
-        // Record in the store that this node hosts the room before sending anything. If the room moves, its next node
-        // then waits for this one to finish.
+        // Before sending anything, record in the store that this node hosts the room. If the room
+        // moves, the new node then waits for this node to unload it.
         if (step.has_writes() || step.sends())
             && self.room.occupants() > 0
             && !self.holds_checkpoint()
@@ -347,7 +352,8 @@ impl LoadedRoom {
         steps: Vec<&mut RoomWritesAndActions>,
         rows: &[StoredMessageId],
     ) {
-        // A write starts only after the previous write's messages were sent to the occupants, so count those as sent.
+        // A store write starts only after the messages of the previous write have been broadcast,
+        // so those messages now count as sent.
         self.newest_sent = self.newest_sent.max(self.newest_written);
         self.newest_written = rows.iter().max().copied();
         for (step, row) in steps.into_iter().filter(|step| step.awaits_row).zip(rows) {
@@ -403,8 +409,9 @@ impl LoadedRoom {
                 mut is_history,
             } => {
                 if let Some(row) = row.filter(|row| Some(*row) <= self.newest_sent) {
-                    // This is a duplicate: the sender resent the message after a node crash, and the reloaded room has
-                    // already resent it to the occupants. Only the sender's clients that rejoined since still need it.
+                    // The sender resent this message after a node crash, and the occupants already
+                    // got it when the room was reloaded. Send it only to those of the sender's
+                    // clients that have joined since the original message.
                     (to, is_history) = (self.room.rejoined_senders(&stanza, row.time()), false);
                     if to.is_empty() {
                         return;

@@ -50,7 +50,8 @@ impl Room {
         }
         match DataForm::child_of(query).map_err(StanzaError::from)? {
             Some(form) if form.form_type == FormType::Cancel => {
-                // Cancelling destroys a room that is still locked (§10.1.3), and otherwise changes nothing (§10.2).
+                // The owner cancelled the configuration form. That destroys a new, still locked
+                // room (§10.1.3), and otherwise changes nothing (§10.2).
                 if self.is_locked {
                     self.destroy(None, step);
                 }
@@ -100,7 +101,8 @@ impl Room {
         Ok(())
     }
 
-    /// The affiliation changes implied by the form's admin and owner lists, which are complete (§10.5, §10.8).
+    /// Works out the affiliation changes from the admin and owner lists in a configuration form.
+    /// Each submitted list replaces the current one (§10.5, §10.8).
     fn affiliation_changes(
         &self,
         people: &AdminAndOwnerLists,
@@ -235,7 +237,8 @@ impl Room {
             .with_attribute("affiliation", Affiliation::None.as_str())
             .with_attribute("role", Role::None.as_str());
         let x = presence::user(item).with_child(told);
-        // Status code 110 (self-presence) tells a client, and its session, that it has left. Prosody sends it too.
+        // Status code 110 (self-presence) tells the client and its server-side session that the
+        // client has left the room. Prosody sends it too.
         let x = x.with_child(status_element(status::SELF));
         for (occupant, client) in self.occupants.clients() {
             let gone = presence::unavailable().with_from(occupant.address.clone());

@@ -8,8 +8,8 @@ use crate::affiliation::Affiliation;
 // === impl Room ===
 
 impl Room {
-    /// Whether the user may see everything that an occupant sees. In a password-protected room an absent member may
-    /// not (XEP-0045 §7.2.5), but an absent admin or owner may.
+    /// Whether the user may see everything that an occupant sees. Members may even without joining,
+    /// but in a password-protected room only admins and owners may (XEP-0045 §7.2.5).
     pub(super) fn has_occupant_access(&self, user: &Jid) -> bool {
         let required = match self.settings.access.password {
             Some(_) => Affiliation::Admin,

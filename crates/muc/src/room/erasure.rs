@@ -53,8 +53,9 @@ impl Room {
             .and_then(|jid| self.account_of(jid));
         let account = match account {
             Some(account) => account,
-            // The room does not know the author whose messages are to be erased. A requester outside the room gets
-            // `forbidden`, the same as for a known author, so that the error does not reveal who is in the room.
+            // The user whose messages are to be erased is unknown. Answer an outsider with
+            // `forbidden`, as for a known user, so that the error does not reveal who is in the
+            // room.
             None if !self.has_occupant_access(from) => return refuse(Condition::Forbidden),
             None => return bad_payload(),
         };

@@ -114,9 +114,11 @@ impl Room {
         step
     }
 
-    /// The clients of a message's sender that joined after the room received the message.
+    /// Returns those clients of the message's sender that joined after the room received the
+    /// message.
     ///
-    /// The resending after a crash skips these clients, so they have not seen their own message yet.
+    /// When the room resends messages after a crash, it skips these clients, so they have not yet
+    /// seen their own message.
     pub(crate) fn rejoined_senders(&self, message: &Stanza, received: u64) -> Vec<Jid> {
         let nick = message.from.as_ref().and_then(Jid::resource);
         let clients = self.occupants.clients();

@@ -130,7 +130,8 @@ impl Room {
         } else {
             client.jid.clone()
         };
-        // Prefix the id with a keyed hash of the requester's JID, so the response can be routed back anonymously.
+        // Prefix the IQ id with a keyed hash of the requester's JID. The room can then route the
+        // response back without revealing that JID.
         let id = stanza.id.as_deref().unwrap_or_default();
         let passed = stanza
             .clone()

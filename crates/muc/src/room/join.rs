@@ -15,11 +15,12 @@ use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
-/// Maximum number of recent joins that a room announces again when it is reloaded. A crash may have kept the occupants
-/// from receiving the presence of those joins.
+/// When a room is reloaded, it broadcasts the presence of recent joins again, in case a crash lost
+/// it. This is the maximum number of such joins.
 const MAX_REPEATED_JOINS: usize = 100;
 
-/// How long after a join its sender's node may still resend it, in milliseconds.
+/// How long after a join the user's cluster node may still resend the join presence, in
+/// milliseconds.
 pub(super) const RESENT_JOIN_WINDOW_MS: u64 = 60_000;
 
 /// How many admins may join beyond the occupant limit (§7.2.9).
@@ -54,7 +55,8 @@ impl Room {
             }
             // §7.2.2: an occupant that joins again has forgotten the room's state, so send it the full join sequence.
             if let Some(x) = x {
-                // The sender of a resent join has got the messages since then live, so they are not its history.
+                // If this join is a duplicate that was resent after a crash, end the history at the
+                // original join: the client has already received the later messages live.
                 let history = HistoryLimits {
                     until: self.take_replayed_join(incoming),
                     ..HistoryLimits::of(&x, now)
@@ -122,8 +124,8 @@ impl Room {
         };
         write_occupant(&occupant, &client, step);
         if self.occupants.is_empty() {
-            // The room was empty, so no earlier stanza is waiting for delivery. Reset the delivery progress to now;
-            // the room's actor writes it to the store.
+            // This is the first occupant, so no earlier stanza awaits delivery. Mark everything
+            // before now as delivered; the room's actor stores this checkpoint.
             self.checkpoint = RoomDeliveryProgressRecord {
                 settled_until: now.saturating_sub(1),
                 ..RoomDeliveryProgressRecord::default()
@@ -220,7 +222,8 @@ impl Room {
         step
     }
 
-    /// The time of a client's original join, if `join` is that join, resent by the client's node after a crash.
+    /// If `join` is a duplicate that the client's node resent after a crash, returns the time of
+    /// the original join and forgets that join.
     fn take_replayed_join(&mut self, join: IncomingRoomStanza<'_>) -> Option<u64> {
         let replayed = &mut self.replayed_joins;
         replayed.retain(|it| join.now < it.joined_at + RESENT_JOIN_WINDOW_MS);

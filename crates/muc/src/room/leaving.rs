@@ -91,7 +91,8 @@ impl Room {
             self.announce_leaving(&occupant, &goodbye, note, &mut split);
             step.effects.append(&mut rest.effects);
         } else {
-            // The occupant's other clients stay under the same nickname.
+            // Only this client leaves: the user's other clients stay in the room under the same
+            // nickname.
             let source = OccupantPresenceDetails::leaving(&left, &last);
             let own = self.presence(source, note, PresenceRecipient::Own);
             step.send(own.with_to(from.clone()));

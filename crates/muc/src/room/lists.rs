@@ -14,13 +14,13 @@ use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
-/// Maximum number of items in one request.
+/// Maximum number of `<item/>` elements in one `muc#admin` request.
 const MAX_ITEMS: usize = 500;
 
-/// The actor and reason of a role or affiliation change.
+/// Who made a role or affiliation change (`<actor/>`), and why (`<reason/>`).
 #[derive(Clone, Debug)]
 pub(super) struct ActorAndReason {
-    /// The actor's nickname.
+    /// The nickname of the occupant who made the change.
     actor: Option<String>,
     pub(super) reason: Option<String>,
     /// Whether someone other than the affected user made the change. If so, that user is notified even when absent.
@@ -341,7 +341,7 @@ impl RoleOrAffiliationChange {
 // === impl ActorAndReason ===
 
 impl ActorAndReason {
-    /// A change without a named actor.
+    /// Creates the details for a role or affiliation change that has no `<actor/>` or `<reason/>`.
     pub(super) fn without_actor(is_by_others: bool) -> Self {
         Self {
             actor: None,
@@ -360,7 +360,7 @@ impl ActorAndReason {
         }
     }
 
-    /// The actor and reason, for the resulting presence.
+    /// Returns the `<actor/>` and `<reason/>` to put in the presence that announces the change.
     pub(super) fn presence_details(&self) -> MucPresenceAnnotations {
         MucPresenceAnnotations {
             actor: self.actor.clone(),

@@ -95,7 +95,7 @@ pub struct Room {
     /// The clients whose joins were in flight when the room's previous node crashed, and may therefore arrive again.
     replayed_joins: Vec<occupants::OccupantClient>,
     replaced_sessions: Vec<sessions::ReplacedSession>,
-    /// Only the owner may join until the room is configured (§10.1).
+    /// Whether the room is not configured yet, so that only its owner may join (XEP-0045 §10.1).
     is_locked: bool,
     /// The vCard and the hash of its avatar (XEP-0486).
     vcard: Option<vcard::RoomVCard>,
@@ -108,12 +108,13 @@ pub struct Room {
     /// Deleted accounts whose affiliations and hats are still to be removed.
     deleted_accounts: Vec<BareJid>,
     rate_limiter: message::MessageRateLimiter,
-    /// How far delivery of the room's stanzas has progressed, and which node sends them. This is the stored record, or
-    /// the one that is about to be stored.
+    /// The room's delivery progress record: up to when its stanzas were delivered, and which node
+    /// hosts the room. It may not have been written to the store yet.
     pub(crate) checkpoint: record::RoomDeliveryProgressRecord,
 }
 
-/// A stanza that a room is handling, with its addresses and the circumstances of its arrival.
+/// A stanza that a room is handling, with its addresses, the sender's session id and the current
+/// time.
 #[derive(Clone, Copy)]
 struct IncomingRoomStanza<'a> {
     stanza: &'a Stanza,
@@ -290,7 +291,7 @@ impl Room {
                 self.account_removed(from, stanza, step);
                 Ok(())
             }
-            // §17.2: a room ignores other presence types.
+            // XEP-0045 §17.2: a room ignores other presence types.
             _ => Ok(()),
         }
     }
@@ -321,7 +322,7 @@ impl Room {
     /// The occupant to which a client belongs.
     ///
     /// # Errors
-    /// `not-acceptable` if the client is not in the room (§7.4, §7.5).
+    /// `not-acceptable` if the client is not in the room (XEP-0045 §7.4, §7.5).
     fn occupant(&self, client: &Jid) -> Result<&Occupant, Box<StanzaError>> {
         let none = || Box::new(Condition::NotAcceptable.into());
         self.occupants.of(client).ok_or_else(none)

@@ -85,7 +85,8 @@ impl Room {
         step
     }
 
-    /// Removes a retracted message from the discussion history. With `sender`, only if it has that occupant id.
+    /// Removes a retracted message from the discussion history. If `sender` is set, the message is
+    /// removed only if its author has that occupant id.
     pub(super) fn remove_from_history(&mut self, row: StoredMessageId, sender: Option<&str>) {
         let id = row.to_string();
         self.history.remove_matching(|message| {

@@ -14,7 +14,7 @@ pub(crate) struct Occupants {
     nicks: HashMap<Jid, Box<str>>,
 }
 
-/// A user in a room. Several clients of one account can share a nickname (§7.2.8).
+/// A user in a room. Several clients of one account can share a nickname (XEP-0045 §7.2.8).
 #[derive(Clone, Debug)]
 pub(crate) struct Occupant {
     /// The occupant JID: `room@service/nick`.
@@ -38,8 +38,9 @@ pub(crate) struct OccupantClient {
     pub(crate) joined_at: u64,
     /// The id of the client's session; 0 if unknown.
     pub(crate) session: u64,
-    /// Whether the client was sent a private message through the room. If so, an error from the client does not prove
-    /// that it is offline: it may only block private messages. This flag is not stored.
+    /// Whether the room has forwarded a private message to this client. If so, an error from the
+    /// client may only mean that it blocks private messages, not that it is offline. This flag is
+    /// kept in memory only.
     pub(crate) has_private_messages: bool,
 }
 

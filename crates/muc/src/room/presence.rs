@@ -54,7 +54,7 @@ pub(crate) struct OccupantPresenceDetails<'a> {
 /// The recipient of an occupant's presence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PresenceRecipient {
-    /// The occupant itself.
+    /// The occupant whom the presence describes (self-presence).
     Own,
     /// Another occupant.
     Other { sees_jids: bool },

@@ -87,13 +87,14 @@ pub(crate) struct OccupantRecord {
 /// fails, other nodes find the room by this record and load it.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RoomDeliveryProgressRecord {
-    /// Nominally the number of occupants. It is always written as 1, which only marks the room as occupied.
+    /// Always 1, despite the name: the field only marks the room as occupied.
     #[prost(uint32, tag = "1")]
     pub(crate) occupants: u32,
     /// Timestamp up to which all of the room's stanzas were delivered. 0 if written by a version without this field.
     #[prost(uint64, tag = "2")]
     pub(crate) settled_until: u64,
-    /// Id of the node process that may still be sending the room's stanzas; 0 if the room was last unloaded cleanly.
+    /// Id of the server process that hosts the room, or did until it crashed; 0 if the room was
+    /// unloaded cleanly.
     #[prost(uint64, tag = "3")]
     pub(crate) holder: u64,
 }

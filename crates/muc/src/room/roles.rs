@@ -50,11 +50,12 @@ impl Room {
         );
         let is_admin = own >= Affiliation::Admin;
         match role {
-            // §8.2: no kicking of a higher affiliation; §5.1.3: only an admin may kick a moderator.
+            // Nobody may kick a user with a higher affiliation (§8.2), and only an admin may kick a
+            // moderator (§5.1.3).
             Role::None if other > own || (occupant.role == Role::Moderator && !is_admin) => {
                 refuse(Condition::NotAllowed)
             }
-            // §9.6
+            // §9.6: only admins and owners may grant the moderator role.
             Role::Moderator if !is_admin => refuse(Condition::Forbidden),
             Role::None | Role::Moderator => Ok(()),
             // §8.4, §9.7: admins and owners cannot be demoted.

@@ -1,7 +1,8 @@
-//! Tells apart the sessions that join a room with the same full JID.
+//! Distinguishes sessions that join a room with the same full JID.
 //!
-//! Session ids have no order, and after a crash different nodes resend the presence of an ended session and of its
-//! successor. So the join and the departure of the ended session may both arrive after the successor's join.
+//! After a crash, the join and leave presence of an old session can be resent, and arrive after the
+//! join of the session that replaced it. Session ids are unordered, so they do not show which
+//! session is newer.
 
 use rookery_delivery::BindStatus;
 use rookery_stanza::Jid;
@@ -11,13 +12,14 @@ use super::occupants::OccupantClient;
 use super::step::{RoomEffect, RoomStateTransition};
 use super::{IncomingRoomStanza, Room};
 
-/// A session that another session with the same JID has replaced in the room, and that has not left.
+/// A session that was replaced in the room by another session with the same full JID, and has not
+/// sent unavailable presence yet.
 #[derive(Debug)]
 pub(super) struct ReplacedSession {
     jid: Jid,
     session: u64,
     successor: u64,
-    /// When it was replaced, in unix milliseconds.
+    /// When the session was replaced, in unix milliseconds.
     since: u64,
 }
 
@@ -31,7 +33,8 @@ impl Room {
         }
     }
 
-    /// Remembers the session that this available presence is about to replace, if any.
+    /// If this presence comes from a different session than the one that joined with the same full
+    /// JID, remembers the session that it replaces.
     pub(super) fn remember_replaced_session(&mut self, presence: IncomingRoomStanza<'_>) {
         let IncomingRoomStanza { from, now, .. } = presence;
         let Some(session) = self.other_session(from, presence.session) else {
@@ -47,7 +50,8 @@ impl Room {
         });
     }
 
-    /// Handles the unavailable presence of one session. Returns whether another session keeps the JID in the room.
+    /// Handles a session's unavailable presence. Returns true if the full JID stays in the room,
+    /// because another session has also joined with it.
     pub(super) fn remove_session(
         &mut self,
         presence: IncomingRoomStanza<'_>,
@@ -69,7 +73,8 @@ impl Room {
         replaced.is_some_and(|it| self.restore_session(from, it.session, step))
     }
 
-    /// Puts a replaced session back, and asks whether it still exists. Returns false if the JID is not in the room.
+    /// Makes a previously replaced session the client's session in the room again, and schedules a
+    /// check that it is still alive. Returns false if the JID is not in the room.
     fn restore_session(&mut self, jid: &Jid, session: u64, step: &mut RoomStateTransition) -> bool {
         let Some((occupant, client)) = self.occupants.of(jid).zip(self.client(jid)) else {
             return false;
@@ -84,7 +89,8 @@ impl Room {
         true
     }
 
-    /// The session with which a client is in the room, if that differs from `session` and both are known.
+    /// The id of the session with which `client` joined the room, if it differs from `session`.
+    /// `None` also if either id is unknown (0).
     fn other_session(&self, client: &Jid, session: u64) -> Option<u64> {
         let current = self.client(client)?.session;
         (session > 0 && current > 0 && current != session).then_some(current)

@@ -17,7 +17,7 @@ pub struct RoomStateTransition {
     pub retraction: Option<MessageRetraction>,
     /// The actions to perform, in order, once the writes are durable.
     pub effects: Vec<RoomEffect>,
-    /// The room is destroyed, and all its data deleted.
+    /// Whether the room is to be destroyed and all its data deleted.
     pub destroys: bool,
 }
 

@@ -28,10 +28,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug, thiserror::Error)]
 pub enum RoomAdminError {
     /// There is no such room.
-    #[error("there is no room {0}")]
+    #[error("room {0} does not exist")]
     NoRoom(BareJid),
     /// The room already exists.
-    #[error("there is a room {0} already")]
+    #[error("room {0} already exists")]
     Exists(BareJid),
     /// The domain does not serve rooms.
     #[error("{0} is not a MUC domain; see muc.domains for the domains that serve rooms")]

@@ -25,8 +25,8 @@ use crate::metrics::RoomGaugeContribution;
 use crate::ns;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
 
-/// How long after a broadcast the room stores its delivery progress. So after a crash, the room resends roughly the
-/// messages of this last interval.
+/// Delay between a broadcast and storing the room's delivery progress. After a crash, the room
+/// resends about this much of its most recent traffic.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a room that is being unloaded waits for its stanzas to be delivered. It must be shorter than
@@ -276,8 +276,9 @@ impl RoomOrPubsubStateMachine for RoomActorState {
 
     /// Bounces a stanza that the room could not handle because the store failed.
     ///
-    /// Unavailable presence and errors cannot be bounced, so they are returned for a retry. If the retry fails too,
-    /// the departed occupant is removed when the room's next stanza to it bounces.
+    /// Unavailable presence and error stanzas cannot be bounced, so this method returns them to be
+    /// retried. If the retry fails too, the user who left stays in the room until a stanza to them
+    /// bounces.
     fn refuse(
         _: &RoomContext,
         mut arrived: ServiceStanza,
@@ -296,7 +297,8 @@ impl RoomOrPubsubStateMachine for RoomActorState {
         if !is_join(&arrived.stanza) {
             return None;
         }
-        // The failed write may still have stored the join, so queue an unavailable presence to undo it.
+        // The join may have been stored even though the write reported a failure, so queue an
+        // unavailable presence to undo the join.
         let (from, to) = (arrived.stanza.from.take(), arrived.stanza.to.take());
         arrived.stanza = Stanza::presence(PresenceType::Unavailable);
         (arrived.stanza.from, arrived.stanza.to) = (from, to);

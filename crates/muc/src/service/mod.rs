@@ -64,8 +64,8 @@ struct MucSharedState {
     hosts: BTreeSet<String>,
     clock: Clock,
     metrics: MucMetrics,
-    /// Counts the undelivered stanzas that rooms send on their own initiative, for backpressure. No client caused
-    /// these stanzas, so they cannot count against a client's limit.
+    /// Flow control for stanzas that rooms send on their own initiative. No client caused these
+    /// stanzas, so they cannot count against a client's in-flight limit.
     credit: Arc<SenderCredit>,
 }
 

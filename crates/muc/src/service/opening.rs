@@ -41,8 +41,8 @@ pub(super) async fn await_former_home(
     Ok(())
 }
 
-/// Rebuilds a room from the store; `None` if it does not exist. The returned steps send the occupants what they may
-/// have missed.
+/// Rebuilds a room from the store; `None` if it does not exist. Also returns the writes and actions
+/// that resend to the occupants any stanzas they may have missed.
 pub(super) async fn reopen(
     context: &RoomContext,
     opened: &LoadedRoomOrPubsub,

@@ -38,7 +38,8 @@ pub(super) struct RoomStore {
 // === impl RoomStore ===
 
 impl RoomStore {
-    /// Id of the node process that may still be sending for a room; 0 if there is none.
+    /// Reads the id of the server process that the store names as the room's host; 0 if there is
+    /// none.
     pub(super) async fn holder(&self, room: &BareJid) -> Result<u64, StoreError> {
         let found = self
             .store
@@ -166,8 +167,9 @@ async fn append(
     let messages: Vec<MessageToStore> = messages
         .map(|(said, own)| new_message(said.ingress.unwrap_or(own), said))
         .collect();
-    // The store detects duplicates of federated messages by their content, but a user may really send the same text
-    // twice. If a message is reported as a duplicate but is no retransmission, append it again under a new id.
+    // Federated messages are deduplicated by content, but a user may really send the same text
+    // twice. If the store's earlier copy is too old for this to be a retransmission, append the
+    // message again under a new deduplication id.
     let by_content = messages.iter();
     let by_content = by_content.map(|it| it.ingress.is_of_content().then(|| it.clone()));
     let by_content: Vec<_> = by_content.zip(own_ids).collect();

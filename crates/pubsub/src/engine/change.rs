@@ -14,7 +14,7 @@ use crate::item::PubsubItem;
 use crate::node::PubsubNode;
 use crate::store::{self, INDEX, NODES};
 
-/// An authorised change to a node that is not yet stored.
+/// A change to a pubsub node that has passed the access checks but has not been stored yet.
 #[derive(Debug)]
 pub struct PubsubNodeChange {
     pub(crate) address: BareJid,
@@ -43,7 +43,8 @@ pub struct PubsubNodeChange {
 pub(crate) enum ItemsChange {
     /// The node's items do not change.
     Untouched,
-    /// Publishes an item. With `None`, only an empty notification is sent.
+    /// Publishes an item. `None` is a publish request without an item, which only notifies the
+    /// subscribers.
     Publish(Option<PubsubItem>),
     Retract {
         id: Box<str>,
@@ -59,7 +60,8 @@ pub(crate) enum ItemsChange {
     Trim,
 }
 
-/// The result of a change, valid once its writes are stored.
+/// The result of a change to a pubsub node. The caller may use it only after the change's writes
+/// are stored.
 #[derive(Debug)]
 pub struct PubsubChangeResult {
     /// The payload of the response.

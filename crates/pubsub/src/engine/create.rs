@@ -63,7 +63,7 @@ impl PubsubRequestProcessor<'_> {
     ) -> Result<(), StanzaError> {
         let refused = |field: String| {
             let error = StanzaError::new(Condition::NotAcceptable);
-            error.with_text(format!("{field} cannot have this value"))
+            error.with_text(format!("invalid value for field {field}"))
         };
         node.configuration.set(form, self.limits).map_err(refused)?;
         self.check_access(&node.configuration)

@@ -157,8 +157,8 @@ impl PubsubRequestProcessor<'_> {
         let may_read = |jid: &Jid| is_own(jid) || node.may_notify(jid, self.contacts);
         let subscribers = node.subscriptions.iter().filter(|it| !it.pending);
         let subscribers: BTreeSet<&Jid> = subscribers.map(|it| &it.jid).collect();
-        // A contact who has also subscribed explicitly is notified as a subscriber. That reaches all their clients,
-        // whereas a notification to a contact reaches only the clients that announce `+notify`.
+        // Treat a PEP contact who also has an explicit subscription as a subscriber. Subscribers
+        // are notified on all their clients, but contacts only on clients that announce `+notify`.
         contacts.retain(|jid| may_read(jid) && !subscribers.contains(jid));
         NotificationRecipients {
             subscribers: subscribers

@@ -20,7 +20,7 @@ const PAGE_BYTES: usize = 512 * 1024;
 /// Items read from the store per batch.
 const READ_BATCH_SIZE: usize = 50;
 
-/// An authorised read of a node's items.
+/// A request for a node's items that has passed the access checks.
 #[derive(Debug)]
 pub struct PubsubItemQuery {
     address: BareJid,

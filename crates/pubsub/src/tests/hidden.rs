@@ -1,5 +1,5 @@
-//! §4.5, §4.1: checks random action sequences on a node against a simple model of access. No user receives items that
-//! the access model hides, and every other subscriber is notified.
+//! Checks random action sequences on a node against a simple model of access (XEP-0060 §4.1, §4.5).
+//! No user receives items that the access model hides, and every other subscriber is notified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -29,10 +29,11 @@ use crate::queue::JobSubmitError;
 
 /// Maximum messages per exported page.
 const ROWS_PER_READ: usize = 1000;
-/// The exporter buffers the log changes that are not in the index. At this many, it drops the changes that the running
-/// server has indexed in the meantime.
+/// The exporter buffers the log changes that are not indexed yet. When the buffer reaches this many
+/// changes, it drops those that the running server has indexed in the meantime.
 const MAX_BUFFERED_CHANGES: usize = 1 << 14;
-/// Maximum attempts of a backup read. It can fail merely because the running server writes at the same time.
+/// Maximum attempts of one read for a backup. A read can fail just because the running server is
+/// writing at the same time.
 const MAX_ATTEMPTS: usize = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -95,8 +96,9 @@ impl MessageLogExporter {
             };
             let end = self.buffer_records(from)?;
             self.buffered_range = Some((begin, end));
-            // Meanwhile the server may have indexed some records and then erased them. Reading can stop at an erased
-            // record as if the log ended there. So repeat until we have read at least up to the index's log position.
+            // The running server may be overwriting an already indexed record to erase it, and that
+            // looks like the end of the log. So repeat until the read has got at least as far as
+            // the index.
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
             if indexed.is_none_or(|indexed| indexed.place <= end.place) {
                 return Ok(());

@@ -32,8 +32,8 @@ pub struct MessageLogConfig {
     /// Interval between checks for removable segments. Not available in the configuration file.
     #[serde(skip)]
     pub clearing: Duration,
-    /// Approximate number of index pages per checkpoint. Appends share the disk and wait meanwhile. Not available in
-    /// the configuration file.
+    /// Approximate number of index pages written per SQLite checkpoint. Appends use the same disk,
+    /// so they wait during a checkpoint. Not available in the configuration file.
     #[serde(skip)]
     pub checkpoint_pages: usize,
     /// Durability of acknowledged appends. For tests only: a server always syncs.

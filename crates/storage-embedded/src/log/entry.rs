@@ -55,7 +55,7 @@ pub(crate) struct MessageStoredEvent {
     /// the index updates the message's existing entries instead of adding new ones.
     #[prost(message, optional, tag = "6")]
     pub(crate) supersedes: Option<RecordPositionProto>,
-    /// Hash of the id that the sender gave the message.
+    /// Hash of the message's `id` attribute, by which a retraction finds the message.
     #[prost(fixed32, optional, tag = "7")]
     pub(crate) origin: Option<u32>,
 }

@@ -31,8 +31,8 @@ pub(crate) fn step(
     let some =
         index::erased(connection, ROWS_PER_STEP, SEGMENTS_PER_STEP).map_err(failure::of_sqlite)?;
     let Some(some) = some else { return Ok(()) };
-    // Sync the index before overwriting records. Crash recovery replays the log from the end of the index, so it then
-    // starts after these records and never reads a half-overwritten one.
+    // Sync the index before overwriting records. Crash recovery replays only the records that the
+    // index lacks, so it will never read a half-overwritten one.
     if some.places.iter().max() >= durable.as_ref() {
         let position = index::position(connection).map_err(failure::of_sqlite)?;
         let moved = index::checkpoint(connection).map_err(failure::of_sqlite)?;

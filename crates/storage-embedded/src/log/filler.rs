@@ -11,8 +11,8 @@ use super::journal::SegmentFiles;
 /// The CRC-32 polynomial, in reflected (least significant bit first) form.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
-/// Encoded size of the smallest filler (dummy record), which holds only the four bytes that adjust its checksum
-/// (`patch`). A filler that is exactly one byte longer than this cannot be encoded.
+/// Size in bytes of the smallest filler (dummy record), which holds only `patch`, the four bytes
+/// that set its checksum. No filler can be exactly one byte longer than this.
 const MIN_EVENT_LEN: usize = 7;
 
 impl SegmentFiles {
@@ -54,8 +54,9 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
     if let Some(body) = event(length, Some(0)) {
         return Some(body);
     }
-    // Padding cannot produce every length: when protobuf's length prefix grows by a byte, one total length is skipped.
-    // Produce that length from two concatenated messages, which protobuf decoders merge into one.
+    // No amount of padding gives this length: one total length is skipped whenever protobuf's
+    // length prefix grows by a byte. So concatenate two protobuf messages, which a decoder merges
+    // into one.
     let last = event(MIN_EVENT_LEN, Some(0))?;
     let first = event(length.checked_sub(MIN_EVENT_LEN)?, None)?;
     Some([first, last].concat())
@@ -64,8 +65,8 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
 /// Encodes a filler (dummy record) of exactly this length; `None` if no amount of padding gives that length.
 fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     let mut body = Vec::new();
-    // One more byte of padding can also lengthen its varint prefix, and so overshoot `length`. In that case an extra
-    // integer field of the right size makes up the difference.
+    // If padding alone cannot give exactly `length` bytes, add an integer field to make up the
+    // difference. These values encode to different sizes.
     for more in [0, 1, 1 << 7, 1 << 14] {
         for padding in (0..=length).rev().take(24) {
             let padding = vec![0; padding].into();

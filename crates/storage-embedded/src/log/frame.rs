@@ -1,12 +1,12 @@
 //! On-disk framing of the message log's records. A record's header shows that the record is intact, was written at this
 //! position, and follows the previous record.
 //!
-//! | bytes | of a record's header |
+//! | bytes | header field |
 //! |---|---|
 //! | 4 | length of the body |
-//! | 4 | checksum of the record before |
-//! | 4 | up to where the segment was durable when the record was written |
-//! | 4 | checksum over the segment's number, the place in it, the three above, and the body |
+//! | 4 | checksum of the previous record |
+//! | 4 | offset up to which the segment was durable when the record was written |
+//! | 4 | checksum over the segment number, the record's offset, the fields above, and the body |
 //!
 //! Leftovers of a failed write cannot be mistaken for the next record, because their position or previous checksum
 //! would differ. All numbers are little-endian.

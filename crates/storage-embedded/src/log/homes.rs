@@ -17,8 +17,9 @@ use super::view::{self, AccountAppendState, AccountLogSnapshot};
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
-/// To detect duplicates, an account's cache entry tracks each session that sent the account a message. After this many
-/// new sessions, the entry is reloaded to drop the sessions that have been inactive for an hour.
+/// For deduplication, an account's cache entry lists the sessions that sent it messages. Once the
+/// list has grown by this many, the entry is reloaded, which drops the sessions that have sent
+/// nothing for an hour.
 const MAX_NEW_SESSIONS: usize = 256;
 
 /// Caches what the writer needs to append to each account's message log. Entries are loaded from the index.
@@ -37,7 +38,8 @@ struct CachedAppendState {
     state: AccountAppendState,
     /// Whether this cache entry was used since the last eviction pass (`sweep`).
     used: bool,
-    /// When the entry tracks this many sender sessions for deduplication, it is reloaded to drop the old ones.
+    /// Number of tracked sender sessions at which this cache entry is reloaded, to drop the
+    /// inactive ones.
     reload_at_sessions: usize,
 }
 

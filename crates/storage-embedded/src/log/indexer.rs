@@ -83,7 +83,7 @@ impl MessageLogIndexer {
                 cleared = Instant::now();
                 self.clean_up();
             }
-            // Make durable what the maintenance tasks and the cleanup above changed in the index.
+            // Sync the index changes that the maintenance tasks and the cleanup have made.
             if let Err(error) = index::checkpoint(&self.connection) {
                 tracing::warn!(%error, "cannot sync recent changes of the message log index to disk (SQLite checkpoint); will retry");
             }
@@ -225,7 +225,8 @@ impl MessageLogIndexer {
         )?;
         self.cleanup.compaction_position = rest;
         if rest.is_none() {
-            // Make the index catch up, so that the next step finds the segment empty instead of compacting it again.
+            // Queue an empty task, which makes the indexer apply all pending changes first. The
+            // next compaction step then finds this segment empty instead of copying it again.
             self.tail.queue_task(None, Box::new(|_| ()))?;
         }
         Ok(())

@@ -12,7 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::group::LogWriteJob;
 use crate::queue::{BlockingJobQueue, JobReceiver, JobSubmitError};
 
-/// Sizes the queue capacity for delivery confirmations: it holds this many message ids per job of the job limit.
+/// The write queue has room for delivery confirmations of this many messages, multiplied by its
+/// maximum number of jobs.
 const CONFIRMED_ROWS_PER_JOB: usize = 64;
 
 /// The writer's queue, with its limits on jobs and bytes.

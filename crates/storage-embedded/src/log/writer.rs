@@ -29,8 +29,8 @@ use super::write_queue::WriteQueuePermit;
 use crate::config::EmbeddedDurability;
 use crate::queue::{JobReceiver, JobWaitOutcome};
 
-/// A message is stored first in its sender's log and then in its recipient's. A commit that has only senders' copies
-/// waits this long for the recipients' copies, so that one disk sync covers both.
+/// How long a commit that holds only senders' copies of messages waits for the recipients' copies,
+/// so that one disk sync covers both. A message is always stored for its sender first.
 const GROUP_COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 /// Minimum interval between commits under load. Without this interval, a fast disk would commit every few messages, and
@@ -107,10 +107,11 @@ impl MessageLogWriter {
         }
     }
 
-    /// Waits for the next job. While idle, tests whether a failed disk works again, and syncs any unsynced data.
+    /// Waits for the next job. While idle, tests whether a failed disk works again, and syncs any
+    /// unsynced data.
     ///
-    /// The indexer may have tried to sync that data and failed. The data must then be written again, and only the
-    /// writer has a copy of it.
+    /// The writer must do that sync: if the indexer's sync has failed, the data must be written
+    /// again, and only the writer has a copy.
     fn next(&mut self) -> Option<(LogWriteJob, WriteQueuePermit)> {
         loop {
             let is_well = self.health.check().is_ok();

@@ -77,8 +77,8 @@ impl MessageSortKeyRange {
         }
     }
 
-    /// The part of the range that is still unread after the message with sort key `order`. The `ArchivePageDirection` argument
-    /// gives the reading direction.
+    /// Returns the part of this range that lies past the sort key `order`, in the reading direction
+    /// `end`.
     pub(super) fn beyond(self, order: u64, end: ArchivePageDirection) -> Self {
         match end {
             ArchivePageDirection::Oldest => Self {
@@ -118,7 +118,8 @@ impl MessageSortKeyRange {
         }
     }
 
-    /// The `ZRANGEBYLEX` bounds that select one correspondent's messages of this range in the per-correspondent index.
+    /// Returns the `ZRANGEBYLEX` bounds that select, in the correspondent index, the messages in
+    /// this range that were exchanged with `with`.
     pub(super) fn of_index(self, with: &BareJid) -> (String, String) {
         let digest = place::bare_jid_digest(with);
         // `g` sorts after every hex digit, so a bound that ends in `g` is above all entries that share its prefix.

@@ -25,8 +25,9 @@ impl RedisStore {
         if ahead == 0 {
             return self.count_in(&keys, filter, range, limit).await;
         }
-        // The timestamp in an id can be up to `ahead` ms after the message's receive time. Messages well inside the
-        // time range certainly match, and are just counted. Those near the range's bounds are checked one by one.
+        // The timestamp in an id can be up to `ahead` ms after the message's receive time, so ids
+        // near the ends of the time range may not match. Check those messages one by one, and count
+        // the rest by id alone.
         let start = filter.start.map(|start| start.saturating_add(ahead));
         let sure = MessageSortKeyRange::of(&ArchiveFilter {
             start,

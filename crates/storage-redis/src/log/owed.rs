@@ -67,8 +67,8 @@ impl RedisStore {
     ) -> Result<(Vec<MessageRow>, usize), StoreError> {
         let keys = self.dispatcher.keys(account);
         let mut command = self.owed_command(&keys);
-        // Skip every id that has the same sort key (first half of the id) as `after`. Appending `g` to the sort key
-        // does that, because `g` sorts after every hex digit.
+        // Start after all ids that have the sort key (first half) of `after`. The bound ends in
+        // `g`, which sorts after every hex digit.
         let from = after.map_or_else(
             || "-".to_owned(),
             |after| format!("({:016x}g", after.order()),

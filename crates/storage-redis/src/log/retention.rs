@@ -114,7 +114,8 @@ impl RedisStore {
         let until = format!("({:016x}", retention.oldest_owed());
         owed.arg(keys.key("owed")).arg("-").arg(until);
         owed.arg("LIMIT").arg(0).arg(some);
-        // All archived messages with a sort key below `oldest` have expired. If `oldest` is 0, the range is empty.
+        // Archived messages with a sort key below `oldest` have expired. If `oldest` is 0, none
+        // have, so build the empty range from 1 to 0.
         let oldest = retention.oldest_archived();
         let old = MessageSortKeyRange {
             from: u64::from(oldest == 0),
@@ -134,8 +135,9 @@ impl RedisStore {
             ids.map(|id| place::id(&id?)).collect::<Result<_, _>>()?;
         let ahead = reply::stored_number(ahead)?;
         if ahead > 0 {
-            // The clock was once set back, so some ids have a timestamp later than their message's receive time. Ids
-            // then do not show a message's age, so find the expired messages by receive time.
+            // Some ids have a timestamp later than their message's receive time, for example
+            // because the clock was set back. So find the expired messages by receive time, not by
+            // id.
             (gone, more) = self
                 .expired_archive_rows(&keys, retention, ahead, some)
                 .await?;

@@ -42,10 +42,11 @@ pub struct MessageToStore {
 // === impl MessageToStore ===
 
 impl MessageToStore {
-    /// Whether this message duplicates the stored message `earlier`, which has the same deduplication id.
+    /// Whether this message duplicates the stored message `earlier`, which has the same
+    /// deduplication id.
     ///
-    /// A deduplication id that was derived from the message's content marks a duplicate only for a short time: the same
-    /// content sent much later is a new message.
+    /// Some deduplication ids are derived from the message's content. Those identify a duplicate
+    /// only for a short time, because the same content sent much later is a new message.
     pub fn is_duplicate_of(&self, earlier: StoredMessageId) -> bool {
         let since = self.received.saturating_sub(earlier.time());
         self.ingress.is_duplicate_after(since)

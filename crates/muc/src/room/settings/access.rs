@@ -7,11 +7,11 @@ use super::{InvalidFieldValue, RoomSettingsGroup, boolean, set_boolean};
 /// Access settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RoomAccessSettings {
-    /// Whether only members may join (§3.2, *Members-Only Room*).
+    /// Whether only members may join (XEP-0045 §3.2, *Members-Only Room*).
     pub(crate) is_members_only: bool,
     /// The password required to join.
     pub(crate) password: Option<String>,
-    /// Whether users without an affiliation may register (§7.10).
+    /// Whether users without an affiliation may register as members (XEP-0045 §7.10).
     pub(crate) allows_registration: bool,
     /// The occupant limit; `None` for the service's limit.
     pub(crate) max_occupants: Option<usize>,

@@ -107,7 +107,7 @@ impl RoomSettings {
                 }
             };
             if taken.is_err() {
-                let text = format!("{name} cannot have this value");
+                let text = format!("invalid value for field {name}");
                 return Err(StanzaError::new(Condition::NotAcceptable).with_text(text));
             }
         }

@@ -8,7 +8,7 @@ use crate::affiliation::Role;
 /// Messaging settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RoomMessagingSettings {
-    /// Only occupants with voice may send messages (§3.2, *Moderated Room*).
+    /// Whether only occupants with voice may send messages (XEP-0045 §3.2, *Moderated Room*).
     pub(crate) is_moderated: bool,
     /// Whether participants may change the subject.
     pub(crate) anybody_changes_subject: bool,
@@ -20,7 +20,7 @@ pub(crate) struct RoomMessagingSettings {
     pub(crate) history: usize,
 }
 
-/// Who may send private messages (§7.5).
+/// Who may send private messages (XEP-0045 §7.5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum PrivateMessagePolicy {
     #[default]

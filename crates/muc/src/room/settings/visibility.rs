@@ -8,13 +8,14 @@ use crate::affiliation::Role;
 /// Privacy settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RoomPrivacySettings {
-    /// Everybody sees the JIDs of occupants (§3.2, *Non-Anonymous Room*); else only moderators do.
+    /// Whether all occupants see each other's real JIDs (XEP-0045 §3.2, *Non-Anonymous Room*).
+    /// Otherwise only moderators do.
     pub(crate) shows_jids: bool,
     /// The roles whose presence is broadcast.
     pub(crate) broadcast_roles: Vec<Role>,
     /// The roles that may see the member list.
     pub(crate) member_list_roles: Vec<Role>,
-    /// Users who could join may read the archive without joining.
+    /// Whether users who are allowed to join may read the archive without joining.
     pub(crate) is_logged: bool,
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct IndexUpdater {
     pub(crate) throttle: Option<IndexThrottle>,
 }
 
-/// Limits transaction size and speed while the server is handling messages.
+/// Limits the size and rate of index transactions, so that indexing does not delay appends.
 #[derive(Debug)]
 pub(crate) struct IndexThrottle {
     pacer: IndexerPacer,
@@ -58,13 +58,13 @@ struct CachedAccountRow {
     lead: i64,
 }
 
-/// Changes to index rows that wait to be applied. If a row is inserted and then changed in the same batch, the two
-/// steps are merged in memory.
+/// A batch of pending changes to index rows. If the batch inserts a row and then changes it, the
+/// change is merged into the insert.
 #[derive(Debug, Default)]
 struct IndexRowChangeBatch {
     steps: Vec<IndexRowChange>,
-    /// Finds the rows that this batch inserts: maps (account, message sort key) to the position of the insert in
-    /// `steps`.
+    /// For each row that this batch inserts, the position of the insert in `steps`. The key is
+    /// (account, message sort key).
     fresh: HashMap<(i64, u64), usize>,
 }
 
@@ -193,8 +193,9 @@ impl IndexUpdater {
             let mut account = self.find_or_create_account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);
             if account.lead < signed(lead) {
-                // `lead` is the furthest that a message id's timestamp has been ahead of its receive time. Queries by
-                // time widen their id range by `lead`. Round the value up, so that it rarely needs an update.
+                // The timestamp in this message's id is later than its receive time. Store the
+                // account's largest such difference (`lead`), because time queries must widen their
+                // id range by it. Round up, so that it rarely needs an update.
                 account.lead = signed(lead.checked_next_power_of_two().unwrap_or(lead));
                 let sql = "UPDATE accounts SET lead = ?2 WHERE number = ?1";
                 let mut update = connection.prepare_cached(sql)?;

@@ -44,8 +44,9 @@ impl IndexFileOrigin {
         })
     }
 
-    /// Stores this file's identity in the index as "in use", so that a copy taken while the server runs can be
-    /// recognised. The mark is made durable before any other change.
+    /// Marks the index as in use by storing the file's inode and creation time in it, and syncs
+    /// that before any other change. A copy taken while the server runs is then recognised, because
+    /// its inode and creation time differ.
     pub(crate) fn mark_in_use(connection: &Connection, path: &Path) -> rusqlite::Result<()> {
         let file = identity(path).unwrap_or_default();
         connection.execute("UPDATE state SET file = ?1", [file])?;

@@ -324,8 +324,9 @@ impl ArchiveIndexQuery {
         let mut received = "";
         let mut times = Vec::new();
         if let Some((start, end)) = self.received {
-            // Turn the time range into an id range, which SQLite can search efficiently. An id's timestamp is between
-            // the message's receive time and `lead` milliseconds after it.
+            // Turn the time range into an id range, which SQLite can search efficiently. The
+            // timestamp in an id is at most `max_id_lead` milliseconds after the message's receive
+            // time, and never before it.
             let order = |time: i64| StoredMessageId::order_at(time.cast_unsigned());
             after = after.max(signed(order(start)) - 1);
             let last = end.saturating_add(signed(of.max_id_lead)).saturating_add(1);

@@ -13,10 +13,11 @@ use crate::log::frame::{HEADER_LEN, RecordHeader, RecordPosition};
 
 /// Bytes that are scanned for intact records after the apparent end of the message log, in each segment.
 const SCAN_WINDOW: usize = 8 << 20;
-/// A record header starts with at most this many zero bytes. So a search for records can skip consecutive zeros, except
-/// for the last this many, which may begin a header.
+/// Maximum number of zero bytes at the start of a record header. When the search for a record skips
+/// a run of zeros, it must stop this many bytes before the run ends.
 const LEADING_ZEROS: usize = 3;
-/// A record never ends with this many zero bytes. So if this many zeros precede a position, no record ends there.
+/// A record never ends with this many zero bytes, so this many zeros before a position prove that
+/// no record ends there.
 const TRAILING_ZEROS: usize = 8;
 
 /// Whether the message log reaches a given position, such as the one stored in the index.
@@ -67,8 +68,9 @@ impl SegmentFiles {
         if end.place >= position.place {
             return Ok(JournalPositionCheck::Diverged);
         }
-        // Reading stopped before the position. Unwritten space is all zeros. So non-zero bytes just before the position
-        // show that the log does extend that far, and that reading stopped at a damaged record.
+        // The readable records end before `position`. Unwritten space is all zeros, so non-zero
+        // bytes just before `position` mean that the log does reach it, and that a damaged record
+        // stopped the reader.
         let mut last = [0; TRAILING_ZEROS];
         let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);
         self.get(segment)?.read_at(&mut last, place)?;

@@ -1,9 +1,9 @@
-//! The journal: the message log's records in segment files. Records are appended in groups, each with one write and
-//! one sync.
+//! The journal: the message log's records in segment files. Records are appended in groups, each
+//! with one write and one sync.
 //!
-//! A group never spans segments. The next segment is preallocated with zeros while the current one fills (`prepare`),
-//! so that syncs need no metadata update. A segment that was not preallocated grows with each group, and the writer
-//! leaves it as soon as a preallocated one is ready.
+//! A group never spans segments. The next segment is preallocated with zeros while the current one
+//! fills, so that syncs need no metadata update. A segment that was not preallocated grows with
+//! each group, and the writer leaves it as soon as a preallocated one is ready.
 
 mod damage;
 mod records;
@@ -228,9 +228,9 @@ impl JournalWriter {
     /// Syncs all written data.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if !self.synced {
-            // After a failed sync, the kernel may have dropped the data, so write it again from the copy in `unsynced`.
-            // That copy lacks records that are not committed yet. If there are any, skip the rewrite, so that the sync
-            // below fails too instead of reporting them as durable.
+            // If an earlier sync failed, the kernel may have dropped the data, so write it again
+            // from `unsynced`. Skip that while there are uncommitted records, which `unsynced` does
+            // not hold: the sync below must then fail, not report them as durable.
             if self.group.is_empty() {
                 self.file.rewrite_after_failed_sync(&self.unsynced)?;
             }

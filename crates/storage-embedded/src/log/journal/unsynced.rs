@@ -14,8 +14,8 @@ use crate::log::disk::SegmentFile;
 /// Maximum unsynced bytes kept in memory. At this limit the writer syncs before its next write.
 const MAX_UNSYNCED_BYTES: usize = 1 << 20;
 
-/// The indexer needs records on disk before it indexes them. It waits this long for the writer to sync them, because
-/// an extra sync of its own would delay appends.
+/// How long the indexer waits for the writer to sync new records before syncing them itself.
+/// Records must be on disk before they are indexed, but an extra sync would delay appends.
 const SYNC_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// A segment file that several threads sync. The kernel reports a sync failure to only one thread; this type reports
@@ -41,7 +41,8 @@ struct SegmentSyncState {
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSegmentSync {
     file: Arc<SyncTrackedSegmentFile>,
-    /// The segment's sync counter at the time of the writes. Once the counter is higher, the writes are on disk.
+    /// The number of syncs that the segment had completed when the data was written. Once that
+    /// number has risen, the data is on disk.
     count: u64,
 }
 

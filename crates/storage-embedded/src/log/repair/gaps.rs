@@ -26,8 +26,8 @@ pub(crate) struct UnreadableSegmentRange {
     pub(crate) at: JournalPosition,
     /// Offset of the next readable record.
     pub(crate) to: u32,
-    /// Each record stores the checksum of its predecessor. This is the value stored in the first readable record after
-    /// the gap, so the dummy record that repairs the gap must have this checksum.
+    /// The checksum that the filler (dummy record) for this gap must have. The first readable
+    /// record after the gap stores it as the checksum of its predecessor.
     pub(crate) chain: u32,
     /// Whether the segment's preamble (file header) is unreadable too.
     pub(crate) preamble: bool,
@@ -175,8 +175,8 @@ fn write(bytes: &mut Vec<u8>, at: usize, what: &[u8]) {
 impl SegmentScanner<'_> {
     /// Scans to the end of the segment, and records its unreadable ranges.
     ///
-    /// Only the last segment can end in a write that a crash interrupted. So if a later segment exists (`goes_on`),
-    /// every intact record counts, even one that follows an unreadable range.
+    /// `goes_on` is true if a later segment exists. This segment then cannot end in an interrupted
+    /// write, so any intact record after an unreadable range is accepted.
     fn run(&mut self, goes_on: bool) {
         loop {
             let from = self.at.place.offset;
