@@ -108,7 +108,8 @@ impl ConnectionAdmission {
             shared.connections.fetch_sub(1, Ordering::Relaxed);
             return Err(ConnectionRejectReason::MaxConnections);
         }
-        // From here on, dropping the permit decrements the connection count.
+        // From here on, an early return drops `permit`, which takes the connection off the count
+        // again.
         let mut permit = ClientConnectionSlot {
             shared: Arc::clone(shared),
             network: None,

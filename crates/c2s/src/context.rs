@@ -20,7 +20,7 @@ use crate::service::C2sStreamFeatureProvider;
 /// Settings and services shared by all client connections of a node.
 #[derive(Debug)]
 pub(crate) struct ClientConnectionContext {
-    /// The worker threads. `homes` identifies the thread that runs an account's actor by its index in this list.
+    /// The worker threads (actix arbiters). `homes` maps each account to an index in this list.
     pub(crate) arbiters: Vec<ArbiterHandle>,
     pub(crate) admission: ConnectionAdmission,
     pub(crate) login_limit: ConcurrentLoginLimit,

@@ -180,7 +180,8 @@ impl HandshakeCpuAllowance {
     async fn refill(self: Arc<Self>) {
         while !self.remaining.is_closed() {
             self.exhausted.notified().await;
-            // Let all ready tasks run and the runtime poll the sockets first.
+            // Before refilling, yield so that other ready tasks run and the runtime polls the
+            // sockets.
             yield_now().await;
             self.is_exhausted.store(false, Ordering::Relaxed);
             self.remaining

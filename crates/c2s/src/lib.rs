@@ -67,7 +67,7 @@ pub struct C2sConfig {
 
 /// Dependencies of the client listeners.
 pub struct C2sDependencies {
-    /// The worker threads. `homes` identifies the thread that runs an account's actor by its index in this list.
+    /// The worker threads (actix arbiters). `homes` maps each account to an index in this list.
     pub arbiters: Vec<ArbiterHandle>,
     /// Authenticates clients with SASL.
     pub authenticator: Authenticator,

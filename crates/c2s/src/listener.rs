@@ -97,8 +97,9 @@ impl ClientAcceptLoop {
             let turn = loop {
                 tokio::select! {
                     turn = &mut entering => break Some(turn),
-                    // Connections that await a PROXY header count against the login limit. Keep polling them, so that
-                    // they time out and free their slots.
+                    // Each connection that awaits its PROXY header holds a slot of the login limit.
+                    // Keep polling those while waiting for a slot, so that they can time out and
+                    // free theirs.
                     Some((proxied, turn)) = pending_headers.next() => self.admit_proxied(proxied, turn),
                     () = drain.draining() => break None,
                 }

@@ -14,8 +14,9 @@ const STANZAS_PER_CHUNK: usize = 64;
 
 /// Output queue of one client connection.
 ///
-/// `session.max_outgoing_bytes` bounds the stanzas in it. Stream-level output stays small, because the server stops
-/// reading from a client that does not read.
+/// `session.max_outgoing_bytes` limits the queued stanzas. Other output, such as stream management
+/// replies, stays small because the server stops reading from a client that leaves its output
+/// unread.
 #[derive(Debug, Default)]
 pub(crate) struct ClientOutputQueue {
     queue: VecDeque<ClientOutputItem>,

@@ -98,7 +98,8 @@ impl C2sStreamFeatureProvider {
         }
     }
 
-    /// Builds the SASL offer of `host`. `protection` is `None` without TLS.
+    /// Builds the SASL mechanism offer of `host`. `protection` describes the stream's TLS session,
+    /// and is `None` on an unencrypted stream.
     fn build_offer(
         &self,
         host: &str,
@@ -167,7 +168,8 @@ impl StreamFeatureProvider for C2sStreamFeatureProvider {
         let announced = self.announced.get(host);
         let known = announced.and_then(|announced| match tls {
             None => Some(&announced.plaintext_offer),
-            // With a client certificate, the offer depends on the identities in it.
+            // No precomputed offer fits a client with a certificate, because the offer depends on
+            // the JIDs in the certificate.
             Some(tls) if !tls.client_addresses.is_empty() => None,
             Some(tls) => {
                 let mut offers = announced.offers.iter();
@@ -215,7 +217,7 @@ impl StreamFeatureProvider for C2sStreamFeatureProvider {
     fn stream_id(&self) -> String {
         let mut random = [0; 16];
         if let Err(error) = getrandom::fill(&mut random) {
-            // The id is then predictable, but nothing in this server relies on it being secret.
+            // Continue with a predictable stream id: this server does not rely on it being secret.
             tracing::error!(%error, "no random bytes available for a stream id; using a predictable id");
         }
         URL_SAFE_NO_PAD.encode(random)

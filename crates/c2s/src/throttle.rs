@@ -13,8 +13,9 @@ pub(crate) struct ReadRateLimits {
     pub(crate) stanzas: Option<RefillRate>,
 }
 
-/// Read rate limiter of one client. Its token buckets are created when a rate first applies. Within the limits, a read
-/// costs only two subtractions.
+/// Limits the bytes and stanzas per second that are read from one client. Each of the two token
+/// buckets is created only when its limit is first applied. While the client is within the limits,
+/// accounting for a read takes two subtractions.
 #[derive(Debug, Default)]
 pub(crate) struct ReadThrottle {
     /// End of the current read pause.

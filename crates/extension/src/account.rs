@@ -10,8 +10,8 @@ use rookery_storage::{AccountRecord, StoreError, Subscription, WriteFencingToken
 use crate::session_data::{SerializedSessionData, SessionData, SessionDataSerializer};
 use crate::sessions::{AccountSessionsView, SessionView};
 
-/// A feature's in-memory state for an account whose home is on this node. It is loaded with the roster, so access
-/// never waits for the store.
+/// A feature's in-memory state for an account that this node serves. It is loaded with the roster,
+/// so access never waits for the store.
 ///
 /// Most accounts have no such state, and then the feature uses no memory for them.
 pub trait AccountData: Any + Send + Sync + fmt::Debug + Sized {
@@ -71,13 +71,14 @@ pub trait RosterView: Send + Sync + fmt::Debug {
 #[derive(Clone, Copy, Debug)]
 pub struct EmptyRoster;
 
-/// A read-only view of the account whose home handles a stanza. That is the recipient, or the sender if the stanza
-/// is addressed to a host.
+/// A read-only view of the account for which a stanza is being handled. That is the recipient, or
+/// the sender if the stanza is addressed to a host.
 #[derive(Clone, Copy, Debug)]
 pub struct AccountView<'a> {
     /// The account's bare JID.
     pub jid: &'a BareJid,
-    /// The fencing token of the account's home. Writes carry it, so that the store can reject those of a former home.
+    /// The fencing token of the account's actor. Store writes carry it, so that the store can
+    /// reject writes from an earlier actor of the same account.
     pub fence: WriteFencingToken,
     /// The features' state for the account.
     pub feature_state: &'a FeatureStateMap,
@@ -158,7 +159,8 @@ impl FeatureStateMap {
         self.entries.shrink_to_fit();
     }
 
-    /// Replaces the features' stored per-account state with a freshly loaded copy. In-memory session state is kept.
+    /// Replaces all per-account state with `recorded`, which was just loaded from the store.
+    /// Per-session state is not in the store, so it is kept.
     pub fn replace_account_data(&mut self, recorded: Self) {
         self.entries.retain(|item| item.serializer.is_some());
         self.entries.extend(recorded.entries);
@@ -181,7 +183,8 @@ impl FeatureStateMap {
         self.entries.shrink_to_fit();
     }
 
-    /// Serialises the session data, for moving the home to another node. Account data is already in the store.
+    /// Serialises the per-session state, for moving the account to another node. Per-account state
+    /// is left out, because it is already in the store.
     pub fn serialize_session_data(&self) -> Vec<SerializedSessionData> {
         let written = |item: &FeatureStateEntry| Some(item.serializer?.serialize(&*item.data));
         self.entries.iter().filter_map(written).collect()

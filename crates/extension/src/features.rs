@@ -118,7 +118,7 @@ impl InstalledFeatures {
     }
 }
 
-/// Hooks that the home of an account calls.
+/// Hooks that an account's actor (its *home*) calls.
 impl InstalledFeatures {
     /// The kinds of stored records that must be loaded with an account to build its feature state.
     pub fn data_kinds(&self) -> &[&'static str] {
@@ -203,8 +203,8 @@ impl InstalledFeatures {
         })
     }
 
-    /// Whether a message or presence to the bare JID may be delivered to `session`, or with `None`, be stored
-    /// offline. If a filter panics, the result is false.
+    /// Whether the filters let a message or presence to the account's bare JID reach `session`. If
+    /// `session` is `None`, whether they let it be stored offline. False if a filter panics.
     pub fn allows_delivery(
         &self,
         stanza: &Stanza,
@@ -318,7 +318,8 @@ impl InstalledFeatures {
         self.dispatch_session_event(|events| events.on_send_to_remote(stanza, account))
     }
 
-    /// Offers a presence probe to the features, and returns the actions of the first that understands its payload.
+    /// Passes a presence probe to each feature until one recognises its payload, and returns the
+    /// actions that this feature requests.
     pub fn on_probe(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<FeatureAction>> {
         let mut events = self.inner.events.iter();
         events.find_map(|events| {
@@ -327,7 +328,8 @@ impl InstalledFeatures {
         })
     }
 
-    /// Offers a subscription request to the features, and returns the actions of the first that finds it pre-approved.
+    /// Asks each feature whether a subscription request is pre-approved, for example by an
+    /// invitation token. Returns the actions of the first feature that says so.
     pub fn on_subscription_request(
         &self,
         request: &Stanza,
@@ -406,8 +408,8 @@ impl InstalledFeatures {
             .collect()
     }
 
-    /// Handles a client's stanza to a host. Returns the stanzas to send in its place or an error; `None` if no
-    /// handler understands it.
+    /// Handles a stanza that a client addressed to a host, such as a multicast request. Returns the
+    /// stanzas to send on the client's behalf, or an error. `None` if no handler recognises it.
     pub fn handle_client_stanza_to_host(
         &self,
         stanza: &Stanza,

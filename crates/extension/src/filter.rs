@@ -1,4 +1,4 @@
-//! The extension point for filters of stanzas at the home of an account.
+//! The extension point for filtering the stanzas that an account sends and receives.
 
 use rookery_stanza::{Jid, Stanza, StanzaError};
 
@@ -31,15 +31,18 @@ pub trait StanzaFilter: Send + Sync + 'static {
         FilterVerdict::Pass
     }
 
-    /// Whether the filter checks this message or presence to the bare JID for each session separately.
+    /// Whether this filter must decide separately for each session whether it gets this stanza, a
+    /// message or presence to the account's bare JID.
     ///
-    /// If so, [`inbound`](Self::inbound) must pass the stanza, and [`allows_delivery`](Self::allows_delivery) decides.
+    /// If so, [`inbound`](Self::inbound) must pass the stanza, and
+    /// [`allows_delivery`](Self::allows_delivery) decides.
     fn filters_per_session(&self, _stanza: &Stanza, _account: AccountView<'_>) -> bool {
         false
     }
 
-    /// Whether a message or presence to the bare JID may be delivered to the session, or with `None`, be stored
-    /// offline. Called only if some filter asked to check the stanza per session.
+    /// Whether a message or presence to the account's bare JID may reach the session. If the
+    /// session is `None`, whether it may be stored offline. Called only if some filter's
+    /// `filters_per_session` returned true.
     fn allows_delivery(
         &self,
         _stanza: &Stanza,

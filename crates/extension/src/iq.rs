@@ -65,7 +65,8 @@ pub struct IqContext<'a> {
     pub addressee: &'a IqAddressee,
     /// The host of the addressee.
     pub host: &'a Arc<VirtualHost>,
-    /// The account whose home handles the request: the addressed account, or the sender's if a host is addressed.
+    /// The account whose actor handles the request: the addressed account, or the sender's account
+    /// if a host is addressed.
     pub account: AccountView<'a>,
     /// All installed features.
     pub features: &'a InstalledFeatures,
@@ -83,15 +84,16 @@ pub enum IqAnswer {
     /// The answer is sent after a series of result messages, without blocking the account. Only the account's own
     /// sessions can receive results; other senders get `service-unavailable`.
     Results(ResultMessageStream),
-    /// The answer depends on the account's offline messages, which the home lists first. A request to a host gets
-    /// `service-unavailable`, because hosts have no offline messages.
+    /// The answer is built by a callback that is given the list of the account's offline messages.
+    /// A request to a host gets `service-unavailable`, because hosts have no offline messages.
     Offline(OfflineMessagesCallback),
 }
 
-/// Builds an IQ answer from an account's offline messages: the stored messages that no client has received, in order.
+/// Builds an IQ answer from an account's offline messages: the stored messages that no client has
+/// received, in order.
 ///
-/// The account's home supplies the list, because only it knows which messages were just delivered: the store is
-/// updated a little later.
+/// The list comes from the account's actor, not the store, because the store learns of a delivery
+/// only a little later.
 pub type OfflineMessagesCallback = Box<dyn FnOnce(Vec<MessageRowHeader>) -> IqAnswer + Send>;
 
 /// The payload of a request that a handler understands.

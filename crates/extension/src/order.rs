@@ -1,4 +1,4 @@
-//! Actions that a feature requests from the home of an account.
+//! Actions that a feature asks an account's actor (its *home*) to perform.
 
 use rookery_delivery::SessionCloseReason;
 use rookery_stanza::{ClientId, Jid, Stanza, StanzaError, StoredMessageId};
@@ -7,7 +7,7 @@ use rookery_xml::Element;
 
 use crate::account::FeatureStateUpdate;
 
-/// An action that a feature requests from the home of an account.
+/// An action that a feature asks an account's actor (its *home*) to perform.
 #[derive(Clone, Debug)]
 pub enum FeatureAction {
     /// Update the feature's state for the account.
@@ -67,19 +67,21 @@ pub struct IqToClient {
     pub session: Jid,
     /// The payload of the IQ get.
     pub payload: Element,
-    /// Identifies the query when its reply is passed to the features; starts with the sending feature's name. The
-    /// query is skipped while another with the same tag awaits its reply.
+    /// A label that is passed to the features with the client's reply, so that they can match it to
+    /// this query. It starts with the name of the sending feature. The query is not sent if another
+    /// with the same tag still awaits its reply.
     pub tag: String,
 }
 
-/// The answer to an IQ request that needed the store, and the actions that the home performs with it.
+/// The answer to an IQ request that needed the store, and the actions that the account's actor
+/// performs before and after sending it.
 #[derive(Debug)]
 pub struct IqAnswerWithActions {
     /// The payload of the result, if it has one, or an error.
     pub answer: Result<Option<Element>, StanzaError>,
-    /// Actions that the home performs before it sends the answer.
+    /// Actions that the account's actor performs before it sends the answer.
     pub before: Vec<FeatureAction>,
-    /// Actions that the home performs after it sends the answer.
+    /// Actions that the account's actor performs after it sends the answer.
     pub after: Vec<FeatureAction>,
 }
 

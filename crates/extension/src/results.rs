@@ -16,7 +16,7 @@ use crate::order::FeatureAction;
 /// They are dropped if the session ends, because the client can repeat the query. The queries of one session are
 /// answered one at a time, in order.
 pub struct ResultMessageStream {
-    /// Actions that the home performs before the first result message is sent.
+    /// Actions that the account's actor performs before the first result message is sent.
     pub actions: Vec<FeatureAction>,
     producer: SendQueryResultsFn,
 }

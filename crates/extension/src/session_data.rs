@@ -1,4 +1,5 @@
-//! Features' in-memory state about sessions, and its serialisation for when a home moves to another node.
+//! Features' in-memory state about sessions, and its serialisation for when an account moves to
+//! another node.
 
 use std::any::Any;
 use std::fmt;
@@ -8,8 +9,9 @@ use rookery_storage::record::VersionedRecord;
 
 /// A feature's in-memory state about one or all sessions of an account.
 ///
-/// Session data is not in the store, and survives a reload of the account. The feature drops the state of a session
-/// that ends. When the home moves, the data is serialised under a name that is unique among features, and read through
+/// Session data is not in the store, and survives a reload of the account. The feature drops the
+/// state of a session that ends. When the account moves to another node, the data is serialised
+/// under a name that is unique among features. The new node reads it with the function given to
 /// [`FeatureRegistry::session_data`](crate::FeatureRegistry::session_data).
 pub trait SessionData: VersionedRecord + Any + Send + Sync + fmt::Debug {
     /// Whether a stanza filter depends on this data. If so, a session whose data cannot be read is closed, because

@@ -48,7 +48,9 @@ pub(crate) fn remove_rooms(storage: &mut Element) {
     storage.retain_children(|it| !it.is("conference", LEGACY));
 }
 
-/// Wraps a XEP-0048 element as the only item of its PEP node. `namespace` is that of a pubsub reply or event.
+/// Builds the `<items/>` of the legacy bookmarks node, with the XEP-0048 `<storage/>` element as
+/// its only item. `namespace` is the pubsub namespace for a reply, or the event namespace for a
+/// notification.
 pub(crate) fn legacy_items(namespace: &'static str, storage: Element) -> Element {
     let item = Element::new("item", namespace).with_attribute("id", "current");
     let items = Element::new("items", namespace).with_attribute("node", LEGACY);
@@ -146,8 +148,9 @@ pub(crate) fn node(
     service.ensure_capacity(service.change_as_account(NODE, SETTINGS)?, count)
 }
 
-/// Replaces the node's bookmarks. Unchanged ones are not republished (§"Publishing via the old specification"), and
-/// extensions missing from the legacy form are preserved (§2).
+/// Replaces the bookmarks in the PEP node with `wanted`, which come from a legacy XEP-0048 client.
+/// Unchanged ones are not republished (XEP-0402 §"Publishing via the old specification"), and
+/// existing extensions that `wanted` lacks are kept (§2).
 pub(crate) async fn replace(
     change: PubsubNodeChange,
     wanted: Vec<Bookmark>,

@@ -20,7 +20,8 @@ const RULES: &str = "urn:xmpp:carbons:rules:0";
 #[derive(Debug)]
 pub struct CarbonsFeature;
 
-/// `<enable/>` (§4) or `<disable/>` (§5). It is addressed to the client's own account and affects only that client.
+/// Describes the IQ that enables (§4) or disables (§5) carbons. A client sends it to its own
+/// account, and it affects only that client.
 const fn switch_request(switch: CarbonsToggle) -> EmptyPayloadIqSpec {
     EmptyPayloadIqSpec {
         method: IqMethod::Set,

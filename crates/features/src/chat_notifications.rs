@@ -47,7 +47,8 @@ struct ChatPushSettingProto {
 // === impl ChatPushSetting ===
 
 impl ChatPushSetting {
-    /// Reads the notification setting for phones from a bookmark. One that names phones wins over a general one (§4).
+    /// Reads from a bookmark the notification setting that applies to phones. A setting
+    /// specifically for phones takes precedence over a general one (XEP-0492 §4).
     fn of(bookmark: &Element) -> Option<Self> {
         let extensions = bookmark.child("extensions", bookmarks::NODE)?;
         let notify = [NAMESPACE, NAMESPACE_0]

@@ -10,7 +10,7 @@ use rookery_xml::Element;
 /// The PEP node through which clients share their read position.
 pub(crate) const NODE: &str = "urn:xmpp:mds:displayed:0";
 
-/// Builds the action that tells the account's home that `chat` was displayed up to a message.
+/// Builds the action that tells the account's actor that `chat` was displayed up to a message.
 pub(crate) fn displayed_action(
     account: &BareJid,
     chat: &str,

@@ -185,8 +185,9 @@ impl ExtendedAddressingFeature {
     }
 }
 
-/// Builds a copy with the non-`bcc` addresses marked as delivered (§4.5, §4.6.3), plus the recipient's own `bcc`
-/// address.
+/// Builds one recipient's copy of the stanza. It lists all addresses except `bcc` ones, with `to`
+/// and `cc` marked as delivered (§4.5, §4.6.3). `blind` is the recipient's own `bcc` address, if
+/// any, which is listed too.
 fn with_addresses(
     stripped: &Stanza,
     addresses: &[MulticastAddress],
@@ -230,7 +231,8 @@ impl MulticastAddress {
             (None, None, MulticastAddressType::NoReply) => None,
             // §4: a multicast service needs exactly one of `jid` and `uri`.
             (Some(_), Some(_), _) | (None, None, _) => return Err(Condition::BadRequest),
-            // §4.2: a `uri` cannot be delivered to, but is allowed in addresses that are not recipients.
+            // §4.2: the server cannot deliver to a `uri`, so refuse one in `to`, `cc` or `bcc`.
+            // Other address types may have one.
             (
                 None,
                 Some(_),

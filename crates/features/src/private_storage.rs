@@ -271,8 +271,9 @@ impl IqRequest for PrivateStorageRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = NAMESPACE;
 
-    /// Requires at least one element in its own namespace, and only one namespace in a get (§2.3). A set may not
-    /// repeat a name, since both values would go to one record.
+    /// Parses a request. It must hold at least one element, and each needs a namespace other than
+    /// `jabber:iq:private`. A get may use only one namespace (§2.3). A set may not repeat an
+    /// element name, because both values would go to the same record.
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         let mut elements: Vec<Element> = payload.children().cloned().collect();
         let foreign = |element: &Element| !matches!(element.namespace(), "" | NAMESPACE);
@@ -286,7 +287,8 @@ impl IqRequest for PrivateStorageRequest {
                 if one.clone().any(|(a, b)| a.namespace() != b.namespace()) {
                     return Err(Condition::BadRequest.into());
                 }
-                // Deduplicate, or the reply could be much larger than the stored data.
+                // Drop repeated names. Otherwise a request could ask for one element many times,
+                // and get a reply much larger than the stored data.
                 let mut names = BTreeSet::new();
                 elements.retain(|element| names.insert(element.name().to_owned()));
                 Ok(Self::Get(elements))

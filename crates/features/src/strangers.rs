@@ -184,7 +184,7 @@ impl StanzaFilter for StrangerFilter {
         }
         self.refused.increment();
         let error = StanzaError::new(Condition::PolicyViolation);
-        FilterVerdict::Refuse(error.with_text("this account takes messages from its contacts only"))
+        FilterVerdict::Refuse(error.with_text("this account only accepts messages from contacts"))
     }
 }
 

@@ -87,8 +87,10 @@ impl VCardFeature {
 
     /// Gets an account's vCard (§3.1, §3.3).
     ///
-    /// To other users, an account without a vCard looks like one that does not exist, but an emptied vCard is
-    /// returned as empty. The avatar nodes control access to the photo (XEP-0398), and the vCard4 node to the rest.
+    /// Other users get the same reply for an account that never had a vCard as for one that does
+    /// not exist. A vCard that its owner has emptied is returned as empty. The photo is included
+    /// only if the requester may read the PEP avatar nodes (XEP-0398), and the other fields only if
+    /// it may read the vCard4 node.
     fn get(&self, context: &IqContext<'_>, relation: SenderRelation) -> IqAnswer {
         let records = self.records.clone();
         let account = context.account.jid.clone();
@@ -141,8 +143,8 @@ impl VCardFeature {
             let error = StanzaError::new(Condition::NotAcceptable);
             return IqAnswer::Now(Err(error.with_text("the vCard is too large")));
         }
-        // Older server versions stored the photo inside the vCard. Without a PEP avatar node, treat the photo as new,
-        // so that it gets published.
+        // If there is no PEP avatar node yet, treat even an unchanged photo as new, so that it is
+        // published there. Older server versions stored the photo only inside the vCard.
         let has_node = PepFeature::has_node(context.account, avatar_conversion::METADATA);
         let before = before.filter(|_| has_node);
         let changes = self.eventing.with_service(context.account, |service| {

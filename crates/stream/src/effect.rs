@@ -49,8 +49,8 @@ pub enum StreamEffect {
     Nonza(Element),
     /// An invalid stanza that needs an error reply. The stream stays open.
     StanzaFault(Box<InvalidStanza>),
-    /// The stream is ending. The connection may flush pending output before executing the next action, but must add no
-    /// output of its own after that.
+    /// The stream is ending. This is the connection's last chance to flush its own pending output.
+    /// From the next action on, it may send only what the stream negotiation asks it to.
     Closing(StreamEndReason),
     /// Both sides have finished: send the TLS `close_notify` (RFC 6120 §4.4) and close the connection.
     Disconnect,

@@ -41,7 +41,8 @@ pub enum StreamInput {
     SeeOtherHost(Box<str>),
     /// End the stream with an error.
     Shutdown(StreamError),
-    /// End the stream without an error; stanzas are still taken until the peer ends its side (§4.4).
+    /// End the stream without an error. Stanzas are still accepted until the peer ends its side
+    /// (RFC 6120 §4.4).
     Close,
 }
 

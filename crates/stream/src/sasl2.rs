@@ -12,7 +12,8 @@ use crate::sasl::{SaslCondition, SaslInitialResponse};
 
 /// Software and device names are truncated to this many characters.
 const MAX_NAME_CHARS: usize = 64;
-/// Maximum number of SASL upgrade tasks (XEP-0480) that are read from one request. No more than this many exist.
+/// Maximum number of SASL upgrade tasks (XEP-0480) that are read from one request. There are no
+/// more kinds of upgrade task than this.
 const MAX_UPGRADE_TASKS: usize = 4;
 
 /// A SASL2 element from the client. It may contain a password and must not be logged.

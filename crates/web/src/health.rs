@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use crate::heartbeats::ThreadHeartbeats;
 
-/// A load balancer is assumed to probe readiness at least this often.
+/// How long a readiness probe counts as recent. Load balancers are assumed to probe at least this
+/// often.
 const PROBE_WINDOW: Duration = Duration::from_secs(60);
 
 label! {

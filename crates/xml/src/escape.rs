@@ -138,8 +138,8 @@ fn push_literal(raw: &str, value: &mut String) -> Result<(), XmlError> {
     Ok(())
 }
 
-/// Whether an attribute value is already in the form that this crate writes: tabs and line ends appear only as numeric
-/// references, and no other character does.
+/// Whether a raw attribute value needs no normalising: it has no literal tabs or line ends, and its
+/// only numeric references are `&#9;`, `&#10;` and `&#13;`.
 pub(crate) fn is_usual_value(raw: &str) -> bool {
     let is_needed = |after: &str| ["9;", "10;", "13;"].iter().any(|it| after.starts_with(it));
     !raw.contains(['\t', '\n', '\r']) && raw.split("&#").skip(1).all(is_needed)

@@ -3,7 +3,7 @@
 /// Hard limit on nesting, because trees are written and dropped recursively.
 const MAX_DEPTH: usize = 1024;
 
-/// Limits on one stream's XML. Exceeding one fails with an error variant of its own.
+/// Limits on one stream's XML. Each limit has its own `XmlError` variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(
     clippy::struct_field_names,

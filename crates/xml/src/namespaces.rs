@@ -52,7 +52,7 @@ impl StreamNamespaces {
         }
     }
 
-    /// Binds another prefix, without checking it. Used for streams that have no header.
+    /// Adds a binding of `prefix` to `namespace`, without validating either.
     #[must_use]
     pub fn and_prefix(mut self, prefix: &str, namespace: &str) -> Self {
         let mut prefixes = self.prefixes.into_vec();
@@ -108,7 +108,8 @@ impl<'a> NamespaceScope<'a> {
         limits: &XmlLimits,
     ) -> Result<(), XmlError> {
         check_declaration(prefix, &namespace)?;
-        // Limit the length, because each element in the namespace holds a copy.
+        // Limit the length of the namespace name, because every parsed element in that namespace
+        // stores a copy of it.
         if namespace.len() > limits.max_name_bytes.max(NAMESPACE_BYTES) {
             return Err(XmlError::NameTooLong);
         }

@@ -65,7 +65,7 @@ fn build(mut reader: StrictXmlReader<'_>) -> Result<Element, XmlError> {
             (XmlReaderToken::Character(c), Some(parent)) => {
                 parent.push_legal_text(Cow::Borrowed(c.encode_utf8(&mut [0; 4])));
             }
-            // The reader allows no text outside of the element, and no end without one.
+            // Cannot happen: the reader rejects text outside the top-level element.
             (XmlReaderToken::Text(_) | XmlReaderToken::Character(_), None) => {}
             (XmlReaderToken::Eof, _) => {
                 return complete.ok_or(XmlError::NotWellFormed("no element"));

@@ -64,7 +64,7 @@ impl<'a> StrictXmlReader<'a> {
         Self::of_text(text, has_controls, namespaces, limits)
     }
 
-    /// The reader of a piece of text that [`checked_text`] returned.
+    /// Creates a reader for text that has already passed [`checked_text`].
     #[inline]
     pub(crate) fn of_text(
         text: &'a str,
@@ -72,7 +72,8 @@ impl<'a> StrictXmlReader<'a> {
         namespaces: &'a StreamNamespaces,
         limits: &XmlLimits,
     ) -> Result<Self, XmlError> {
-        // quick-xml would skip a byte order mark, which is text here (RFC 6120 §11.6).
+        // Reject anything before the first tag here. quick-xml would skip a byte order mark, but in
+        // XMPP that counts as text (RFC 6120 §11.6).
         if !text.starts_with('<') {
             return Err(XmlError::NotWellFormed("expected a tag"));
         }

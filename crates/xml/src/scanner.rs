@@ -16,8 +16,8 @@ use crate::names::may_begin_name;
 /// A complete frame at the start of the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScannedFrame {
-    /// The XML declaration, if there is one, and the start tag of the stream. It occurs once, unless the peer opens
-    /// a stream inside the stream.
+    /// The stream header: the XML declaration, if any, and the stream's start tag. It is also
+    /// reported if the peer sends a second start tag without a stream restart.
     Header {
         /// Length of the stream header in bytes.
         len: usize,
@@ -235,7 +235,7 @@ impl FrameScanner {
             (0x00 | 0xFE | 0xFF, ScannerPhase::Header) => {
                 return Err(XmlError::UnsupportedEncoding);
             }
-            // A byte order mark counts as a zero-width no-break space (RFC 6120 §11.6), and so as text.
+            // This also rejects a UTF-8 byte order mark, which counts as text (RFC 6120 §11.6).
             (_, ScannerPhase::Header) => {
                 return Err(XmlError::NotWellFormed("text before the stream header"));
             }
@@ -354,7 +354,8 @@ impl FrameScanner {
             return Ok(Some(ScannedFrame::Header { len }));
         }
         if !is_empty {
-            // Report a second stream header now. As an element it would never end, and would block all later input.
+            // A first-level tag with the stream element's name is a second stream header. Report it
+            // now: as a stanza it would never end, and would block all later input.
             if self.open.is_empty() && name.of(window) == self.root.as_slice() {
                 return Ok(Some(ScannedFrame::Header { len }));
             }

@@ -36,7 +36,8 @@ pub(crate) struct AttributeParser<'a> {
     rest: &'a str,
     /// Byte offset in the stanza at which the tag's attribute text ends.
     end: usize,
-    /// Whether the unparsed attribute text may contain tabs or line ends, which values must have normalised.
+    /// Whether the remaining text may contain tabs or line ends, which must be replaced by spaces
+    /// in attribute values.
     has_controls: bool,
     /// Whether an attribute was not written in the usual form ` key='value'`, or has needless references.
     is_unusual: bool,
@@ -92,7 +93,8 @@ impl<'a> XmlStartTag<'a> {
         let declared = match (prefix, name) {
             ("", "xmlns") => "",
             ("xmlns", declared) => {
-                // The prefix `xml` needs no declaration.
+                // Declaring the built-in prefix `xml` is legal but needless, so flag it for
+                // normalising.
                 self.is_unusual |= declared == "xml";
                 declared
             }

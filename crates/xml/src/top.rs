@@ -31,11 +31,12 @@ pub struct ShallowParsedStanza<'a> {
     pub has_text: bool,
     /// Prefixes that are used in names anywhere in the stanza and bound by the stream header.
     pub borrowed_prefixes: SmallVec<[&'a str; 2]>,
-    /// Whether the stanza's inner XML can be copied unchanged under a new start tag. That tag is unprefixed, has
-    /// `namespace` as its default namespace, and repeats the prefix `declarations`.
+    /// Whether the stanza's inner XML keeps its meaning if it is copied under a rebuilt start tag.
+    /// The rebuilt tag has no prefix, has `namespace` as its default namespace, and repeats the
+    /// prefixes in `declarations`.
     ///
-    /// False if unprefixed elements in the content inherit another default namespace. `borrowed_prefixes` are not
-    /// considered.
+    /// False if unprefixed elements in the content inherit another default namespace. Prefixes from
+    /// the stream header (`borrowed_prefixes`) do not affect this flag.
     pub is_self_contained: bool,
     /// Whether the stanza has rare syntax that some clients reject, and that
     /// [`write_normalised`](crate::write_normalised) normalises.

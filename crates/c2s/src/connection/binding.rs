@@ -41,7 +41,8 @@ pub(super) struct AttachedSession {
 // === impl AttachedSession ===
 
 impl AttachedSession {
-    /// Attaches `session` to this connection, with a new counter for the client's stanzas that are being processed.
+    /// Attaches `session` to this connection, and starts a new count of the client's in-flight
+    /// stanzas (read, but not yet delivered, stored or answered).
     fn new(
         session: Addr<SessionActor>,
         link: ConnectionId,
@@ -85,8 +86,8 @@ impl AttachedSession {
     ) {
         self.is_close_reported = true;
         undelivered.extend(self.held.drain(..).filter_map(ClientOutputItem::delivery));
-        // Sending to the session fails only if it has panicked. Its mailbox cannot be full, because actix reserves a
-        // slot for each clone of an address.
+        // `try_send` below fails only if the session has panicked. A full mailbox cannot make it
+        // fail, because actix reserves a mailbox slot for each clone of an address.
         let closed = ConnectionClosed {
             connection_id: self.connection_id,
             undelivered,

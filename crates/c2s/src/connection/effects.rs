@@ -44,7 +44,7 @@ impl C2sConnection {
         ctx: &mut ConnectionActorContext,
     ) {
         let mut batch = SessionInputBatch::default();
-        // Most actions of the stream negotiation carry one stanza, so their number estimates the number of stanzas.
+        // Capacity hint for the batch: most effects carry exactly one stanza.
         let stanzas = effects.len();
         for effect in effects {
             match effect {
@@ -141,8 +141,8 @@ impl C2sConnection {
         }
     }
 
-    /// Starts a trace span for a batch of stanzas, if it is traced. The span ends when they are all delivered, stored
-    /// or bounced.
+    /// Starts the trace span for routing a batch of stanzas; `None` if the batch is not traced. The
+    /// span ends once every stanza is delivered, stored or bounced.
     fn begin_route_span(&self, stanzas: usize) -> Option<TraceSpan> {
         if stanzas == 0 {
             return None;

@@ -28,7 +28,8 @@ struct MigratingConnection {
 // === impl C2sConnection ===
 
 impl C2sConnection {
-    /// Starts to move an authenticated connection to the worker thread of its account's actor, unless it is there.
+    /// Called once the client has authenticated. Starts moving the connection to the worker thread
+    /// that runs the account's actor, unless it is already on that thread.
     pub(super) fn authenticated(&mut self, account: &BareJid, ctx: &mut ConnectionActorContext) {
         self.pending_login = None;
         self.login = None;

@@ -106,8 +106,8 @@ impl ConnectionIoLoop {
         }
     }
 
-    /// Arranges for the task to wake when the node loses its cluster lease. The I/O loop checks the lease on every
-    /// poll.
+    /// Wakes this task when the node loses its lease (its permission from the cluster quorum to
+    /// serve). Waking is enough, because the I/O loop checks the lease on every poll.
     fn watch_lease(&mut self, lease: &Lease, cx: &mut TaskContext<'_>) {
         while let Some(lost) = &mut self.lease_lost
             && lost.as_mut().poll(cx).is_ready()
@@ -159,8 +159,8 @@ impl ConnectionIoLoop {
                 return;
             };
             let timer = match &mut self.timer {
-                // Keep a timer that is set earlier than the deadline, and set it again when it fires. That is cheaper
-                // than resetting it for each stanza.
+                // If the deadline has only moved later, keep the running timer and set a new one
+                // when it fires. That is cheaper than resetting it for each stanza.
                 Some(timer) if timer.deadline() <= deadline => timer,
                 timer => timer.insert(Box::pin(tokio::time::sleep_until(deadline))),
             };

@@ -107,7 +107,7 @@ impl C2sConnection {
                 self.mark_session_bound();
             }
             Err(ResumeRefusal::Failed(failed)) => self.refuse_resume(failed, ctx),
-            // The session has just left this node. Locate it again.
+            // The session has just moved to another cluster node, so look it up again.
             Err(ResumeRefusal::Moved(request)) => self.locate_session(*request, ctx),
             Err(ResumeRefusal::Error(error)) => {
                 self.mark_closing(ConnectionCloseReason::StreamError);

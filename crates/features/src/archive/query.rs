@@ -1,4 +1,4 @@
-//! Archive queries (§4) and archive metadata (§5).
+//! Archive queries (XEP-0313 §4) and archive metadata (§5).
 
 use std::fmt;
 use std::sync::Arc;

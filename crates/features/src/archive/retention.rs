@@ -27,12 +27,12 @@ const ROWS_PER_STEP: usize = 500;
 /// per second.
 const STEP_PAUSE: Duration = Duration::from_millis(20);
 
-/// One retention round (a pass over all accounts) may delete up to three days of an account's history. In
-/// milliseconds.
+/// Cap on the time span of expired messages that one retention round (a pass over all accounts)
+/// deletes per account: three days, in milliseconds.
 ///
-/// If rounds are slow, the cap rises to [`CATCH_UP_FACTOR`] times the duration of a round. Much history expires at
-/// once after long downtime, after retention was shortened, or when the clock is wrong. The cap gives operators time
-/// to notice before it is all deleted.
+/// If rounds are slow, the cap rises to [`CATCH_UP_FACTOR`] times the duration of a round. Much
+/// history expires at once after long downtime, after retention was shortened, or when the clock is
+/// wrong. The cap gives operators time to notice before it is all deleted.
 const MIN_SPAN_MS: u64 = 3 * 24 * 60 * 60 * 1000;
 
 /// Speed at which a backlog of expired messages is deleted: this many hours of history per hour of real time.
@@ -63,8 +63,8 @@ pub(super) struct MessageLogTrimmer {
     clock: Clock,
     metrics: RetentionMetrics,
     delivery_metrics: rookery_delivery::DeliveryMetrics,
-    /// Caps the history that one pass deletes per account: the time between its oldest and newest deleted message, in
-    /// milliseconds.
+    /// Maximum time span of the expired messages that one pass deletes per account, from the oldest
+    /// to the newest, in milliseconds.
     max_span_ms: u64,
 }
 
@@ -262,8 +262,9 @@ impl MessageLogTrimmer {
                 .rows
                 .of(ExpiredMessageKind::Undelivered)
                 .add(lost as u64);
-            // The delivery metrics count each accepted message once as done or lost. These were counted as done
-            // when they were stored, so counting them as lost requires counting them as accepted a second time.
+            // In the delivery metrics, every accepted message has exactly one outcome: done or
+            // lost. These expired messages already counted as done when they were stored. To keep
+            // the totals equal, count them as accepted again before counting them as lost.
             self.delivery_metrics.count_accepted(lost as u64);
             self.delivery_metrics
                 .count_lost(MessageLossReason::Expired, lost as u64);
@@ -280,8 +281,9 @@ impl MessageLogTrimmer {
         }
     }
 
-    /// Caps the "current time" by which an account's messages expire, so that a clock jump cannot delete them all at
-    /// once. The cap is the expiry time of the oldest message plus `max_span_ms`.
+    /// Returns the time to use as "now" when expiring an account's messages. It is at most
+    /// `max_span_ms` past the expiry of the oldest message, so that a clock jump cannot delete all
+    /// messages at once.
     async fn capped_now(
         &self,
         account: &BareJid,

@@ -1,4 +1,4 @@
-//! Stanza filter for blocked addresses (§3.3).
+//! Stanza filter for blocked addresses (XEP-0191 §3.3).
 
 use rookery_extension::{AccountView, FilterVerdict, SessionView, StanzaFilter};
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, StanzaType};

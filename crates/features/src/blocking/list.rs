@@ -1,4 +1,4 @@
-//! An account's block list and its JID matching rules (§6).
+//! An account's block list and its JID matching rules (XEP-0191 §6).
 
 use std::collections::BTreeSet;
 

@@ -199,7 +199,8 @@ impl IqHandler for BlockHandler {
             then.extend(told);
             let reported = items.iter().filter_map(request::BlockRequestItem::reported);
             then.extend(reports.process(&account, reported));
-            // Send unavailable presence first, before the new list would block it.
+            // Send unavailable presence to the newly blocked addresses before updating the block
+            // list, which would otherwise stop that presence too.
             Ok(IqAnswerWithActions {
                 answer: Ok(None),
                 before: vec![

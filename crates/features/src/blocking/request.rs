@@ -1,4 +1,4 @@
-//! Blocking requests, replies and pushes (§3.2 to §3.5).
+//! Blocking requests, replies and pushes (XEP-0191 §3.2 to §3.5).
 
 use rookery_extension::{IqMethod, IqRequest};
 use rookery_stanza::{Condition, Jid, StanzaError};

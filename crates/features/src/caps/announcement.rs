@@ -64,8 +64,9 @@ impl CapsAnnouncement {
         Some(CapsKey { algorithm, ver })
     }
 
-    /// Builds the disco#info query for the client (§6.2). A legacy `ver` cannot be verified, so that query has no
-    /// node (XEP-0030 §3.1).
+    /// Builds the disco#info query that asks the client for its features (XEP-0115 §6.2). For a
+    /// legacy announcement, whose `ver` is not a verifiable hash, the query names no `node`
+    /// (XEP-0030 §3.1).
     pub(super) fn disco_query(&self) -> Element {
         let query = Element::new("query", ns::DISCO_INFO);
         match self.hash {

@@ -12,7 +12,8 @@ use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::announcement::CapsAnnouncement;
 
-/// Maximum number of remote clients tracked per account. An evicted client is sent the last PEP items again.
+/// Maximum number of remote contacts' clients that are tracked per account. Beyond it the oldest is
+/// forgotten, and so is sent the last PEP items again.
 const MAX_CLIENTS: usize = 512;
 
 /// The online clients of an account's remote contacts, with their caps announcements, oldest first.
@@ -35,8 +36,8 @@ impl RemoteContactClients {
         clients.iter().find(|it| it.0 == *client).map(|it| &it.1)
     }
 
-    /// Returns a copy of the account's list of remote clients with `client`'s caps announcement set; `None` removes
-    /// it.
+    /// Returns a copy of the account's list of remote clients in which `client` has this caps
+    /// announcement. If `announcement` is `None`, the client is removed instead.
     pub(super) fn updated(
         account: AccountView<'_>,
         client: &Jid,
@@ -54,7 +55,8 @@ impl RemoteContactClients {
 
 impl SessionData for RemoteContactClients {}
 
-/// The list of remote clients is not serialised: it starts empty when the account's home moves to another node.
+/// The list of remote clients is not serialised: it starts empty when the account moves to another
+/// node.
 impl VersionedRecord for RemoteContactClients {
     const NAME: &'static str = "clients of remote contacts";
     const VERSION: u32 = 1;

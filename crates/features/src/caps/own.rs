@@ -36,7 +36,7 @@ impl StreamFeature for ServerCapsStreamFeature {
     }
 }
 
-/// Returns the caps node that identifies this disco#info reply (§6.2).
+/// Returns the `node#ver` string under which clients query this disco#info (XEP-0115 §6.2).
 pub(crate) fn node(info: &Element) -> String {
     format!("{SOFTWARE}#{}", verification_string(info))
 }

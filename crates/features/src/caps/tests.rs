@@ -1,4 +1,4 @@
-//! Tests of the server's own capabilities, verification strings and forged replies.
+//! XEP-0115: tests of the server's own capabilities, verification strings and forged replies.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

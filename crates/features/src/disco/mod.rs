@@ -118,7 +118,8 @@ impl IqHandler for DiscoInfoHandler {
         {
             return IqAnswer::Now(Ok(Some(info)));
         }
-        // No feature provides this disco node. It is valid only if it is our caps `node#ver` (XEP-0115 §6.2).
+        // No feature answered for a disco node. The only node that remains valid is the server's
+        // own caps `node#ver` (XEP-0115 §6.2).
         IqAnswer::Now(match node.0 {
             None => Ok(Some(info)),
             Some(node) if caps_node.as_ref() == Some(&node) => {

@@ -155,7 +155,7 @@ fn slot_error(refusal: UploadSlotError) -> StanzaError {
             let most = most.to_string();
             let largest = Element::new("max-file-size", NAMESPACE).with_text(&most);
             StanzaError::new(Condition::NotAcceptable)
-                .with_text(format!("a file may have at most {most} bytes"))
+                .with_text(format!("the file size limit is {most} bytes"))
                 .with_application(Element::new("file-too-large", NAMESPACE).with_child(largest))
         }
         UploadSlotError::StorageQuotaExceeded => StanzaError::new(Condition::ResourceConstraint)

@@ -141,7 +141,7 @@ impl UploadServiceContext {
     fn info(&self) -> Element {
         let basic = &[ns::DISCO_INFO, ns::DISCO_ITEMS, ns::PING];
         let mut info = info::of([IDENTITY].iter(), FEATURES.iter().chain(basic));
-        // All hosts have the same size limit.
+        // Advertise the file size limit. Any host's form will do, because all have the same limit.
         if let Some(form) = self.hosts.iter().find_map(|host| form(host)) {
             info.push(form.to_element());
         }

@@ -1,4 +1,4 @@
-//! Reads and removes the offline messages in an account's message log.
+//! Reads and removes the offline messages in an account's message log (XEP-0013).
 
 use std::sync::Arc;
 
@@ -58,8 +58,8 @@ impl OfflineMessageQueue {
                 return None;
             }
         };
-        // Add a `<stanza-id/>`, unless the account has an archive that excludes this message: the client would take
-        // it for an archive id (XEP-0313 §3.5).
+        // Clients treat a `<stanza-id/>` as an archive id (XEP-0313 §3.5). So omit it if the
+        // account has an archive but this message is not in it.
         if row.purpose.is_archived() || !self.has_archive {
             let stanza_id = StanzaId {
                 id: id.as_str().into(),

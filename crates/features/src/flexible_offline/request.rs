@@ -1,4 +1,4 @@
-//! Parses requests for offline messages.
+//! Parses requests for offline messages (XEP-0013).
 
 use std::collections::BTreeSet;
 

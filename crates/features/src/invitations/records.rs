@@ -203,7 +203,7 @@ impl RegistrationInvitation {
         if token.is_empty() {
             return Ok(None);
         }
-        // The search also matches prefixes, so the token is compared below.
+        // The store's search matches by prefix, so the full token is compared again below.
         let found = store
             .find_data(host, INVITATION, vec![term(token)], 1)
             .await?;

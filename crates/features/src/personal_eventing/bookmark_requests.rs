@@ -95,8 +95,9 @@ impl BookmarkRequest {
         request: ParsedPubsubRequest,
     ) -> Result<Option<Element>, StanzaError> {
         self.import().await?;
-        // Create the node with the bookmark settings first. The PEP defaults would keep only one bookmark, and show
-        // it to contacts.
+        // If the request would create the bookmarks node, create it here with the bookmark
+        // settings. With the PEP defaults it would hold only one bookmark, and contacts could read
+        // it.
         if self.state.nodes.get(NODE).is_none() && creates_shared_node(&request) {
             self.store(self.load().await?, None).await?;
             if matches!(request, ParsedPubsubRequest::Create(..)) {
@@ -171,8 +172,8 @@ impl BookmarkRequest {
         }
     }
 
-    /// Replaces all bookmarks with those in `storage`. `other`, a change of another PEP node, is stored atomically
-    /// too.
+    /// Replaces all bookmarks with those in `storage`. If `other` is given, that change to another
+    /// PEP node is stored in the same transaction.
     async fn store(
         &mut self,
         storage: Element,

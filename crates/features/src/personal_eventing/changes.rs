@@ -17,7 +17,8 @@ use crate::{
 pub(crate) struct PepSideEffects {
     /// Store writes made in the same transaction as the node change.
     pub(crate) writes: Vec<AccountRecordWrite>,
-    /// Actions that the home performs after the write, before any PEP notification is sent.
+    /// Actions that the account's actor performs after the write, before any PEP notification is
+    /// sent.
     pub(crate) actions: Vec<FeatureAction>,
     /// Skips updating the legacy copies (vcard-temp, XEP-0048 bookmarks), because the change came from one of them.
     pub(crate) skip_legacy_sync: bool,
@@ -26,7 +27,7 @@ pub(crate) struct PepSideEffects {
 /// An account's in-memory PEP state.
 #[derive(Debug)]
 pub(super) struct PepState {
-    /// The fencing token of the account's home, which store writes must carry.
+    /// The fencing token of the account's actor, which store writes must carry.
     fence: WriteFencingToken,
     pub(super) nodes: PubsubNodeMap,
     pub(super) chats: ChatPushSettings,
@@ -110,7 +111,8 @@ pub(super) async fn apply_changes(
     }
     records.write(account.clone(), kept.fence, writes).await?;
     if changes_bookmarks && !kept.legacy_clients.is_empty() {
-        // The change is already stored, so if this read fails, only the legacy notification is lost.
+        // Ignore a failed read: the change is already stored, and only the notification for clients
+        // that use XEP-0048 bookmarks is lost.
         let notification = legacy_notification(records, account).await.ok();
         let clients = kept.legacy_clients.clone();
         after.extend(notification.map(|it| FeatureAction::SendToMany(it, clients)));

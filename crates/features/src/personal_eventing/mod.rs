@@ -232,8 +232,9 @@ impl PepFeature {
         self.with_service(context.account, |service| service.may_read(node, &asker))
     }
 
-    /// Whether the sender may read data that mirrors a PEP node in a legacy format, such as the vcard-temp copy of a
-    /// vCard4. The copy never expires, so if the node's items do, only the owner may read it.
+    /// Whether the sender may read the legacy-format copy of a PEP node, such as the vcard-temp
+    /// copy of a vCard4. If the node's items expire, only the owner may, because the copy would
+    /// outlive them.
     pub(crate) fn may_read_legacy_copy(&self, node: &str, context: &IqContext<'_>) -> bool {
         nodes(context.account).get(node).is_none_or(|it| {
             context.is_own() || (it.configuration.is_permanent() && self.may_read(node, context))
@@ -316,7 +317,8 @@ impl Feature for PepFeature {
     }
 }
 
-/// Accepts any sender, because each node has its own access model. A missing account looks like one without nodes.
+/// The PEP handlers accept requests from any sender, because each PEP node has its own access
+/// model. An account that does not exist looks like one without nodes.
 const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
     account: Some(SenderRelation::Stranger),

@@ -46,7 +46,8 @@ impl PepLastItemSender {
 impl SessionEventHandler for PepLastItemSender {
     /// Sends the last PEP items once a client's `+notify` interests are known (XEP-0163 §4.3.4).
     ///
-    /// A contact's client gets this account's items. For the account's own client, the contacts are asked for theirs.
+    /// If the client belongs to a contact, it is sent this account's items. If it belongs to this
+    /// account, the contacts are asked to send it their items.
     fn on_features_discovered(
         &self,
         session: &Jid,

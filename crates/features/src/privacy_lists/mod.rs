@@ -293,8 +293,8 @@ pub(crate) fn changed_push(name: String) -> FeatureAction {
     FeatureAction::PushToAll(Element::new("query", NAMESPACE).with_child(list))
 }
 
-/// Returns the name of the default privacy list, for the push that follows a block list change: the block list is part
-/// of that list. `blocked` is the new block list.
+/// Returns the name of the default privacy list. The block list is part of that list, so clients
+/// get a push for it when the block list changes. `blocked` is the new block list.
 pub(crate) fn default_list(context: &IqContext<'_>, blocked: &BlockList) -> Option<String> {
     if !context.host.privacy_lists {
         return None;

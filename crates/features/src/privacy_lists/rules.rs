@@ -86,7 +86,9 @@ impl StoredPrivacyLists {
         self.lists.get(name)
     }
 
-    /// Returns the active list, or else the default list without the block list's entries (§2.2, rules 1 and 2).
+    /// Returns the privacy list that applies to a session: its `active` list, or else the default
+    /// list (XEP-0016 §2.2, rules 1 and 2). The default list is returned without the block list's
+    /// entries.
     pub(super) fn effective_list(&self, active: Option<&str>) -> Option<&PrivacyList> {
         let active = active.and_then(|name| self.get(name));
         active.or_else(|| self.get(self.default.as_deref()?))
@@ -128,7 +130,8 @@ impl PrivacyRules {
         Self { blocked, ..self }
     }
 
-    /// Splits the rules into the values that the home keeps in memory.
+    /// Splits the rules into the privacy lists and the block list, which the account's actor keeps
+    /// in memory separately.
     pub(super) fn into_account_data(self) -> (Option<StoredPrivacyLists>, Option<BlockList>) {
         let lists = (self.lists != StoredPrivacyLists::default()).then_some(self.lists);
         (lists, (!self.blocked.is_empty()).then_some(self.blocked))
@@ -185,8 +188,9 @@ impl PrivacyRules {
         self.lists.lists.remove(name);
     }
 
-    /// Makes an existing privacy list the default, or clears the default. The block list belongs to the default list:
-    /// its entries move into the old default, and it is rebuilt from the new one.
+    /// Makes an existing privacy list the default, or clears the default. The block list is a view
+    /// of the default list. So the old default list takes back the blocked addresses as its own
+    /// items, and the block list is rebuilt from the new default list.
     pub(super) fn set_default(&mut self, name: Option<&str>) {
         if let Some(before) = self.default_name()
             && let Some(list) = self.list(&before)

@@ -209,7 +209,7 @@ impl IqHandler for EnablePushHandler {
         let write = target.enable(&device);
         if size(&write) > self.settings.get().push.max_options_bytes + device.resource.len() {
             let error = StanzaError::new(Condition::NotAcceptable);
-            return IqAnswer::Now(Err(error.with_text("the node or the options are too long")));
+            return IqAnswer::Now(Err(error.with_text("the push node or options are too long")));
         }
         let mut services = enabled(context.account.feature_state);
         services.enable(target, device);
@@ -378,8 +378,8 @@ impl PushNotifier {
 }
 
 impl UndeliveredMessageHandler for PushNotifier {
-    /// Sends each offline device one push notification, about the newest message for it. A groupchat message is only
-    /// for the device whose session has joined that room.
+    /// Sends each offline device one push notification, for the newest message that concerns it. A
+    /// groupchat message concerns only the device whose session has joined that room.
     fn on_messages_waiting(
         &self,
         messages: &[UndeliveredMessage<'_>],

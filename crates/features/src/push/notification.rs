@@ -1,4 +1,4 @@
-//! Builds push notifications (§7) and tracks those that await a reply.
+//! Builds push notifications (XEP-0357 §7) and tracks those that await a reply.
 
 use std::collections::{BTreeMap, VecDeque};
 

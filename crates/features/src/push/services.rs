@@ -1,4 +1,4 @@
-//! The push services that an account has enabled, with their publish options (§5, §6).
+//! The push services that an account has enabled, with their publish options (XEP-0357 §5, §6).
 
 use std::collections::BTreeMap;
 

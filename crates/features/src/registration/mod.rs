@@ -216,7 +216,7 @@ impl PasswordAndRemovalHandler {
         if !self.settings.get().registration.change_password {
             return self.refuse(RegistrationAction::ChangePassword, Condition::NotAllowed);
         }
-        // An empty password does not replace the old one.
+        // Refuse a missing or empty username or password, so that the old password stays.
         let Some((username, password)) = submission.complete() else {
             return self.refuse(RegistrationAction::ChangePassword, Condition::BadRequest);
         };
@@ -391,7 +391,7 @@ impl IqHandler for PasswordAndRemovalHandler {
         let account = context.account.jid;
         let is_here = account.domain() == context.host.name() && account.local().is_some();
         if !is_here {
-            // A host cannot change another host's account, and a component has no account.
+            // The sender is a user of another host, or a component, and so has no account here.
             return IqAnswer::Now(Err(Condition::NotAllowed.into()));
         }
         match request {

@@ -137,7 +137,8 @@ impl PreLoginIqHandler for SignupHandler {
 // === impl SignupState ===
 
 impl SignupState {
-    /// Registers an account. If an invitation is required, uninvited clients cannot even probe for existing names.
+    /// Registers an account. If the host requires an invitation, a client without one is refused
+    /// first, so that it cannot find out which usernames exist.
     async fn register(
         &self,
         submission: RegistrationFields,
@@ -161,7 +162,8 @@ impl SignupState {
                     tracing::warn!(%account, %error, "account registered by invitation, but cannot add the inviter as a contact; the user must do so");
                 }
             }
-            // XEP-0445 §4: the invitation stays valid for the next attempt.
+            // Registration failed, so keep the invitation for this connection's next attempt
+            // (XEP-0445 §4).
             Err(_) => drop(
                 self.invited_connections
                     .add(peer, contact, self.clock.now()),

@@ -188,8 +188,9 @@ impl AbuseReportsFeature {
 impl HostStanzaHandler for AbuseReportsFeature {
     /// Handles another server's report about an account of this host (§5).
     fn receive(&self, message: &Stanza, host: &Arc<VirtualHost>) -> Option<Vec<Stanza>> {
-        // Accept reports only from server JIDs. They are forwarded to the operators from the host's address, so a
-        // user could otherwise reach an operator who has blocked them.
+        // Accept reports only from servers, not from their users. Reports are forwarded with the
+        // host as sender, so a user could otherwise use one to reach an operator who has blocked
+        // them.
         let reporter = message
             .from
             .as_ref()

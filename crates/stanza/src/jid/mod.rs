@@ -152,7 +152,7 @@ impl Jid {
 
     /// Wraps prepared text, given the offsets at which its domainpart begins and ends.
     fn of(text: Arc<str>, domain: usize, bare: usize) -> Result<Self, JidError> {
-        // Three parts of at most 1023 octets each always fit 16-bit offsets.
+        // The offsets always fit in a `u16`, because a JID has three parts of at most 1023 octets.
         let at = |offset: usize| {
             u16::try_from(offset).map_err(|_| JidPart::Domain.fault(JidPartProblem::TooLong))
         };

@@ -39,8 +39,9 @@ pub(super) fn is_already_prepared(
         })
 }
 
-/// Whether a domain needs no preparation: short, lower-case ASCII, with no dot or hyphen next to another or at an end.
-/// That one test excludes empty labels, hyphens at the ends of labels, and punycode (`xn--`).
+/// Whether a domain is already normalised: at most 63 lower-case ASCII letters, digits, dots and
+/// hyphens, where no dot or hyphen is first, last or next to another. That last rule excludes empty
+/// labels, hyphens at the ends of labels, and punycode (`xn--`).
 fn is_plain_domain(domain: &str) -> bool {
     let mut after_separator = true;
     for byte in domain.bytes() {
@@ -154,8 +155,9 @@ fn precis<Profile: PrecisFastInvocation>(text: &str) -> Option<String> {
     None
 }
 
-/// Makes JID normalisation idempotent after the RFC 6122 fallback: applies the PRECIS profile to the stringprep
-/// output, as a second parse would. Keeps the text if PRECIS rejects it.
+/// Applies the PRECIS profile (RFC 7622) to text that the older stringprep rules (RFC 6122) have
+/// normalised, so that parsing the JID again does not change it. Returns the text unchanged if
+/// PRECIS rejects it.
 fn reapply_precis<Profile: PrecisFastInvocation>(prepared: String) -> String {
     precis::<Profile>(&prepared).unwrap_or(prepared)
 }
@@ -171,8 +173,9 @@ fn nodeprep(text: &str) -> Option<String> {
     }
 }
 
-/// Resourceprep (RFC 6122 Appendix B) with the rules for queries (RFC 3454 §7): code points newer than its tables
-/// pass if current Unicode assigns them. This allows new emoji in nicknames.
+/// Applies Resourceprep (RFC 6122 Appendix B). Characters that are newer than its tables are
+/// accepted if current Unicode assigns them, as RFC 3454 §7 allows for queries. This permits new
+/// emoji in nicknames.
 fn resourceprep(text: &str) -> Option<String> {
     let prepared: String = text
         .chars()
@@ -207,7 +210,7 @@ fn is_bidi_ordered(text: &str) -> bool {
             && text.ends_with(tables::bidi_r_or_al))
 }
 
-/// Checks the rules for a prepared localpart beyond its profile.
+/// Checks the length of a normalised localpart, and that it has none of the forbidden characters.
 fn check_localpart(prepared: &str) -> Result<(), JidError> {
     check_length(prepared, JidPart::Local)?;
     // RFC 7622 §3.3.1 excludes these characters from a localpart.

@@ -89,8 +89,9 @@ impl CarbonPayload {
         }
     }
 
-    /// The message that carries the copy, of the same type as the original, from the account itself (§7, §8).
-    /// Each client gets it with its own `to`; the payload is shared.
+    /// Wraps the carbon in a message from the account's bare JID. `kind` is the type of the
+    /// original message (§7, §8). The message has no `to`, so that its payload can be shared by the
+    /// copies for all clients.
     pub fn into_message(self, account: &BareJid, kind: MessageType) -> Stanza {
         let mut carrier = Stanza::message(kind).with_from(account.to_jid());
         let name = self.direction.as_str();

@@ -113,8 +113,8 @@ impl ResultSetRequest {
         })
     }
 
-    /// Returns the range of `ids` on the page, at most `most` items. `None` if the `after` or `before` id is
-    /// unknown.
+    /// Returns the index range in `ids` of the requested page, limited to `most` items. `None` if
+    /// the request's `after` or `before` id is not in `ids`.
     pub fn select(&self, ids: &[impl AsRef<str>], most: usize) -> Option<Range<usize>> {
         let max = self.max.map_or(most, |max| most.min(max as usize));
         let place = |id: &str| ids.iter().position(|other| other.as_ref() == id);

@@ -60,8 +60,8 @@ impl StanzaId {
         });
     }
 
-    /// Returns the `<stanza-id/>` that a room appended as the last child of a message. History messages end in a
-    /// `<delay/>` instead, and yield `None`.
+    /// Returns the raw `<stanza-id/>` that a MUC room appended as the last child of a groupchat
+    /// message. `None` for a message from the room's history, whose last child is a `<delay/>`.
     pub fn of_room(stanza: &Stanza) -> Option<&[u8]> {
         if stanza.kind != StanzaType::Message(MessageType::Groupchat) {
             return None;
@@ -91,8 +91,9 @@ impl StanzaId {
         })
     }
 
-    /// Removes each `<stanza-id/>` that claims to be by `owner`, since only `owner` may add those (§3, rule 2). All
-    /// others stay (rule 3). A stanza without any is not parsed.
+    /// Removes each `<stanza-id/>` whose `by` is `owner`, because only `owner` may add those (§3,
+    /// rule 2). Ids from other entities are kept (rule 3). The payload is parsed only if it has a
+    /// `<stanza-id/>`.
     pub fn remove_forged(stanza: &mut Stanza, owner: &BareJid) {
         if !stanza.has(Self::NAME, ns::STANZA_ID) {
             return;

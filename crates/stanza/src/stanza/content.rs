@@ -19,7 +19,8 @@ struct SharedStanzaContent {
     /// Non-standard attributes and namespace declarations of the stanza's own tag, as received, each preceded by a
     /// space.
     attributes: Bytes,
-    /// The bytes between the tags, valid under `xmlns='jabber:client'` and the declarations in `attributes`.
+    /// The raw XML between the stanza's start and end tags. It relies on the default namespace
+    /// `jabber:client` and on the prefixes that `attributes` declares.
     payload: Bytes,
     /// The first-level children of the payload.
     names: PayloadNames,

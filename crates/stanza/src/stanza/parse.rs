@@ -70,7 +70,8 @@ impl Stanza {
         }
         let written = Element::parse(&frame, namespaces, limits)?.to_bytes(ns::CLIENT);
         if written.len() > limits.max_stanza_bytes {
-            // Declaring the stream header's namespace prefixes inside the stanza has pushed it over the size limit.
+            // Rewriting copied namespace declarations from the stream header into the stanza, which
+            // made it exceed the size limit.
             return Err(XmlError::TooLarge.into());
         }
         // Reparse without limits: the original passed them, and rewriting only added namespace declarations.
@@ -124,7 +125,7 @@ struct RawStanzaAttributes<'a> {
     id: Option<&'a str>,
     type_name: Option<&'a str>,
     lang: Option<&'a str>,
-    /// Everything else, as written.
+    /// Byte ranges of all other attributes and of the prefix declarations, which are kept verbatim.
     others: Vec<Range<usize>>,
 }
 
@@ -137,7 +138,8 @@ impl<'a> RawStanzaAttributes<'a> {
                 None => all.others.push(attribute.range.clone()),
             }
         }
-        // Keep the prefix declarations, which the payload may use. The default namespace is the stream's.
+        // Keep `xmlns:prefix` declarations, because the payload may use them. Drop a plain `xmlns`,
+        // because the stream supplies the default namespace.
         let prefixes = top
             .declarations
             .iter()
@@ -147,7 +149,8 @@ impl<'a> RawStanzaAttributes<'a> {
         all
     }
 
-    /// Returns the field for an attribute that is common to all stanzas (RFC 6120 §8.1).
+    /// Returns the field of `self` that holds this attribute, if it is `to`, `from`, `id`, `type`
+    /// or `xml:lang` (RFC 6120 §8.1).
     fn field(&mut self, attribute: &ResolvedAttribute<'_>) -> Option<&mut Option<&'a str>> {
         match (&*attribute.namespace, attribute.name) {
             ("", "to") => Some(&mut self.to),
@@ -160,8 +163,8 @@ impl<'a> RawStanzaAttributes<'a> {
     }
 }
 
-/// Builds a stanza from its outline, after normalising unusual XML syntax such as CDATA. The stanza must not depend on
-/// namespace prefixes from the stream header.
+/// Builds a stanza from its parsed top level, after normalising unusual XML syntax such as CDATA.
+/// The stanza must not depend on namespace prefixes from the stream header.
 fn read_normalised(
     frame: &Bytes,
     top: &ShallowParsedStanza<'_>,
@@ -174,7 +177,8 @@ fn read_normalised(
     read(&again, &read_outline(&again, namespaces, &NO_LIMITS)?)
 }
 
-/// Builds a stanza from its outline. The stanza must not depend on namespace prefixes from the stream header.
+/// Builds a stanza from its parsed top level. The stanza must not depend on namespace prefixes from
+/// the stream header.
 fn read(frame: &Bytes, top: &ShallowParsedStanza<'_>) -> Result<Stanza, StanzaParseError> {
     let attributes = RawStanzaAttributes::of(top);
     let (kind, known_type) = kind(top, attributes.type_name)?;

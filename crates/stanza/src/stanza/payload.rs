@@ -38,12 +38,14 @@ impl Stanza {
         if self.content.attributes().is_empty() {
             return self.read(payload).map(Some);
         }
-        // The child may use prefixes that the stanza's own tag declares.
+        // The child may use namespace prefixes from the stanza's start tag, so parse the whole
+        // stanza.
         let mut children = self.to_element()?.into_children();
         Ok(children.find(|child| child.is(name, namespace)))
     }
 
-    /// Parses the children of this name. The result is parallel to `names()`, with `None` for other children.
+    /// Parses the children that have this name. Returns one entry per child of the stanza, in
+    /// order; the entry is `None` if the child has another name.
     ///
     /// # Errors
     /// As for [`children`](Self::children).
@@ -91,7 +93,8 @@ impl Stanza {
         });
     }
 
-    /// Appends a child of this name, which `write` serialises for the default namespace `jabber:client`.
+    /// Appends a child with this name, whose XML the callback `write` produces. That XML must be
+    /// valid where the default namespace is `jabber:client`.
     pub(crate) fn add_written(
         &mut self,
         namespace: &str,
@@ -131,7 +134,8 @@ impl Stanza {
     }
 }
 
-/// The namespaces in scope for a payload whose stanza declares none.
+/// The namespaces for parsing a payload if the stanza's start tag declares none: only the default,
+/// `jabber:client`.
 fn content_namespaces() -> StreamNamespaces {
     StreamNamespaces::with_default(ns::CLIENT)
 }

@@ -101,8 +101,9 @@ impl StreamNegotiation {
         if !matches!(self.state, StreamNegotiationState::Authenticating) {
             return;
         }
-        // COMPAT: go-sendxmpp (go-xmpp) ends each element with a line feed. White space sent before this reply does
-        // not count as interrupting the exchange (XEP-0388 §"During Authentication").
+        // COMPAT: go-sendxmpp (go-xmpp) ends each element with a line feed. Discard that buffered
+        // white space, which would otherwise end the stream during a SASL2 exchange (XEP-0388
+        // §"During Authentication").
         self.framing.skip_whitespace();
         let extended = self.sasl2_state.is_some();
         match reply {

@@ -367,7 +367,8 @@ impl StreamNegotiation {
                 effects.push(StreamEffect::Stanza(stanza));
             }
             Err(StanzaParseError::Stanza(fault)) => effects.push(StreamEffect::StanzaFault(fault)),
-            // Not a client stanza after all. Handle it as another element, by its namespace (RFC 6120 §4.8.3, §4.8.4).
+            // The element only looked like a `jabber:client` stanza. Dispatch it by its namespace,
+            // like any other first-level element (RFC 6120 §4.8.3, §4.8.4).
             Err(StanzaParseError::UnsupportedStanzaType | StanzaParseError::InvalidNamespace) => {
                 self.element(bytes, now, effects);
             }

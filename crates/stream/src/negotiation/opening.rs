@@ -111,7 +111,7 @@ impl StreamNegotiation {
         };
         if host.is_some_and(|host| host != account.domain()) {
             let error = StreamError::new(StreamCondition::NotAuthorized);
-            return Some(error.with_text("authenticated at another host"));
+            return Some(error.with_text("the client authenticated for a different host"));
         }
         let differs = claimed.is_some_and(|from| from != *account);
         differs.then(|| StreamCondition::InvalidFrom.into())

@@ -249,7 +249,8 @@ impl StreamNegotiation {
         self.since = now;
     }
 
-    /// Sends `<success/>` and drops the SASL2 state. Only the client's identity is kept, until a resource is bound.
+    /// Sends `<success/>` and drops the SASL2 state. If no resource is bound yet, the client id is
+    /// kept for the later bind.
     fn send_success(
         &mut self,
         jid: Option<&Jid>,

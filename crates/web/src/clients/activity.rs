@@ -16,7 +16,7 @@ use super::admission::AddressConnectionSlot;
 /// How long a client has to send the complete headers of its next request, counted from the end of the last response.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// The idle timeout for a connection that counts as unauthenticated.
+/// The shorter idle timeout for a connection that has not yet served a BOSH session or a file.
 const UNAUTHENTICATED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
@@ -57,7 +57,8 @@ impl HttpConnectionActivity {
         self.permit.replace(permit);
     }
 
-    /// Stops counting the connection as unauthenticated, because the client knows a BOSH session id or a file's URL.
+    /// Stops counting the connection against the limit on unauthenticated connections. Called once
+    /// the client has presented a BOSH session id or a file's URL.
     pub(super) fn mark_authenticated(&self) {
         if let Some(permit) = &mut *self.permit.borrow_mut() {
             permit.unauthenticated = None;

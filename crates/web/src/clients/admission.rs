@@ -76,7 +76,8 @@ pub(super) struct ListenerConnectionSlot {
 #[derive(Debug)]
 pub(super) struct AddressConnectionSlot {
     _connection: HttpLimitCounterGuard,
-    /// Counts the connection as unauthenticated, until it has served a BOSH session or a file.
+    /// Counts the connection against the limit on unauthenticated connections. Dropped once it
+    /// serves a BOSH session or a file.
     pub(super) unauthenticated: Option<HttpLimitCounterGuard>,
 }
 

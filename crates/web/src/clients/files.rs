@@ -169,8 +169,9 @@ fn status(error: &FileTransferError) -> (StatusCode, &'static str) {
     }
 }
 
-/// Streams an upload's body, with a timeout for each chunk. Reading marks the connection as authenticated, since the
-/// stream is polled only after the upload slot has been verified.
+/// Streams an upload's body, with a timeout for each chunk. The first read also exempts the
+/// connection from the limits on unauthenticated connections, because the body is read only after
+/// the upload slot has been verified.
 fn chunks_with_timeout(
     payload: web::Payload,
     activity: Rc<HttpConnectionActivity>,

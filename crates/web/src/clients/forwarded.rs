@@ -67,9 +67,10 @@ impl RequestOrigin {
 // === impl ForwardingHeaders ===
 
 impl ForwardingHeaders<'_> {
-    /// The proxy hops, the nearest last; `None` if `Forwarded` and `X-Forwarded-*` disagree about the last hop.
+    /// Returns the proxy hops, ending with the one nearest to this server.
     ///
-    /// Most proxies write only one kind of header and pass the other on unchanged, so a client may have forged one.
+    /// Returns `None` if `Forwarded` and `X-Forwarded-*` disagree about that last hop. Most proxies
+    /// write only one of the two and pass the other on unchanged, so the client may have forged it.
     fn hops(self) -> Option<Vec<ProxyHop>> {
         let older = self.x_forwarded_hops();
         if self.forwarded.trim().is_empty() {
@@ -85,7 +86,8 @@ impl ForwardingHeaders<'_> {
         let clients: Vec<&str> = self.forwarded_for.split(',').map(str::trim).collect();
         let count = clients.len();
         let hop = |(at, client): (usize, &str)| {
-            // Match protocols to hops from the end. Many proxies write only one protocol, which then applies to all.
+            // Pair `X-Forwarded-Proto` entries with `X-Forwarded-For` entries from the end. Many
+            // proxies write only one protocol, which then applies to all hops.
             let from_end = count - at;
             let protocol = protocols.len().checked_sub(from_end);
             let protocol = protocol

@@ -34,7 +34,8 @@ pub(super) struct WebSocketFraming {
 // === impl WebSocketFraming ===
 
 impl WebSocketFraming {
-    /// `received` holds the bytes that the client sent after its handshake.
+    /// Creates the framing. `received` holds any bytes that were already read after the client's
+    /// WebSocket handshake.
     pub(super) fn new(longest_message: usize, received: BytesMut) -> Self {
         Self {
             codec: Codec::new().max_size(longest_message),
@@ -179,7 +180,8 @@ impl TransportFraming for WebSocketFraming {
     }
 
     fn send(&mut self, stream: &[u8], out: &mut BytesMut) {
-        // Find where the restarted stream begins: only there can an XML declaration occur (RFC 6120 §11.1).
+        // After a stream restart, split the output where the server's new stream begins. `<?xml`
+        // marks that point, because it can occur nowhere else (RFC 6120 §11.1).
         let header = self
             .awaits_stream_header
             .then(|| memmem::find(stream, b"<?xml"));

@@ -36,8 +36,8 @@ label! {
     enum CapsQueryOutcome("outcome") {
         /// The reply matches the hash and is cached for all clients.
         Verified = "verified",
-        /// The reply matches the hash, but so could a reply with other features. It is used for this session, not
-        /// cached.
+        /// The reply matches the hash, but a reply with different features could have the same
+        /// hash. It is therefore used only for this session, and not cached.
         Ambiguous = "ambiguous",
         /// The client announced no verifiable hash. Its reply is used for this session, not cached.
         Unverifiable = "unverifiable",
@@ -240,7 +240,8 @@ impl SessionEventHandler for CapsDiscovery {
         }
     }
 
-    /// Ignores the reply if the session has ended or changed its announcement since the query.
+    /// Handles a client's reply to the disco#info query for its capabilities. Ignores it if the
+    /// session has since ended or announced different capabilities.
     fn on_client_reply(
         &self,
         session: &Jid,

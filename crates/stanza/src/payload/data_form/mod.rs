@@ -238,8 +238,8 @@ impl DataForm {
     /// # Errors
     /// The form has no known type (XEP-0004 §3.1) or is in the wrong namespace, or there are several.
     pub fn child_of(parent: &Element) -> Result<Option<Self>, MalformedForm> {
-        // Other protocols have an `<x/>` too (XEP-0066), but none with a type or fields. One that has either is a form
-        // in the wrong namespace.
+        // Treat an `<x/>` in another namespace as a form if it has a `type` or fields, so that it
+        // is rejected instead of ignored. The `<x/>` of other protocols (XEP-0066) has neither.
         let is_form = |child: &&Element| {
             let has_fields = || child.children().any(|it| it.name() == "field");
             child.is("x", ns::DATA_FORMS)

@@ -22,8 +22,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct BoshRequestBody {
     /// The `<body/>` element.
     pub(super) bytes: Bytes,
-    /// Counts a body larger than `stream.max_bytes_before_auth` against the per-address and total limits of large
-    /// bodies.
+    /// For a large body (over `stream.max_bytes_before_auth`), its slots in the per-address and
+    /// total limits on concurrent large bodies.
     _permits: Option<[HttpLimitCounterGuard; 2]>,
 }
 

@@ -41,7 +41,8 @@ const STANZAS_PER_REQUEST: usize = 4;
 /// times its size in memory.
 const MAX_EARLY_BYTES_BEFORE_AUTH: usize = 4096;
 
-/// How long a BOSH request is still forwarded to the node of its session, at least, if its client disconnects.
+/// Minimum time allowed for forwarding a BOSH request to the cluster node that holds its session,
+/// even if the client disconnects meanwhile.
 ///
 /// The request must arrive, because it may carry stanzas and the session waits for its `rid`.
 const FORWARD_GRACE: Duration = Duration::from_millis(500);
@@ -112,18 +113,19 @@ pub(super) async fn handle_request(
     let is_unknown = answered == BoshTerminalCondition::ItemNotFound.body();
     let mut response = answer(answered);
     if is_unknown {
-        // Sending a `sid` has freed this connection from the limits on unauthenticated connections. The session does
-        // not exist, so close the connection.
+        // The `sid` is unknown, so close the connection. It was marked as authenticated above, and
+        // would otherwise escape the limits on unauthenticated connections.
         let head = response.head_mut();
         head.set_connection_type(ConnectionType::Close);
     }
     response
 }
 
-/// Passes a request to its session and waits for the answer. `None` if there is no session.
+/// Passes a request to its BOSH session and waits for the response. `None` if there is no session.
 ///
-/// actix keeps a handler running after its client has closed the connection, as a browser does on a page reload.
-/// Returning drops the receiver of the answer, which tells the session to keep stanzas for the next request.
+/// Returns early if the client closes the connection, as a browser does on a page reload, because
+/// actix does not cancel the handler then. That drops the response channel, which tells the session
+/// to keep its stanzas for the next request.
 async fn route(
     clients: &HttpHandlerContext,
     sid: &str,
@@ -295,7 +297,8 @@ impl BoshSessionTask {
             let held = held.and_then(|rid| self.answers.get_mut(&rid));
             let abandoned = OptionFuture::from(held.map(oneshot::Sender::closed));
             tokio::select! {
-                // First check if the client has aborted a held request, so that no stanza goes into its response.
+                // Check first whether the client has aborted a waiting request. Stanzas must not be
+                // put into a response that nobody will read.
                 biased;
                 Some(()) = abandoned => self.session.abandon_oldest(now(), &mut effects),
                 () = sleep_until(self.session.deadline()) => self.session.tick(now(), &mut effects),
@@ -350,7 +353,8 @@ impl BoshSessionTask {
         loop {
             match self.from_server.next() {
                 Ok(Some(piece)) => {
-                    // SASL and SASL2 both end with `<success/>`, and no stanza has that name.
+                    // Detect a successful login: both SASL and SASL2 end with `<success/>`, and no
+                    // stanza has that name.
                     if matches!(&piece, ServerOutputFrame::Element(it) if it.starts_with(b"<success"))
                     {
                         self.is_authenticated.store(true, Ordering::Relaxed);

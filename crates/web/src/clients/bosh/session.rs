@@ -179,13 +179,14 @@ impl BoshSession {
         self.held.front().map(|(rid, _)| *rid)
     }
 
-    /// Handles the client aborting the oldest held request. That request gets an empty response, so queued stanzas go
-    /// into a later one, whether or not the client first resends the aborted request (XEP-0124 §14.3).
+    /// Called when the client has aborted the oldest held request. Gives it an empty response, so
+    /// that queued stanzas go into a later response, even if the client resends the aborted request
+    /// (XEP-0124 §14.3).
     pub(super) fn abandon_oldest(&mut self, now: Instant, effects: &mut Vec<BoshEffect>) {
         self.answer(b"", effects, now);
     }
 
-    /// Handles a request after the first.
+    /// Handles any request of the session other than the one that created it.
     pub(super) fn request(
         &mut self,
         request: Element,
@@ -201,7 +202,8 @@ impl BoshSession {
         if rid < self.next_rid {
             return self.handle_resent(rid, effects);
         }
-        // XEP-0124 §14.2: the range of accepted `rid`s allows one extra request, to terminate or pause the session.
+        // A client may have `hold + 1` requests open, and one more to terminate or pause the
+        // session (XEP-0124 §14.2).
         let window = self.hold as u64 + 2;
         if rid >= self.next_rid.saturating_add(window) {
             return self.terminate(BoshTerminalCondition::ItemNotFound, Some(rid), effects);
