@@ -9,7 +9,7 @@ const FILES: [&str; 4] = [
     "rookery/cluster/v1/sessions.proto",
 ];
 
-/// From the directory of this package, where cargo runs this.
+/// The directory of the `.proto` files, relative to this package, where cargo runs the script.
 const ROOT: &str = "../../proto";
 
 fn main() -> Result<(), Box<dyn Error>> {

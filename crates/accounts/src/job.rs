@@ -121,8 +121,8 @@ impl AccountStoreJob {
         self.summarizes_log || self.awaits_confirmations || self.read.is_some()
     }
 
-    /// Runs the job's writes, and then its reads. In between, waits until `confirming` has no receivers: each
-    /// pending write of delivery confirmations holds one.
+    /// Runs the job's writes, and then its reads. The reads wait for pending writes of delivery
+    /// confirmations, each of which holds a receiver of the `confirming` channel.
     pub async fn run(
         self,
         entities: &StoreAndMessageLog,

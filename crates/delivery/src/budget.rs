@@ -21,7 +21,8 @@ pub struct SessionQueueByteLimit {
 // === impl SessionQueueByteLimit ===
 
 impl SessionQueueByteLimit {
-    /// Creates an empty budget of `limit` bytes. Reserved bytes are also added to `all`, the gauge for all sessions.
+    /// Creates the counter for an empty queue of at most `limit` bytes. Reserved bytes are also
+    /// added to `all`, the gauge for all sessions.
     pub fn new(limit: usize, all: Gauge) -> Self {
         Self {
             queued: AtomicUsize::new(0),
@@ -50,7 +51,8 @@ impl SessionQueueByteLimit {
         taken
     }
 
-    /// Releases `bytes` of the budget after their stanzas were written to the client or returned to the home.
+    /// Subtracts `bytes` from the queue size, after those stanzas were written to the client or
+    /// handed back for rerouting.
     pub fn release(&self, bytes: usize) {
         let less = |queued: usize| Some(queued.saturating_sub(bytes));
         let before = self

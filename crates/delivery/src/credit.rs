@@ -13,7 +13,8 @@ use crate::settlement::AcknowledgeableStanzas;
 
 /// Counts the stanzas, and their bytes, that one connection has in flight inside the server.
 ///
-/// The connection reads from its socket only while there is credit; TCP does the rest.
+/// At the limit the connection stops reading from its socket, and TCP flow control slows the sender
+/// down.
 #[derive(Debug)]
 pub struct SenderCredit {
     stanzas: AtomicUsize,
@@ -42,8 +43,9 @@ pub struct FlowControlPermit {
     observers: Option<Arc<PermitObserverList>>,
 }
 
-/// Counts the stanzas in flight to one home. After the home has moved, a sender waits for zero before it uses the new
-/// one, which keeps its stanzas in order.
+/// Counts the stanzas in flight to one home (the actor of an account, room or domain). After the
+/// home has moved to another node, a sender waits for the count to reach zero before it sends
+/// there, so that its stanzas stay in order.
 #[derive(Clone, Debug, Default)]
 pub struct InFlightCounter(Arc<()>);
 
@@ -61,9 +63,10 @@ struct PermitObserverList {
 
 #[derive(Debug)]
 enum PermitObserver {
-    /// Reports the stanzas' sequence numbers to the session or peer queue that assigned them.
+    /// Reports the stanzas' sequence numbers as processed, to the session or node-to-node queue
+    /// that assigned them.
     Numbered(StanzaCompletionGuard),
-    /// Counts the stanzas as in flight to one home until the permit is dropped.
+    /// Keeps the stanzas counted in an `InFlightCounter` until the permit is dropped.
     InFlight { _counted: InFlightCounter },
     /// Other permits that were merged into this one.
     Merged(Vec<FlowControlPermit>),
@@ -203,8 +206,9 @@ impl FlowControlPermit {
         self.numbered(settlements, numbers, true)
     }
 
-    /// Reports the sequence number of a peer message to `settlements` once the message is fully processed.
-    /// `is_awaited` says whether a session on the sending node waits for that, to acknowledge its client.
+    /// Makes this permit report the sequence number of a message from another node to
+    /// `settlements`, once that message is fully processed. `is_awaited` is true if a session on
+    /// the sending node waits for this before it acknowledges the stanzas to its client.
     #[must_use]
     pub fn for_peer_message(
         self,

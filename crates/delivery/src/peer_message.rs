@@ -45,7 +45,8 @@ pub enum InputSource {
 }
 
 impl InputSource {
-    /// The node whose outbox has sent the input.
+    /// The node that sent the input; `None` if the input has no sequence number, because it
+    /// originated on this node.
     pub fn node(self) -> Option<NodeId> {
         match self {
             Self::Here => None,
@@ -68,8 +69,8 @@ impl InputSource {
 pub struct PeerEnvelope {
     /// The peer message to deliver.
     pub message: PeerMessage,
-    /// The original sender's flow-control credit, released when the message's stanzas are delivered, stored or
-    /// bounced. Each receiving node creates its own permit.
+    /// Counts the message's stanzas against their original sender's in-flight limit, until they are
+    /// delivered, stored or bounced. Each receiving node creates its own permit.
     pub permit: Option<FlowControlPermit>,
     /// The message's sequence number between this sender and receiver; 0 until the message is sent.
     pub number: u64,
@@ -77,7 +78,7 @@ pub struct PeerEnvelope {
     pub items: Option<Box<[u32]>>,
 }
 
-/// A message from the homes of one node to another node.
+/// A message from one cluster node to another, such as routed stanzas or a session's state.
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
     /// Stanzas for accounts whose homes are on the receiving node.
@@ -104,8 +105,8 @@ pub enum PeerMessage {
     Returned(ReturnedPeerMessages),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
     CloseAccount(BareJid, SessionCloseReason),
-    /// Sent by a node that is about to exit, to learn when it is safe to do so. The receiver acknowledges it once it
-    /// has nothing in flight to that node, and passes it to no home.
+    /// Sent by a node that is about to exit, to learn when it is safe to do so. The receiver
+    /// acknowledges it once it has nothing in flight to that node, and takes no other action.
     Flush,
 }
 
@@ -134,7 +135,8 @@ pub struct UnprocessedPeerMessageRef {
 pub struct SessionRegistration {
     /// The full JID and id of the session.
     pub key: SessionKey,
-    /// The [state](HomeToSessionMessage::State) that the previous home last sent.
+    /// The serialised [session state](HomeToSessionMessage::State), as last sent by the node that
+    /// owned the account before.
     pub state: Bytes,
     /// Ids of the stored messages that were delivered to the session and that its client has not confirmed.
     pub unconfirmed: Vec<StoredMessageId>,
@@ -188,13 +190,15 @@ pub enum HomeToSessionMessage {
     Close(SessionCloseReason),
     /// The home has unbound the session, so the session's node may free its resource ([`ClusterNodes::released`]).
     Released,
-    /// The home's state for the session, which the session's node passes to the next home.
+    /// The serialised state that the account keeps for the session. The session's node caches it,
+    /// and passes it on if another node takes over the account.
     State(Bytes),
     /// The home has paused deliveries, so the session may move to another node.
     Suspended,
 }
 
-/// The other nodes, as the homes of this one see them.
+/// The interface for looking up which node has an account, session or component, and for sending
+/// messages to other nodes.
 pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// The id of this node.
     fn own_id(&self) -> NodeId;
@@ -245,8 +249,8 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// resend them in order. That node is no longer expected to acknowledge them.
     fn take_back(&self, from: NodeId, unbegun: &[UnprocessedPeerMessageRef]) -> Vec<PeerEnvelope>;
 
-    /// Frees the resource of a local session that its home has unbound. Called by the account's shard on the
-    /// session's node.
+    /// Frees the resource of a session on this node, after its account has unbound it. Called by
+    /// the actor that handles the account on this node.
     fn released(&self, session: &SessionKey);
 }
 
@@ -265,8 +269,8 @@ pub trait ClusterEventHandler: Send + Sync + fmt::Debug {
     /// Handles a local session having moved to another node.
     fn session_left(&self, session: SessionKey) -> BoxFuture<'_, ()>;
 
-    /// Handles a move of an account's home: away from this node, or to another node while the account has sessions
-    /// here.
+    /// Handles an account moving to another node. Called if this node owned the account, or has
+    /// sessions of it.
     fn home_moved(&self, account: BareJid) -> BoxFuture<'_, ()>;
 
     /// Handles a membership change, after which homes without sessions may belong to other nodes.

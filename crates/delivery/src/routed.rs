@@ -9,7 +9,8 @@ use crate::credit::FlowControlPermit;
 pub struct RoutedStanzas {
     /// The stanza and its recipients.
     pub content: RoutedPayload,
-    /// The sender's flow-control credit, released when the stanza is delivered, stored or bounced.
+    /// Counts the stanza against its sender's in-flight limit until it is delivered, stored or
+    /// bounced.
     pub permit: Option<FlowControlPermit>,
 }
 

@@ -26,9 +26,10 @@ use crate::session::SessionId;
 pub struct ServiceStanza {
     /// The stanza, with sender and recipient.
     pub stanza: Stanza,
-    /// The sender's flow-control credit, released when the stanza has been written to the service.
+    /// Counts the stanza against its sender's in-flight limit until it is written to the service.
     pub permit: Option<FlowControlPermit>,
-    /// Deduplicates a message that is resent after a node crash. For presence, it identifies the available session.
+    /// For a message, the id that reveals it as a duplicate if it is resent after a node crash. For
+    /// presence, the id identifies the available session that sent it.
     pub ingress: Option<StanzaDedupId>,
     /// The node and peer message that the stanza came from, so that it can be sent back if its recipient's home moves.
     pub source: InputSource,
@@ -122,7 +123,8 @@ pub trait DomainService: Send + Sync + fmt::Debug {
         let _ = is_draining;
     }
 
-    /// Closes the service at node shutdown. Resolves when the service's homes have recorded what they delivered.
+    /// Closes the service at node shutdown. Resolves when its rooms or pubsub domains have recorded
+    /// which messages they delivered.
     fn close(&self) -> BoxFuture<'static, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -189,7 +191,8 @@ pub trait ServiceStanzaSink: Send + Sync + fmt::Debug {
     /// Reports, for the metrics, that a stanza of this kind was written to its component or other service.
     fn written(&self, kind: StanzaType);
 
-    /// Returns unprocessed stanzas, whose home has moved, to the outboxes that sent them.
+    /// Hands back unprocessed stanzas whose room or domain has moved to another node, so that the
+    /// sending nodes can resend them there.
     fn not_owner(&self, batch: Vec<ServiceStanza>);
 
     /// Bounces accepted stanzas that could not be written. The future resolves when all error replies are on their
@@ -226,10 +229,11 @@ impl ServiceStanza {
         }
     }
 
-    /// Removes the stanzas read before `before` from `waiting`, for the caller to bounce.
+    /// Removes from the queue `waiting` the stanzas that the server read before the cutoff
+    /// `before`, and returns them for the caller to bounce.
     ///
-    /// Stanzas that are being written (`under_way`), errors and IQ results cannot bounce. They stay queued, and only
-    /// their sender's credit is released.
+    /// Stanzas that are being written (`under_way`), errors and IQ results cannot bounce. They stay
+    /// queued, but stop counting against their sender's in-flight limit.
     pub fn take_overdue<'a>(
         waiting: &'a mut VecDeque<Self>,
         under_way: impl Iterator<Item = &'a mut Self>,
@@ -261,12 +265,13 @@ impl UnreachableReason {
     /// state while a service restarts.
     pub fn error(self) -> StanzaError {
         let (condition, text) = match self {
-            // RFC 6120 §8.3.3.19: it "does not currently provide the requested service".
+            // RFC 6120 §8.3.3.19: the recipient "does not currently provide the requested service".
             Self::NotConnected => (
                 Condition::ServiceUnavailable,
                 "the component is not connected",
             ),
-            // RFC 6120 §8.3.3.17: it could not be reached "within a reasonable amount of time".
+            // RFC 6120 §8.3.3.17: the recipient could not be reached "within a reasonable amount of
+            // time".
             Self::NotReading => (
                 Condition::RemoteServerTimeout,
                 "the component is not reading stanzas",
@@ -276,7 +281,7 @@ impl UnreachableReason {
                 return error.with_text("the stanza exceeds the remote server's size limit");
             }
             Self::NoServer => return Condition::RemoteServerNotFound.into(),
-            // XEP-0220 §2.1.1.
+            // XEP-0220 §2.1.1 specifies `internal-server-error` for this case.
             Self::NotAuthenticated => (
                 Condition::InternalServerError,
                 "the remote server did not authenticate this server",

@@ -24,7 +24,7 @@ pub struct SessionKey {
 pub struct SessionDelivery {
     /// The stanza for the client.
     pub stanza: Stanza,
-    /// Who is responsible for the stanza if the client does not get it.
+    /// How the stanza is recovered if the client does not get it.
     pub custody: StanzaRecoveryMode,
     /// When the server read the stanza, or the request that it answers. `None` unless it is delivered live.
     pub since: Option<Instant>,
@@ -92,10 +92,11 @@ pub trait SessionDeliverySink: Send + Sync + fmt::Debug {
     /// Asks the session to end, after which the session unbinds itself. Repeating the request has no effect.
     fn close(&self, reason: SessionCloseReason);
 
-    /// Tells a session that is about to move that the home has paused deliveries. `state` is the home's state for the
-    /// session.
+    /// Tells a session that is about to move to another node that deliveries to it are paused.
+    /// `state` is the serialised state that the account keeps for the session.
     ///
-    /// Deliveries resume when the session [reports to the home](crate::AccountHomes::detached), from any node.
+    /// Deliveries resume when the session [reports its status](crate::AccountHomes::detached), from
+    /// any node.
     fn suspended(&self, state: Bytes);
 
     /// Bytes queued for the client: delivered to the session, and not yet written or acknowledged.

@@ -46,7 +46,8 @@ pub enum SessionMoveError {
     NotMoved,
 }
 
-/// The other nodes, as the sessions of this one see them.
+/// The interface through which this node fetches sessions from other nodes, and transfers its own
+/// sessions to them.
 pub trait SessionTransfer: Send + Sync + fmt::Debug {
     /// Fetches the session with this stream from the node that has it, if any. Resolves when the transfer has begun.
     fn fetch(
@@ -122,7 +123,7 @@ pub trait ForwardedBoshHandler: Send + Sync + fmt::Debug {
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes>;
 }
 
-/// The sessions of this node, as the other nodes see them.
+/// The interface through which the cluster lists, hands over and restores this node's sessions.
 pub trait LocalSessions: Send + Sync + fmt::Debug {
     /// The resumable streams that have been on this node for at least `age`, with their accounts, oldest first.
     fn streams(&self, age: Duration) -> Vec<(BareJid, Box<str>)>;

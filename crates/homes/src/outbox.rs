@@ -6,9 +6,10 @@ use rookery_delivery::NodeId;
 
 /// This node's outgoing stanzas for one account, room or domain.
 ///
-/// While the owner node stays the same, the outbox only records the number of the last peer message; the peer queue
-/// keeps the unacknowledged ones. When the owner changes, the outbox is *moving*: it recalls the stanzas that the
-/// former owner has not processed, and holds all new ones.
+/// Normally the outbox only records the sequence number of the last message sent to the node that
+/// owns the recipient; the node-to-node queue keeps the unacknowledged ones. When another node
+/// takes over, the outbox is *moving*: it asks the former owner to return its unprocessed stanzas,
+/// and holds all new ones back.
 #[derive(Debug)]
 pub struct HomeOutbox<T> {
     owner: NodeId,
@@ -23,7 +24,8 @@ struct OutboxMoveState<T> {
     /// Stanzas to resend, because the home's former node returned them unprocessed or never acknowledged them. They
     /// are in the order in which they came back.
     returned: Vec<(OriginalSendOrder, T)>,
-    /// New items that are held until the move ends, each with its size in bytes.
+    /// New stanzas that are held back until the recipient has moved to its new node, each with its
+    /// size in bytes.
     held: VecDeque<(usize, T)>,
     held_bytes: usize,
 }
@@ -61,7 +63,7 @@ impl<T> HomeOutbox<T> {
         self.owner
     }
 
-    /// Records the number of a peer message sent to the owner.
+    /// Records the sequence number of a message that was sent to the node that owns the recipient.
     pub fn posted(&mut self, number: u64) {
         self.last = number;
     }
@@ -71,7 +73,8 @@ impl<T> HomeOutbox<T> {
         self.moving.is_some()
     }
 
-    /// Whether the outbox can be dropped, given that the owner has acknowledged all peer messages up to `settled`.
+    /// Whether the outbox can be dropped: its recipient is not moving, and everything sent is
+    /// acknowledged. `settled` is the sequence number up to which the owner node has acknowledged.
     pub fn is_idle(&self, settled: u64) -> bool {
         !self.is_moving() && self.last <= settled
     }
@@ -99,7 +102,8 @@ impl<T> HomeOutbox<T> {
         is_due
     }
 
-    /// Records that the former owner has examined all peer messages up to this number.
+    /// Records that the recipient's former node has processed or returned all messages up to the
+    /// sequence number `upto`.
     pub fn recall_answered(&mut self, upto: u64) {
         if let Some(moving) = &mut self.moving
             && moving.recall == MessageRecallState::Posted
@@ -121,9 +125,11 @@ impl<T> HomeOutbox<T> {
         moving.is_some_and(|it| it.recall == MessageRecallState::Answered)
     }
 
-    /// Records a stanza of peer message `number` that the receiving node sent back, because it no longer has the home.
+    /// Records a stanza of peer message `number` that came back, because the receiving node no
+    /// longer owns its recipient.
     ///
-    /// That node also sends back all later stanzas, until this one asks for the rest with a recall.
+    /// That node also sends back all later stanzas, until this node sends a *recall*: a request for
+    /// all remaining unprocessed ones.
     pub fn returned(&mut self, number: u64, item: T) {
         let moving = self.moving();
         if moving.recall == MessageRecallState::Answered {
@@ -137,7 +143,8 @@ impl<T> HomeOutbox<T> {
         moving.returned.push((position, item));
     }
 
-    /// Records an item of peer message `number` that the owner had not acknowledged when it went down.
+    /// Queues a stanza of peer message `number` for resending, because the node that owns its
+    /// recipient went down without acknowledging it.
     pub fn unsettled(&mut self, number: u64, item: T) {
         let was_returned = false;
         let position = OriginalSendOrder {

@@ -13,8 +13,8 @@ use rookery_stanza::BareJid;
 pub struct PeerMessagesToReturn {
     /// The items to return, by sender and recipient, collected until the next [`post`](Self::post).
     batches: BTreeMap<(NodeId, BareJid), ReturnedMessageBatch>,
-    /// Pairs of a sending node and a recipient for which a stanza was sent back. All later stanzas are sent back too,
-    /// until that node asks for its remaining ones with a recall.
+    /// Each (sending node, recipient) pair for which a stanza was sent back. Later stanzas of that
+    /// pair are sent back too, until the sending node asks for all its unprocessed ones.
     unrecalled: BTreeSet<(NodeId, BareJid)>,
 }
 
@@ -30,8 +30,9 @@ struct ReturnedMessageBatch {
 // === impl PeerMessagesToReturn ===
 
 impl PeerMessagesToReturn {
-    /// Whether all messages from `sender` for `key` must be returned, even if this node is the owner again. Otherwise
-    /// they would overtake an item that was already returned.
+    /// Whether all messages from `sender` for the account or room `key` must be sent back, even if
+    /// this node owns `key` again. Otherwise they would overtake a stanza that was already sent
+    /// back.
     pub fn is_returning(&self, sender: NodeId, key: &BareJid) -> bool {
         !self.unrecalled.is_empty() && self.unrecalled.contains(&(sender, key.clone()))
     }
@@ -74,7 +75,8 @@ impl PeerMessagesToReturn {
         self.unrecalled.retain(|(node, _)| *node != sender);
     }
 
-    /// Sends the collected returns and recall answers to their nodes.
+    /// Sends each node the collected list of its messages that this node did not process. The list
+    /// also answers any request from that node for them.
     pub fn post(&mut self, nodes: &dyn ClusterNodes) {
         while let Some(((node, key), batch)) = self.batches.pop_first() {
             let message = PeerMessage::Returned(ReturnedPeerMessages {

@@ -97,15 +97,15 @@ impl SessionActor {
         ctx.notify(SessionMailboxDrained);
     }
 
-    /// Pauses the session until its closed connection has handed back the stanzas that were still on their way to it.
-    /// Returned after the unbind, they would be rerouted behind newer ones.
+    /// Pauses the session until its closed connection has handed back the stanzas in its mailbox.
+    /// If they came back after the unbind, they would be rerouted behind newer stanzas.
     ///
     /// A session with stream management keeps its own copies, and need not wait.
     pub(crate) fn await_late_returns(&self, ctx: &mut SessionActixContext) {
         if let (SessionConnectionState::Connected(connection), None) =
             (&self.attachment, &self.managed)
         {
-            // The mailbox is FIFO, so the connection handles this empty batch last.
+            // Use an empty batch as a barrier: the connection handles it after all earlier ones.
             let handled = connection.send(SessionToConnection::Deliver(Vec::new()));
             ctx.wait(wrap_future(handled.timeout(IN_FLIGHT_TIMEOUT).map(drop)));
         }
@@ -175,7 +175,7 @@ fn needs_rerouting(delivery: &SessionDelivery) -> bool {
 // === impl DetachedSessionEndReason ===
 
 impl DetachedSessionEndReason {
-    /// Maps the close request `last` to the metrics reason for ending a detached session.
+    /// The metric label for why a detached session ended, derived from its close request `last`.
     fn of(last: &SessionToConnection) -> Self {
         match last {
             SessionToConnection::Close(SessionCloseReason::SystemShutdown) => Self::Stopped,

@@ -203,7 +203,7 @@ impl Drop for UnattachedResumedSession {
         };
         // actix reserves a mailbox slot for each sender, so this fails only if the session has ended.
         if session.try_send(closed).is_err() {
-            tracing::debug!("a resumed session ended before its connection took it");
+            tracing::debug!("a resumed session ended before its new connection attached");
         }
     }
 }

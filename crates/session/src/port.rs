@@ -58,7 +58,8 @@ impl SessionDeliveryHandle {
 
 impl SessionDeliverySink for SessionDeliveryHandle {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
-        // A batch that reached the mailbox after the session's unbind would be rerouted behind newer stanzas.
+        // Keep the session from ending until this batch is in its mailbox. A batch that arrived
+        // after the unbind would be rerouted behind newer stanzas.
         let Some(_open) = self.budget.keep_open() else {
             let why = BatchRejectReason::Gone;
             return Err(RejectedBatch { why, batch });
@@ -129,7 +130,7 @@ impl Drop for SessionDeliveryHandle {
         // Sending fails only if the session has ended, so no stanzas are left to reroute. Its mailbox cannot be full,
         // because actix reserves a slot for each clone of an address.
         if self.session.clone().try_send(SessionHandleDropped).is_err() {
-            tracing::trace!("the session had already ended when its home released it");
+            tracing::trace!("delivery handle dropped, but its session has already ended");
         }
     }
 }

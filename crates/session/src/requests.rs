@@ -14,8 +14,9 @@ const MAX_REQUESTS: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentIqRequests {
     latest: VecDeque<RecentIqRequest>,
-    /// Number of unanswered IQ requests that were evicted from the list. That many responses skip the duplicate check,
-    /// because a response to an evicted request looks like a duplicate if the client reuses ids.
+    /// Number of unanswered IQ requests that were evicted from the list. The same number of
+    /// responses is exempt from the duplicate check: if the client reuses ids, the response to an
+    /// evicted request would look like a duplicate.
     forgotten: u32,
 }
 

@@ -178,7 +178,7 @@ impl ResumableStreams {
         let waiting = self.index.lock().expected.remove(id);
         for waiting in waiting.into_iter().flatten() {
             if waiting.send(session.clone()).is_err() {
-                tracing::debug!("the client stopped waiting for its session to arrive");
+                tracing::debug!("a session moved here, but its resuming client is gone");
             }
         }
     }

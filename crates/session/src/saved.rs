@@ -66,7 +66,8 @@ struct SavedSessionProto {
 
 #[derive(Clone, PartialEq, Message)]
 struct DeliveredMessageIdProto {
-    /// The JID of the room, or empty for the position in the account's own message log.
+    /// The JID of the room that sent the message, or empty for a message from the account's own
+    /// message log.
     #[prost(string, tag = "1")]
     room: String,
     #[prost(fixed64, tag = "2")]

@@ -65,7 +65,7 @@ impl OutgoingSessionMove {
     fn answer(self, answer: Result<(), SessionMoveError>) {
         for waiting in self.answers {
             if waiting.send(answer).is_err() {
-                tracing::debug!("the requester of a session move stopped waiting");
+                tracing::debug!("result of a session move dropped: the requester is gone");
             }
         }
     }
@@ -101,7 +101,8 @@ impl SessionActor {
             _ => Some(SessionMoveError::Unknown),
         };
         if refusal.is_none() {
-            // Close any open connection: it was replaced, or its client should reconnect elsewhere.
+            // Close the connection if it is still open. Either the client has already resumed on
+            // another node, or it must now reconnect to one.
             self.close_and_detach(
                 match why {
                     SessionMoveReason::Resumed => SessionCloseReason::Conflict,

@@ -104,7 +104,7 @@ impl RemovalNotifier {
         Ok(contacts)
     }
 
-    /// Sends stanzas to the homes of their recipients, and waits until the homes have processed them.
+    /// Sends stanzas to their recipients' accounts, and waits until those have processed them.
     async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
         let settlements = AcknowledgeableStanzas::new();
         let load = StanzaAndByteCount {
@@ -115,7 +115,7 @@ impl RemovalNotifier {
         let permit = permit.report_when_settled(&settlements, 0..1);
         self.send(stanzas, Some(permit)).await;
         if timeout(SETTLE_TIMEOUT, settlements.next()).await.is_err() {
-            tracing::debug!("timed out waiting for homes to process an account removal");
+            tracing::debug!("timed out waiting for accounts to process a removal notice");
         }
     }
 

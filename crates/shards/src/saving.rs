@@ -65,10 +65,11 @@ pub struct SessionSaver {
 struct ShutdownSaveProgress {
     /// Set when this node is stopping and no other node is serving, so that sessions must be saved.
     has_begun: AtomicBool,
-    /// Its reference count is the number of sessions that are ready to be saved. A session takes a clone once it has
-    /// dropped its connection and has no stanza in flight.
+    /// Counts, by its reference count, the sessions that are ready to be saved. A session takes a
+    /// clone once it has dropped its connection and has no stanza in flight.
     settled: Arc<()>,
-    /// Set during shutdown once all nodes have closed the sessions that will not be saved. From then on no home moves.
+    /// Set during shutdown once all nodes have closed the sessions that will not be saved. From
+    /// then on no account moves to another node.
     are_homes_final: SetOnce<()>,
     /// Set when no stanza is in flight any more, so that the sessions can be serialised.
     is_quiet: SetOnce<()>,
@@ -122,8 +123,9 @@ impl SessionSaver {
         if count == 0 {
             return;
         }
-        // Rooms resume sending when this node starts to serve. Wait for the registrations first, because a remote home
-        // that does not know a session would bounce its room messages.
+        // Wait until the restored sessions are registered with the nodes that own their accounts.
+        // Rooms resume sending once this node starts to serve, and a room message to an
+        // unregistered session would bounce.
         let registered = async {
             while !router.shards.registering.is_drained() {
                 sleep(POLL_INTERVAL).await;
@@ -155,7 +157,8 @@ impl SessionSaver {
         })
     }
 
-    /// Restores the sessions of an account whose resources are still free, and returns their number.
+    /// Restores those saved sessions of an account whose resource is still free, and returns how
+    /// many were restored.
     async fn restore_account(&self, mut account: SavedAccount, router: &AccountRouter) -> usize {
         if let Some(others) = &self.peers {
             let asked = account
@@ -215,8 +218,8 @@ impl SessionTransfer for SessionSaver {
         let settled = Arc::clone(&self.state.settled);
         async move {
             saved.state.are_homes_final.wait().await;
-            // Check again, because the home may have moved to another node while we waited. It does so when the oldest
-            // session of its account ends.
+            // Check again, because the account may have moved to another node during the wait. That
+            // happens when its oldest session ends.
             if !saved.saves(&account) {
                 return Err(SessionMoveError::NotMoved);
             }

@@ -85,9 +85,10 @@ impl AccountRouter {
         }
     }
 
-    /// Like `session_at`, once no node may still restore saved sessions.
+    /// Like `session_at`, but first waits until no node is still restoring saved sessions.
     ///
-    /// Returns `Unknown` if this node stops serving first, so that the room that asks can move or close.
+    /// Returns `Unknown` if this node stops serving first, so that the requesting room is not kept
+    /// from moving or closing.
     async fn session_after_restore(&self, client: Jid) -> BindStatus {
         let mut restored = pin!(self.shards.restoring.read());
         while timeout(RESTORE_POLL_INTERVAL, &mut restored).await.is_err() {
@@ -220,8 +221,8 @@ impl AccountRouter {
         refused
     }
 
-    /// Routes a stanza with several recipients. Each shard (actor that runs accounts) gets one copy for all of its
-    /// own.
+    /// Routes a stanza with several recipients. Each worker thread gets one copy, with the list of
+    /// the recipients whose accounts it runs.
     fn route_inbound_many(
         &self,
         stanza: &Stanza,

@@ -23,8 +23,8 @@ const AFFILIATION_FIELDS: [&str; 2] = ["muc#roomconfig_roomadmins", "muc#roomcon
 impl Account {
     /// Whether this account is an anonymous login that may not exchange stanzas with other servers.
     ///
-    /// Any account of an anonymous host that is not in the store counts as anonymous, because the last messages of a
-    /// session can arrive after its account was unloaded.
+    /// On a host with anonymous logins, every account that is not in the store counts as anonymous.
+    /// This covers a session's last messages, which can arrive after its account was unloaded.
     fn is_federation_denied(&self, cx: &AccountContext<'_>) -> bool {
         !self.is_stored()
             && self.jid.local().is_some()

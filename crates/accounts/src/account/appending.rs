@@ -112,8 +112,9 @@ impl PendingMessageAppend {
     /// from being stored twice.
     pub(super) fn fenced(self, step: &mut AccountActionsAndWrites) {
         if let ActionAfterLogAppend::SendCarbons = self.next_action {
-            // Only an unclustered node forwards a message before storing it, so no other node owns the account. The log
-            // rejected an outdated epoch (fencing number). The epoch has just been updated, so retry the append.
+            // This message was forwarded before it was stored, which happens only without a
+            // cluster. So no other node has taken over: the log only rejected an outdated epoch
+            // (fencing number). That epoch has just been updated, so retry the append.
             return step.append_row(self);
         }
         let out = step.next_effects();
@@ -141,8 +142,9 @@ impl PendingMessageAppend {
             ActionAfterLogAppend::SendCarbons => {
                 out.push(AccountEffect::ArchiveCopyLost(self.stanza));
             }
-            // The error must not queue behind the session's later messages. A crash could then lose it after they were
-            // forwarded, and this message would be resent behind them.
+            // Send the error straight to the session. If it queued behind the session's later
+            // messages, a crash could lose it after those were forwarded, and the failed message
+            // would then be resent out of order.
             ActionAfterLogAppend::Forward(session) => {
                 let error = Box::new(Condition::ResourceConstraint.into());
                 out.push(AccountEffect::Return(session, self.stanza, error));
@@ -300,8 +302,8 @@ impl Account {
 
     /// Whether a message that is not archived must still be stored before delivery.
     ///
-    /// It must if its sender may get an acknowledgement, if no recipient is active, or if older stored messages must
-    /// be delivered first.
+    /// It must if the server may acknowledge it to its sender, if none of the sessions in `to` is
+    /// active, or if one of them has older stored messages to receive first.
     fn must_persist(&self, to: &[SessionId], cx: &AccountContext<'_>) -> bool {
         let is_there = |id: &SessionId| {
             let session = self.sessions.get(*id);
@@ -322,11 +324,12 @@ impl Account {
         named.map(str::to_owned).collect()
     }
 
-    /// Whether the stored message that `append` duplicates was already delivered from this node. Such duplicates arise
-    /// when another node resends a federated message.
+    /// Whether this node has already delivered the stored message `row`, of which `append` is a
+    /// duplicate. Such duplicates arise when another node resends a federated message.
     ///
-    /// Only messages delivered live since this node loaded the account count. A crashed node may not have delivered its
-    /// messages, and a message whose write timed out has not reached all clients.
+    /// True only if `row` was delivered on arrival, after this node loaded the account. An earlier
+    /// node may have crashed before delivering, and a message whose write timed out has not reached
+    /// all clients.
     pub(super) fn has_delivered(
         &self,
         append: &PendingMessageAppend,

@@ -75,8 +75,8 @@ impl AccountSession {
         self.backlog.get_or_insert_default();
     }
 
-    /// Rereads the unconfirmed messages of the message log from the start. Used for an existing session after this
-    /// node has taken over its account.
+    /// Makes the session reread the account's unconfirmed messages from the start of the message
+    /// log. Used for existing sessions after this node has taken over the account.
     pub(super) fn restart_scan(&mut self) {
         let backlog = self.backlog.get_or_insert_default();
         (backlog.after, backlog.has_registered) = (None, true);
@@ -296,10 +296,10 @@ impl Account {
         }
     }
 
-    /// Whether a session must get a stored message that this node has not already assigned to it.
+    /// Whether the session `id` must get a stored message that this node has not assigned to it.
     ///
-    /// It must if the account's previous node routed the message to it, or if this is an offline message that no other
-    /// session has or expects.
+    /// True if the account's previous node routed the message to this session, or if it is an
+    /// offline message that no other session has or expects.
     fn is_missing(&self, id: SessionId, row: &MessageRow) -> bool {
         let routed = row.purpose.routed().unwrap_or_default();
         let is_routed = |session: &AccountSession| {
@@ -321,7 +321,8 @@ impl Account {
         }
     }
 
-    /// Whether a client has confirmed this message, which the log still lists because another session waits for it.
+    /// Whether one client has confirmed this stored message while it still waits in the backlog of
+    /// another session. The message log then still lists the message as unconfirmed.
     fn is_confirmed_in_backlog(&self, row: StoredMessageId) -> bool {
         let mut backlogs = self.sessions.iter().filter_map(|it| it.backlog.as_ref());
         backlogs.any(|backlog| backlog.routed_rows.get(&row) == Some(&true))
@@ -393,11 +394,11 @@ impl Account {
         is_to_come
     }
 
-    /// Takes the ids of stored messages that one client has received, while a session that is changing nodes still
-    /// waits for them.
+    /// Takes the ids of the stored messages that one client has confirmed, but that are still
+    /// queued for another session which is moving between nodes.
     ///
-    /// Before the account moves to another node, the caller must record them as delivered in the message log. That node
-    /// would otherwise not know that a client has them.
+    /// The caller must record them as delivered in the message log before the account moves to
+    /// another node, which would otherwise not know that a client has them.
     pub fn take_confirmed_by_others(&mut self) -> Vec<StoredMessageId> {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {

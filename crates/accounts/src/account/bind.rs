@@ -85,8 +85,9 @@ impl Account {
                 .map_err(|_| Condition::BadRequest)?,
         };
         let old = self.sessions.at(&jid);
-        // The old session always yields the resource if it belongs to the same client, or if it has no connection. The
-        // conflict policy (RFC 6120 §7.7.2.2) protects only connected sessions; others lose just the chance to resume.
+        // The old session always gives up the resource if it belongs to the same client or has no
+        // connection. The conflict policy (RFC 6120 §7.7.2.2) protects only connected sessions,
+        // because a disconnected one loses nothing but the chance to resume.
         let gives_way = old.is_some_and(|old| {
             old.is_detached() || (old.client.is_some() && old.client == bind.params.client)
         });

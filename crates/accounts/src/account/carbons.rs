@@ -32,8 +32,10 @@ impl Account {
             .any(|session| session.follows(ns::CARBONS))
     }
 
-    /// Removes the carbons of messages that their sessions have. A step's carbons can wait for a read of the message
-    /// log, which may deliver the same message as an offline message.
+    /// Removes from `step` each carbon whose target session already has the original message.
+    ///
+    /// This happens when the carbon had to wait for a read of the message log, and that read
+    /// delivered the original as an offline message.
     pub fn drop_redundant_carbons(&self, step: &mut AccountActionsAndWrites) {
         let has = |session, row| {
             let session = self.sessions.get(session);

@@ -125,7 +125,8 @@ impl Account {
             AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes,
-                // These records are exempt from the storage quota, because a session's recipients are limited.
+                // Exempt these records from the storage quota. Their number is already bounded by
+                // the limit on each session's directed presence recipients.
                 limit: u64::MAX,
             },
         )));

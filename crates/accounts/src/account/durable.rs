@@ -115,7 +115,8 @@ impl Account {
 }
 
 impl Account {
-    /// Treats every write of a step as failed because the store is unavailable, and returns the resulting actions.
+    /// Treats every store write in `asked` as failed because the store is unavailable, and returns
+    /// the resulting actions.
     pub(crate) fn fail_writes(
         &mut self,
         asked: AccountActionsAndWrites,

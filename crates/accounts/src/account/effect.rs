@@ -139,14 +139,14 @@ pub(crate) struct FeatureRequest {
 /// must wait for them.
 #[derive(Debug, Default)]
 pub struct AccountActionsAndWrites {
-    /// The actions that wait for none of this step's writes.
+    /// The actions that do not have to wait for any of the store writes in `writes`.
     pub effects: AccountEffects,
     /// The store writes in order, each with the actions that follow it.
     pub writes: Vec<(AccountWrite, AccountEffects)>,
-    /// A copy of the message that caused this step, if the step has no writes.
+    /// A copy of the input message, kept if handling it caused no store write.
     ///
-    /// An earlier append to the message log may still be rejected because another node has taken over the account. That
-    /// node then handles the rejected message and this one again, which keeps their order.
+    /// If the message log rejects an earlier append because another node has taken over the
+    /// account, that node handles both the rejected message and this one again, in order.
     pub(crate) redo: Option<Box<AccountInput>>,
 }
 

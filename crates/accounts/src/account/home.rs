@@ -47,7 +47,8 @@ pub struct AccountPanic;
 pub struct StoreJobFollowUp {
     /// The actions and further writes that follow from the store's results.
     pub steps: StepsAwaitingStore,
-    /// The actions and writes that need another store job. The writes of `steps` are queued after them.
+    /// The actions and writes that need another store job. They go ahead of any writes in the field
+    /// `steps`.
     pub turn: AccountInputBatch,
     /// The account's state machine has panicked.
     pub has_panicked: bool,
@@ -90,8 +91,9 @@ impl AccountHome {
         self.account.load(stored);
         self.account.set_owed(owed_summary);
         if self.account.needs_offline_scan() {
-            // Queue an input that registers no sessions. It makes the existing sessions read their stored messages now.
-            // Otherwise they would get the next live message from the message log too, wrongly marked as delayed.
+            // Queue an empty session registration, which makes the existing sessions read their
+            // stored messages now. Otherwise that read would also pick up the next live message,
+            // and wrongly mark it as delayed.
             let nobody_new = AccountInput::Registered(Vec::new());
             self.queue.push_front((nobody_new, InputOrigin::default()));
         }
@@ -161,10 +163,11 @@ impl AccountHome {
         next
     }
 
-    /// Takes the next input while a session is moving to another node. Only sessions' status reports are handled then.
+    /// Takes the next input while one of the account's sessions is moving to another node. Only
+    /// status reports from sessions are handled during the move.
     ///
-    /// Stanzas wait, because the account may move along with the session, and only unprocessed inputs can be returned
-    /// to their senders in order.
+    /// Stanzas stay queued, because the account may move along with the session, and only
+    /// unprocessed stanzas can be returned to their senders in order.
     fn next_while_paused(
         &mut self,
         turn: &AccountInputBatch,
@@ -190,7 +193,8 @@ impl AccountHome {
         self.queue.remove(at)
     }
 
-    /// Runs an input through the account, and leaves in `step` the actions that can be performed at once.
+    /// Passes an input to the account's state machine. Afterwards `step` holds the resulting
+    /// actions that need not wait for the store.
     #[inline]
     pub fn handle(
         &mut self,
@@ -310,8 +314,8 @@ impl AccountHome {
 
 /// Removes and returns the actions that need not wait for earlier store writes.
 ///
-/// These are delivery confirmations, which later reads must see, and outgoing messages. The messages do wait if an
-/// earlier step also `sends` a stanza.
+/// These are delivery confirmations, which later reads must see, and outgoing messages. If `sends`
+/// is true, an earlier input has yet to send a stanza, so outgoing messages must wait.
 fn take_unordered(step: &mut AccountActionsAndWrites, mut sends: bool) -> Vec<AccountEffect> {
     let passes = |effect: &mut AccountEffect| match effect {
         AccountEffect::Confirm(_) => true,

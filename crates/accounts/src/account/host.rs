@@ -38,7 +38,8 @@ impl Account {
         }
     }
 
-    /// Offers a stanza to the host's domain to the installed features, and routes the messages that they send.
+    /// Lets the installed features handle a stanza that is addressed to the host's domain, and
+    /// routes the messages that they send in response.
     fn read_at_host(&self, stanza: Stanza, cx: &AccountContext<'_>, out: &mut AccountEffects) {
         let read = |host| {
             cx.env

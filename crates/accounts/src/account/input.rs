@@ -133,10 +133,12 @@ impl AccountInput {
         }
     }
 
-    /// Whether this input must wait for earlier store writes, which fail if another node has taken over the account.
+    /// Whether this input must wait until earlier store writes have finished. Those writes fail if
+    /// another node has taken over the account.
     ///
-    /// Messages need not wait, because they alone can be handled again by that node. The end of a session waits,
-    /// because its undelivered stanzas must be rerouted together, in order (RFC 6120 §10.1).
+    /// Messages need not wait, because they are the only inputs that the other node can handle
+    /// again. A session's unbind waits, so that its undelivered stanzas are rerouted together and
+    /// in order (RFC 6120 §10.1).
     #[inline]
     pub(crate) fn waits_for_writes(&self) -> bool {
         match self {

@@ -36,7 +36,7 @@ pub struct InputQueue {
 // === impl InputOrigin ===
 
 impl InputOrigin {
-    /// Whether the sender may get an acknowledgement once the input is fully processed.
+    /// Whether the server may acknowledge this input to its sender once it is fully processed.
     pub fn is_awaited(&self) -> bool {
         self.permit
             .as_ref()

@@ -13,15 +13,17 @@ use super::effect::AccountActionsAndWrites;
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
-/// How many messages with a skipped push notification are remembered. It is still sent if their session ends before
-/// delivering them. Few are needed, because one notification wakes a device.
+/// How many messages with a skipped push notification are remembered, so that the notification can
+/// still be sent if their session ends before delivering them. A few are enough, because one
+/// notification wakes the device.
 const MAX_EXPECTED: usize = 16;
 
 impl Account {
     /// Reports pending messages to the features, which may send push notifications.
     ///
-    /// A message is pending if it is offline, or its session is detached or not in use. Features get all incoming
-    /// calls, and the messages that reach no client that the user is actively using.
+    /// A message is pending if it is stored offline, or if its session is disconnected or not in
+    /// use. Incoming calls are always reported; other messages only if they reach no client that
+    /// the user is actively using.
     pub(super) fn report_pending(
         &mut self,
         messages: &[(Stanza, Option<StoredMessageId>)],

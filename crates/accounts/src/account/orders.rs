@@ -232,7 +232,8 @@ impl Account {
         self.run_orders(orders, Some(from), cx, step);
     }
 
-    /// Sends unavailable presence for every available resource to the presence recipients that match `items`.
+    /// Hides the account's presence from the addresses in `items`: sends unavailable presence to
+    /// the matching subscribers and recipients of directed presence.
     fn hide_from(&mut self, items: &[Jid], out: &mut AccountEffects) {
         let subscribers = self.matching_subscribers(items);
         for session in self.sessions.iter_mut() {
@@ -256,7 +257,8 @@ impl Account {
         }
     }
 
-    /// The subscribers that match `items`. An item with a resource yields only that full JID.
+    /// The presence subscribers that match one of the addresses in `items`. For an address with a
+    /// resource, only that full JID is returned.
     fn matching_subscribers(&self, items: &[Jid]) -> BTreeSet<Jid> {
         let mut named = BTreeSet::new();
         for subscriber in self.roster.subscribers() {
@@ -285,7 +287,7 @@ fn send_to_many(stanza: Stanza, to: Vec<Jid>, out: &mut AccountEffects) {
     out.push(AccountEffect::FanOut { stanza, to });
 }
 
-/// Whether an item matches an address by full JID, bare JID or domain (XEP-0191 §6).
+/// Whether `jid` matches the block list entry `item` by full JID, bare JID or domain (XEP-0191 §6).
 fn item_matches(item: &Jid, jid: &Jid) -> bool {
     item.domain() == jid.domain()
         && (item.local().is_none() || item.local() == jid.local())

@@ -56,10 +56,11 @@ pub(super) struct OfflineMessageState {
     pub(super) senders: BTreeMap<StoredMessageId, BareJid>,
     /// Stored messages for which features have sent push notifications.
     pub(super) notified: BTreeSet<StoredMessageId>,
-    /// Stored messages that the user has not seen yet. They caused no push notification, because all devices seemed
-    /// connected.
+    /// Stored messages that the user has not seen yet, and that caused no push notification because
+    /// all devices seemed connected.
     ///
-    /// A device that turns out to be disconnected is notified, even if another client has the messages.
+    /// If a device turns out to be disconnected, it gets a push notification for them, even if
+    /// another client has received them.
     pub(super) unseen: BTreeSet<StoredMessageId>,
     /// The latest messages whose push notification was skipped, because a client in active use was about to get them.
     /// If that client's session ends first, the notification may still be sent.
@@ -214,8 +215,9 @@ impl OfflineMessageState {
         }
     }
 
-    /// Lets the unacknowledged messages of an inactive client (XEP-0352) cause push notifications again once it has
-    /// lost its connection. The first notifications skipped its device, which was still connected.
+    /// Called when a client has lost its connection. If it was inactive (XEP-0352), lets its
+    /// unacknowledged messages cause push notifications again: the earlier ones skipped its device,
+    /// which was still connected.
     pub(super) fn allow_renotify(&mut self, gone: &AccountSession) {
         if gone.state() == SessionStateLabel::Inactive {
             for row in gone.unconfirmed.iter() {

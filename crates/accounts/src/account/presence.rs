@@ -241,7 +241,8 @@ impl Account {
     ) {
         let mut shared = ended.directed_recipients;
         if let Some(id) = ended.id {
-            // Send to rooms ahead of any store write: the session's resource is freed without waiting for writes.
+            // Send the unavailable presence to rooms before any store write, because the session's
+            // resource is freed without waiting for writes.
             let hosts = &cx.env.hosts;
             shared.retain(|to| {
                 let is_service =
@@ -313,7 +314,8 @@ impl Account {
         })
     }
 
-    /// The `contacts` with whom the filters allow sharing presence.
+    /// Keeps those `contacts` that the features' stanza filters allow to see the account's
+    /// presence.
     fn sharing(
         &self,
         contacts: impl Iterator<Item = Jid>,

@@ -355,10 +355,10 @@ impl SessionFeatureState {
     }
 }
 
-/// Bounces an IQ request to a closing session (RFC 6121 §8.5.3.2.3).
+/// Bounces an IQ request that is addressed to a closing session (RFC 6121 §8.5.3.2.3).
 ///
-/// The request must not be held: its sender's node treats it as delivered, and would not answer it if this node
-/// crashed.
+/// The request must not be buffered for rerouting. The sender's node treats it as delivered, so the
+/// sender would get no answer if this node crashed.
 pub(super) fn refuse_request(request: Stanza, out: &mut AccountEffects) {
     // A request without a sender is a roster push, which needs no answer.
     if request.from.is_some() {

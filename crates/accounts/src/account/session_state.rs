@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rookery_stanza::{Stanza, StoredMessageId};
 
-/// Maximum unstored messages that may wait until a session has received its older stored messages. Beyond it all are
-/// delivered at once, because out of order is better than lost.
+/// Maximum unstored messages that may queue while a session receives its older stored messages. On
+/// overflow the whole queue is delivered at once: reordering is better than losing messages.
 const MAX_MESSAGES: usize = 1000;
 const MAX_BYTES: usize = 1024 * 1024;
 

@@ -143,7 +143,7 @@ impl AccountSessions {
         self.covering(ended).next().is_some()
     }
 
-    /// The other sessions that got every message to the bare JID that `given` got.
+    /// The other sessions that received every bare-JID message that the session `given` received.
     pub(crate) fn covering(&self, given: &AccountSession) -> impl Iterator<Item = &AccountSession> {
         let (id, highest) = (given.key.id, given.highest_priority.max(0));
         let covers = move |(session, presence): &(&AccountSession, &AvailablePresence)| {

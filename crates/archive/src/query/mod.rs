@@ -61,8 +61,8 @@ enum ArchiveQueryState {
     Fetching(Vec<StoredMessageId>, bool),
     /// Reading a page of the messages that match the query's filter.
     Paging,
-    /// For a count-only query: reading one message to learn whether the result is empty. Counting with this filter
-    /// follows.
+    /// For a count-only query: reading one message to learn whether any match. The next state
+    /// counts the messages that match this filter.
     Probing(ArchiveFilter),
     /// Counting the matching messages. The flag is true if none match; the reply then says `complete='true'`.
     Counting(bool),
@@ -416,8 +416,8 @@ impl ArchiveIdBounds {
         filter.end = filter.end.into_iter().chain(end).min();
     }
 
-    /// Whether all of the query's `before`/`after` ids are anchors of the page read. That read fails for an unknown
-    /// anchor, so no separate existence check is needed.
+    /// Whether every `before`/`after` id of the query is also a bound of the page read `page`. If
+    /// so, the ids need no separate existence check, because that read fails on an unknown id.
     fn are_covered_by(self, page: &ArchivePageQuery) -> bool {
         self.all()
             .all(|id| page.after == Some(id) || page.before == Some(id))

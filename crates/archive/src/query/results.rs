@@ -46,7 +46,8 @@ impl ArchiveResults {
         }
     }
 
-    /// Sets the page of messages, oldest first. Its first and last ids do not depend on the sending order (§4.3.4).
+    /// Sets the page of messages, oldest first. The reply's first and last ids follow this order
+    /// even if the page is sent in reverse (XEP-0313 §4.3.4).
     pub(super) fn with_page(self, rows: Vec<MessageRow>, complete: bool) -> Self {
         let ends = rows
             .first()

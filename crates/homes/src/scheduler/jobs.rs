@@ -14,9 +14,11 @@ const MAX_JOBS: usize = 4;
 #[derive(Debug)]
 pub(super) struct RunningStoreJobs<S, A> {
     running: VecDeque<RunningStoreJob<S, A>>,
-    /// Steps of finished jobs that need another store operation. They start once all running jobs are done.
+    /// Work from finished jobs that needs another store operation. It starts once all running jobs
+    /// are done.
     retries: Vec<S>,
-    /// Later steps that do more than append, and so must wait until all running jobs are done.
+    /// Later work that needs more than an append to the message log, and so must wait until all
+    /// running jobs are done.
     blocked: Vec<S>,
 }
 
@@ -24,7 +26,7 @@ pub(super) struct RunningStoreJobs<S, A> {
 struct RunningStoreJob<S, A> {
     number: u64,
     steps: Vec<S>,
-    /// Whether any of the steps sends a stanza.
+    /// Whether any action that waits for this job sends a stanza.
     sends: bool,
     /// Whether other append-only jobs may run concurrently with this job.
     is_shared: bool,
@@ -78,7 +80,7 @@ impl<S: ScheduledStep, A> RunningStoreJobs<S, A> {
         None
     }
 
-    /// Keeps steps that need the store again until all jobs are done.
+    /// Sets aside work that needs another store operation, until all running jobs are done.
     pub(super) fn retry_later(&mut self, steps: Vec<S>) {
         if !steps.is_empty() {
             self.retries = steps;

@@ -57,7 +57,7 @@ enum StoreAccessPhase<S, A> {
 /// A batch of inputs that are handled together.
 #[derive(Debug)]
 pub struct HomeInputBatch<S> {
-    /// The steps that wait for the store.
+    /// The writes and actions of the batch's inputs that wait for the store.
     pub steps: Vec<S>,
     /// Whether store jobs of earlier batches of inputs are still running.
     is_writing: bool,
@@ -85,13 +85,13 @@ pub enum SchedulerAction<S> {
 /// A job that the store has finished.
 #[derive(Debug)]
 pub struct FinishedStoreJob<S, A> {
-    /// The steps whose writes the job performed.
+    /// The writes that the job performed, with the actions that follow them.
     pub steps: Vec<S>,
     /// The store's answer.
     pub answer: A,
-    /// Earlier steps that need the store again.
+    /// Work from earlier jobs that needs another store operation.
     pub retries: Vec<S>,
-    /// Later steps that had to wait for this job, and may start now.
+    /// Later writes and actions that had to wait for this job, and may start now.
     pub unblocked: Vec<S>,
 }
 
@@ -187,7 +187,8 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
         }
     }
 
-    /// Records a new store job for these steps. While an exclusive job runs, no other job starts.
+    /// Records that a store job has started for the writes in `steps`. While an exclusive job runs,
+    /// no other job starts.
     pub fn start_job(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
         if !matches!(self.phase, StoreAccessPhase::Writing(_)) {
             self.phase = StoreAccessPhase::Writing(RunningStoreJobs::new());
@@ -232,7 +233,7 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
         matches!(self.phase, StoreAccessPhase::Opening)
     }
 
-    /// The steps that wait for the store.
+    /// Iterates over the writes and actions that wait for the store.
     pub fn steps(&self) -> impl Iterator<Item = &S> {
         let jobs = match &self.phase {
             StoreAccessPhase::Writing(jobs) => Some(jobs),
@@ -256,17 +257,17 @@ impl<S: ScheduledStep> HomeInputBatch<S> {
         }
     }
 
-    /// Whether an earlier step waits for the store.
+    /// Whether an earlier input still waits for a store operation.
     pub fn is_waiting(&self) -> bool {
         self.is_writing || !self.steps.is_empty()
     }
 
-    /// Whether a step that waits for the store will send a stanza.
+    /// Whether an earlier input will send a stanza once its store write is done.
     pub fn sends(&self) -> bool {
         self.sends
     }
 
-    /// Holds a step until its own writes and all earlier ones are durable.
+    /// Holds back the actions of one input until its own writes and all earlier ones are durable.
     pub fn hold(&mut self, step: S) {
         self.sends = self.sends || step.sends();
         self.is_closed |= step.ends_batch();

@@ -34,7 +34,7 @@ const MAX_DEFERRED: usize = 10_000;
 /// How long a stanza that waits for a failing store keeps counting against its sender's flow-control limit.
 const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A step, with the stanza that caused it.
+/// The store writes and actions that result from one input, with the stanza that caused them.
 type StepWithInputStanza<E> = (<E as RoomOrPubsubStateMachine>::Step, Option<ServiceStanza>);
 
 pub(super) struct RoomOrPubsubActor<E: RoomOrPubsubStateMachine> {
@@ -47,7 +47,8 @@ pub(super) struct RoomOrPubsubActor<E: RoomOrPubsubStateMachine> {
     /// Stanzas that must not be bounced during a store failure, and so wait until the store works again.
     deferred: Vec<ServiceStanza>,
     output: RoomOrPubsubOutput<E>,
-    /// Actor messages received so far; the next field has the count at the last idle check.
+    /// The number of actor messages received so far. The idle check compares it with the count at
+    /// the previous check.
     received: u64,
     received_at_check: u64,
     /// The last load from the store failed. The next attempt waits for a stanza or for the retry timer.
@@ -80,7 +81,8 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
         }
     }
 
-    /// Performs or holds `steps`, processes as much of the input queue as the store allows, and sends the output.
+    /// Performs the actions in `steps`, or holds them back if they must wait for the store. Then
+    /// processes as much of the input queue as the store allows, and sends the output.
     fn process_queue(&mut self, mut steps: Vec<E::Step>, context: &mut Context<Self>) {
         while !self.scheduler.is_busy() {
             self.scheduler.is_leaving = self.homes.is_elsewhere(&self.key);
@@ -321,8 +323,9 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
         if !stanzas.is_empty() {
             self.homes.environment.inlet.not_owner(stanzas);
         }
-        // Clear the flag so that the home can reopen. The store has seen a newer home, but this node's routing table
-        // may not show the move yet, or may place the home here again.
+        // The store has rejected this actor's writes in favour of a newer owner. Clear that flag so
+        // that the actor can reload: this node's routing table may not show the move yet, or may
+        // assign the room or pubsub service to this node again.
         self.scheduler.is_fenced = false;
         if !self.scheduler.is_leaving && !self.homes.is_stopping() {
             self.retry_after(REOPEN_DELAY, context);

@@ -1,4 +1,5 @@
-//! The trait that a room or pubsub service implements in order to be run by [`RoomOrPubsubActors`](super::ServiceHomes).
+//! The trait that a room or pubsub service implements in order to be run by
+//! [`RoomOrPubsubActors`](super::RoomOrPubsubActors).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +16,11 @@ use crate::ScheduledStep;
 /// A store operation in progress.
 pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 
-/// The state machine of a room or pubsub service. It makes the decisions; its home queues the inputs, writes to the
-/// store and sends the stanzas.
+/// The state machine of a room or pubsub service. It makes the decisions; the actor that runs it
+/// queues the inputs, writes to the store and sends the stanzas.
 ///
-/// An entity may change its memory before the write is durable: after a failed write it is dropped and opened again.
+/// It may change its in-memory state before a write is durable, because after a failed write it is
+/// dropped and reloaded from the store.
 pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
     /// State that all rooms or pubsub domains of the service share.
     type Service: Send + Sync + 'static;
@@ -42,7 +44,8 @@ pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
         ready(Ok(())).boxed()
     }
 
-    /// Builds the room or pubsub service from its stored state. The returned steps run before any input.
+    /// Builds the room or pubsub service from its stored state. Also returns writes and actions to
+    /// run before the first input.
     fn open(
         service: Arc<Self::Service>,
         opened: LoadedRoomOrPubsub,
@@ -57,10 +60,10 @@ pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
     /// Handles a change of cluster membership after which the home is still on this node.
     fn nodes_changed(&mut self, output: &mut RoomOrPubsubOutput<Self>);
 
-    /// Starts the writes of these steps.
+    /// Starts the store writes that the handled inputs (`steps`) have requested.
     fn write(&mut self, steps: Vec<&mut Self::Step>) -> StoreFuture<Self::Written>;
 
-    /// Called when the writes of these steps are durable, with the store's result.
+    /// Called with the store's result once the writes in `steps` are durable.
     fn written(&mut self, steps: Vec<&mut Self::Step>, written: Self::Written);
 
     /// Performs the actions of a step, such as sending stanzas, once its writes and all earlier ones are durable.
@@ -111,14 +114,15 @@ pub enum RoomOrPubsubIdleState {
     InUse,
     /// The home is unused, and closes after a while without input.
     Idle,
-    /// The room or pubsub service does not exist. Its home closes at once, because it may be created elsewhere.
+    /// The room or pubsub service does not exist. Its actor stops at once, because another node may
+    /// create it.
     Missing,
 }
 
 /// The progress of [`RoomOrPubsubStateMachine::close`].
 #[derive(Debug)]
 pub enum RoomOrPubsubCloseProgress<S> {
-    /// These steps must run before closing continues.
+    /// These store writes and actions must run before closing continues.
     Steps(Vec<S>),
     /// Closing is not finished; the home polls again shortly.
     Wait,

@@ -25,7 +25,8 @@ use tokio::time::Instant;
 
 use crate::{HomeOutbox, PeerMessagesToReturn};
 
-/// The number of outboxes (one for each recipient room or domain) below which the router does not drop idle ones.
+/// The router drops idle outboxes only once it has this many. There is one outbox for each
+/// recipient room or domain.
 const MIN_ROUTES: usize = 1024;
 
 const NO_LOAD: StanzaAndByteCount = StanzaAndByteCount {
@@ -199,9 +200,9 @@ impl ServiceRouter {
         if route.outbox.owner() != owner || route.outbox.is_moving() {
             return self.hold(state, key, stanza);
         }
-        // Drop the permit of an error that is sent to a room: it belongs to the room's own broadcast, which caused the
-        // error. Keeping it could deadlock a move, because the room's former home waits for the broadcast to finish,
-        // while this error waits for the next home, which waits for the former.
+        // An error sent to a room carries the flow-control permit of the room broadcast that caused
+        // it. Drop that permit, or moving the room could deadlock: the old node would wait for the
+        // broadcast to finish, this error for the new node, and the new node for the old one.
         let is_bounce = stanza.stanza.is_error() && self.deps.services.has_rooms(key.domain());
         let permit = stanza.permit.take().filter(|_| !is_bounce);
         let now = || self.deps.clock.now().into_std();
@@ -284,7 +285,8 @@ impl fmt::Debug for ServiceRouter {
     }
 }
 
-/// The stanza of a peer message for a service.
+/// Extracts the stanza from a peer message for a service, such as a room; `None` for other
+/// messages.
 fn stanza_of(envelope: PeerEnvelope) -> Option<ServiceStanza> {
     match envelope.message {
         PeerMessage::ForService(stanza, ingress) => {

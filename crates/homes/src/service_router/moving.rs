@@ -32,8 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 impl HeldStanza {
     pub(super) fn new(mut stanza: ServiceStanza, since: Instant) -> Self {
         if stanza.stanza.kind.is_response() {
-            // Release the flow-control permit of an IQ result or error, which is that of the request it answers. This
-            // outbox may be waiting for that request to finish, so keeping the permit could deadlock.
+            // An IQ result or error carries the flow-control permit of the request that it answers.
+            // Release that permit: the outbox may be waiting for the request to finish, and would
+            // deadlock.
             stanza.permit = None;
         }
         Self { stanza, since }
@@ -70,7 +71,8 @@ impl ServiceRouter {
         Ok(())
     }
 
-    /// Asks the former owner of `key` to return its unprocessed stanzas, unless a recall was already sent.
+    /// Asks the node that formerly owned the room or domain `key` to return its unprocessed
+    /// stanzas, unless it was already asked.
     pub(super) fn recall(&self, state: &mut ServiceRouterState, key: &BareJid) {
         let Some(ServiceRoute { outbox, .. }) = state.routes.get_mut(key) else {
             return;
@@ -107,7 +109,8 @@ impl ServiceRouter {
         }
     }
 
-    /// Resends the outboxes whose moves are complete. Returns the stanzas to bounce, or `None` if polling can stop.
+    /// Sends the held stanzas of each room or domain that has finished moving to another node.
+    /// Returns the stanzas to bounce, or `None` if polling can stop.
     fn advance(&self) -> Option<Vec<RejectedStanza>> {
         let state = &mut *self.state.lock();
         let now = self.deps.clock.now();

@@ -62,7 +62,8 @@ pub struct SessionActor {
     pub(crate) gate: InactiveClientFilter,
     /// Stanzas that could not be sent because the connection or session had ended, or the session was moving.
     pub(crate) undelivered: Vec<SessionDelivery>,
-    /// How many of those stanzas, at the front, the connection has handed back. They are older than the others.
+    /// How many stanzas at the front of `undelivered` were handed back by the connection. They are
+    /// older than the rest.
     pub(crate) returned_count: usize,
     /// Number of delivery confirmations that wait for a retry, because the mailbox of the account's actor was full.
     pub(crate) retried_confirmations: u32,

@@ -230,7 +230,7 @@ fn the_buffer_survives_a_disconnect_and_a_resumed_client_is_active_s5_2() {
     assert!(gate.is_open() && gate.open().is_empty());
 }
 
-/// An input to the gate.
+/// An input to the `InactiveClientFilter`.
 #[derive(Clone, Debug)]
 enum Event {
     /// The home delivers stanzas, each with its sender and kind.
@@ -246,7 +246,7 @@ enum StanzaShape {
     Room,
     ChatState,
     Body,
-    /// A chat state that the log owes.
+    /// A chat state that is stored in the message log until the client confirms it.
     Owed,
     Iq,
 }

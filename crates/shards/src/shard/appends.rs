@@ -87,7 +87,8 @@ impl StoreJobBatcher {
 // === impl PendingAppendBatches ===
 
 impl PendingAppendBatches {
-    /// Adds the messages of a job. Returns false if they start a new batch, which needs a task.
+    /// Adds the messages of one account's store job to the newest batch. Returns false if they
+    /// start a new batch, for which the caller must spawn a write task.
     fn add(&self, part: AppendBatchPart, mut messages: Vec<NewMessageRow>) -> bool {
         let mut batches = self.0.lock();
         let bytes = size(&messages);

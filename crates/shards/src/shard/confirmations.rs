@@ -100,7 +100,8 @@ impl StoreJobBatcher {
         }
     }
 
-    /// Makes the shard continue with an account's queue once its pending confirmation writes have finished.
+    /// Resumes processing an account's input queue once its pending delivery confirmations are
+    /// written to the message log.
     pub(super) fn resume_after_confirmations(&self, slot: &mut LoadedAccountHome) {
         if slot.awaits_confirmations {
             return;
@@ -141,8 +142,8 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Handles the result of writing delivery confirmations. It is reported only after a failure, after a successful
-    /// retry, or if a queued input waits for the write.
+    /// Handles the result of writing delivery confirmations to the message log. Called only after a
+    /// failure, after a successful retry, or if a queued input waits for the write.
     pub(super) fn handle_confirmation_result(&mut self, noted: ConfirmationWriteResult) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;

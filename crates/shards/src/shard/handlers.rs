@@ -413,7 +413,7 @@ impl Handler<CountSessions> for AccountWorkerActor {
         if self.local.remote.is_none() {
             return self.local.sessions.ports.len();
         }
-        // A session is counted on its own node.
+        // Skip sessions on other nodes, because those nodes count them.
         let ports = self.local.sessions.ports.values();
         ports.filter(|port| port.remote_port.is_none()).count()
     }

@@ -10,7 +10,8 @@ use super::message::AccountLoaded;
 use super::slots::AccountSlotIndex;
 
 impl WorkerLocalAccounts {
-    /// Continues with a loaded account, or handles the failure.
+    /// Handles the result of loading an account from the store. On success, starts to process the
+    /// account's queued inputs.
     pub(super) fn loaded(&mut self, loaded: AccountLoaded) {
         let AccountLoaded { account, state } = loaded;
         let Some(place) = self.slots.find(&account) else {
@@ -65,8 +66,9 @@ impl WorkerLocalAccounts {
         let is_suspend = |input: &AccountInput| matches!(input, AccountInput::Suspend(_));
         let is_moving = self.remote.is_some() && slot.home.queue.find(is_suspend).is_some();
         if is_moving && slot.is_persisting_confirmations() {
-            // A session waits to move to another node. Write its delivery confirmations first, or the next home would
-            // deliver those messages again. The load is retried afterwards.
+            // A session is waiting to move to another node, and the account may follow it. Write
+            // its delivery confirmations first, or the new node would deliver those messages again.
+            // Loading the account is retried afterwards.
             return self.store.resume_after_confirmations(slot);
         }
         if self.remote.is_some() && !slot.home.account.is_loaded() {
@@ -92,8 +94,9 @@ impl WorkerLocalAccounts {
             }
             permits.extend(cause.permit);
         }
-        // These inputs may have changed a session's state. Send the state to the session's node before acknowledging
-        // them, because that node keeps unacknowledged inputs for resending and drops them afterwards.
+        // These inputs may have changed a session's state. Send the new state to the session's node
+        // before acknowledging the inputs, because that node can no longer resend an input once it
+        // is acknowledged.
         if let Some(slot) = self.slots.get_mut(place).filter(|_| self.remote.is_some()) {
             slot.shared().changed.extend(permits);
             self.sessions.send_states(slot);

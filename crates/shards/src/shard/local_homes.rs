@@ -90,7 +90,7 @@ impl WorkerLocalAccounts {
             )
         });
         let tasks = ShardTaskSpawner {
-            // The store's answers are handled on this thread.
+            // Spawn store tasks on this worker thread's runtime, where their results are handled.
             scope: scope.on(Handle::current()),
             shards: Arc::clone(&shards),
             index,

@@ -30,7 +30,8 @@ const DETACHED_HIGH_WATER_BYTES: usize = 512 * 1024;
 
 /// While a client has fewer bytes than this queued, more query results are always sent to it.
 ///
-/// Waiting could stall the query: a client is not asked to acknowledge (XEP-0198) so few bytes, so they stay queued.
+/// Waiting for such a short queue to drain could stall the query, because the server does not
+/// request an acknowledgement (XEP-0198) for so few bytes.
 const LOW_WATER_BYTES: usize = 32 * 1024;
 
 /// Bytes in one batch of results.
@@ -40,7 +41,7 @@ const BATCH_BYTES: usize = 16 * 1024;
 /// 100 Mbit/s, and doubles with each check.
 const MIN_POLL_DELAY: Duration = Duration::from_millis(1);
 
-/// The longest delay between checks.
+/// The longest delay before a query checks a client's full queue again.
 const MAX_POLL_DELAY: Duration = Duration::from_millis(50);
 
 /// Maximum queued queries of one session: more than a client needs to query all its contacts at once. A client with

@@ -7,7 +7,7 @@ use rookery_delivery::{FlowControlPermit, InFlightCounter, NodeId, SessionId};
 use rookery_stanza::BareJid;
 use tokio::sync::watch;
 
-/// The cluster state of a home. Not allocated on a single node.
+/// The state that a loaded account needs only in a cluster. Not allocated on a single node.
 #[derive(Debug, Default)]
 pub(super) struct HomeClusterState {
     /// The epoch (generation number) of a newer home that has taken over the account's message log; 0 if none was
@@ -46,7 +46,8 @@ pub(super) struct LoadedAccountHome {
     /// Each pending confirmation write holds a receiver. Reads of unconfirmed messages wait until there is none, so
     /// that no confirmed message is delivered again.
     confirming: Option<watch::Sender<()>>,
-    /// Whether a task will continue with the account's queue once those writes have finished.
+    /// Whether a task is waiting for the pending writes of delivery confirmations, and will then
+    /// resume the account's input queue.
     pub(super) awaits_confirmations: bool,
     shared: Option<Box<HomeClusterState>>,
 }
@@ -75,7 +76,7 @@ impl LoadedAccountHome {
         self.shared.get_or_insert_default()
     }
 
-    /// Whether the home is on another node now.
+    /// Whether the account has moved to another node, and so must be closed on this one.
     pub(super) fn is_leaving(&self) -> bool {
         self.home.scheduler.is_leaving
     }
@@ -85,7 +86,8 @@ impl LoadedAccountHome {
         self.may_begin() && self.home.scheduler.admits_concurrent_inputs()
     }
 
-    /// Whether the cluster lets the home handle inputs: it is neither leaving nor waiting for session registrations.
+    /// Whether the account may handle inputs: it is neither moving to another node nor waiting for
+    /// its sessions to register.
     pub(super) fn may_begin(&self) -> bool {
         !self.is_leaving() && !self.awaits_registrations()
     }

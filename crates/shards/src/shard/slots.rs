@@ -72,8 +72,9 @@ impl LoadedAccountTable {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
 
-    /// Removes and returns the queued stanzas that were read before a cutoff time. `before` computes the cutoff from
-    /// whether the home waits for other nodes, and from the stanza's source.
+    /// Removes and returns the queued stanzas that were read before a cutoff time. `before` gives
+    /// the cutoff; its arguments are whether the account waits for other nodes, and the stanza's
+    /// source.
     pub(super) fn take_overdue(
         &mut self,
         before: impl Fn(bool, InputSource) -> Instant,
@@ -89,7 +90,7 @@ impl LoadedAccountTable {
         overdue
     }
 
-    /// Marks an account as active.
+    /// Adds an account that has become active to the list that the periodic sweep checks.
     pub(super) fn watch(&mut self, place: AccountSlotIndex) {
         let slot = self.list.get_mut(place.0 as usize);
         if let Some(slot) = slot.and_then(Option::as_deref_mut)

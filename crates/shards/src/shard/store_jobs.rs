@@ -90,7 +90,8 @@ impl StoreJobBatcher {
         }
     }
 
-    /// Starts the writes of these steps.
+    /// Starts one store job for the writes that an account's handled inputs (`steps`) have
+    /// requested.
     pub(super) fn write(
         &mut self,
         place: AccountSlotIndex,

@@ -86,7 +86,8 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Whether an input may be for sessions on other nodes, which a home on this node does not know yet.
+    /// Whether an input for an account that is not loaded may concern its sessions on other nodes,
+    /// which only the routing table knows of so far.
     fn concerns_elsewhere(&self, account: &BareJid, input: &AccountInput) -> bool {
         let is_over = matches!(
             input,
@@ -121,8 +122,8 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Handles the input `first` and then the account's queue, as far as running store jobs allow. `steps` are earlier
-    /// steps that already wait for the store.
+    /// Handles the input `first` and then the account's queue, as far as running store jobs allow.
+    /// `steps` holds the writes and actions of earlier inputs that still wait for the store.
     pub(super) fn process_queue(
         &mut self,
         place: AccountSlotIndex,
@@ -189,7 +190,8 @@ impl WorkerLocalAccounts {
         self.end_turn(place, turn, first);
     }
 
-    /// Ends the account's turn, and starts its next action. `first` is an input that the turn did not handle.
+    /// Ends a batch of the account's inputs, and starts the store write or load that is due next.
+    /// `first` is an input that the batch did not handle.
     fn end_turn(
         &mut self,
         place: AccountSlotIndex,
@@ -220,7 +222,7 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Performs the actions of a step that do not wait for the store.
+    /// Performs those actions of a handled input that need not wait for the store.
     fn perform_all(
         &mut self,
         account: &BareJid,
@@ -232,7 +234,8 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Handles an account that has run out of work.
+    /// Handles an account that has no queued input and no pending store work. Unloads it if it has
+    /// no session and is not in the store.
     fn handle_idle(&mut self, place: AccountSlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
@@ -276,7 +279,7 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Continues the steps of a finished store job.
+    /// Applies the results of a finished store job, and performs the actions that waited for it.
     fn finish_job(&mut self, place: AccountSlotIndex, done: FinishedAccountJob) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
@@ -374,7 +377,7 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Drops an input that means nothing to an account without sessions (RFC 6121 §8.5.2.2).
+    /// Drops an input that has no effect on an account without sessions (RFC 6121 §8.5.2.2).
     fn drop_for_absent(
         &mut self,
         account: &BareJid,
@@ -400,7 +403,8 @@ impl WorkerLocalAccounts {
     }
 }
 
-/// Marks session state as changed if the input may change it, so that it is sent to the sessions' nodes.
+/// If the input may change a session's state, flags the account so that the state is sent to the
+/// sessions' nodes.
 fn mark_state_change(slot: &mut LoadedAccountHome, input: &AccountInput, cause: &InputOrigin) {
     let is_change = match input {
         AccountInput::Sent { stanza, .. } => !matches!(stanza.kind, StanzaType::Message(_)),

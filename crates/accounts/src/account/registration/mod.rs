@@ -70,10 +70,11 @@ impl Account {
             .collect()
     }
 
-    /// Adds the sessions that were bound before this node took over the account. For a session that is already known,
-    /// adds the messages that another node has delivered to it meanwhile.
+    /// Adds the sessions that were bound before this node took over the account. For a session that
+    /// is already known, adds the messages that another node has delivered to it meanwhile.
     ///
-    /// If state that a filter needs cannot be read, the session is closed and its client binds again.
+    /// A session is closed if its saved state for a stanza filter cannot be decoded. Its client
+    /// must then bind again.
     pub(super) fn register(
         &mut self,
         sessions: Vec<SessionRegistration>,

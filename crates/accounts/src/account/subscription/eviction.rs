@@ -46,12 +46,12 @@ impl Account {
     }
 }
 
-/// Picks the pending subscription request to evict. Requests are grouped by their senders' domains, and the largest
-/// group loses one.
+/// Picks the pending subscription request to evict: one from the sender domain that has the most
+/// requests. `group_of` decides which domains count as one.
 ///
-/// Picks none if that group would then have fewer requests than the group of `newcomer`, the new request's domain.
-///
-/// `newcomer` is `None` for a sender that takes precedence over all requesters.
+/// `newcomer` is the domain of the new request. Nothing is picked if the eviction would leave the
+/// largest group with fewer requests than the newcomer's. Pass `None` if the new request takes
+/// precedence over all others.
 fn over_fair_share<'a>(
     requesters: &'a [Jid],
     newcomer: Option<&str>,

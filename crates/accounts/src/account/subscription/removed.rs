@@ -68,7 +68,8 @@ impl Account {
         step: &mut AccountActionsAndWrites,
     ) {
         if *contact == self.jid {
-            // A notice of this account's own removal only serves to reload it from the store, which is already done.
+            // This account itself was removed. The notice only had to trigger a reload from the
+            // store, and that has already happened.
             return;
         }
         if let Some(item) = self.roster.get(contact).filter(has_relationship) {

@@ -171,7 +171,7 @@ fn a_request_for_a_session_that_is_ending_is_answered_at_once() {
     server.befriend(romeo, juliet);
     server.clear_received();
     server.refuse(juliet, rookery_delivery::BatchRejectReason::Gone);
-    // The session refuses the first one itself, and is not offered the second.
+    // Juliet's session rejects the first request, and is never offered the second.
     for id in ["1", "2"] {
         server.send(
             romeo,

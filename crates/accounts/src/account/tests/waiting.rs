@@ -174,7 +174,7 @@ fn a_message_returned_by_two_sessions_is_reported_once() {
     server.disconnect(JULIET, unread);
     let unread = server.deliveries(CHAMBER);
     assert_eq!(rows(&unread).len(), 1);
-    // The last session is about to get it, but the log cannot be read.
+    // The last remaining session should get the message, but reading the message log fails.
     server.fail_store(true);
     server.disconnect(CHAMBER, unread);
     assert_eq!(recorder.reported(), [""; 0]);

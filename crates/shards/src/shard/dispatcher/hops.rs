@@ -103,7 +103,8 @@ impl StanzaDispatcher {
             }
         }
         if let Some(hop) = self.batches.get_mut(index) {
-            // Keep the order: the errors that the bounces above queued for this same shard go after the older stanzas.
+            // The bounces above may have queued error replies for this same worker thread. Put them
+            // after the older stanzas, to keep the order.
             waiting.append(hop);
             *hop = waiting;
         }

@@ -127,7 +127,8 @@ impl StanzaDispatcher {
         }
     }
 
-    /// Sends a stanza to the home of its recipient.
+    /// Routes a stanza to the worker thread of the recipient's account, or to a service such as a
+    /// room.
     fn route(
         &mut self,
         stanza: Stanza,

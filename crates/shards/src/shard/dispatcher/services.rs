@@ -53,7 +53,7 @@ impl StanzaDispatcher {
             }
             RoutedPayload::Many(stanza, to) => (stanza, to),
             RoutedPayload::Probe(from, to) => {
-                // RFC 6121 §4.3: from the bare JID.
+                // RFC 6121 §4.3: a presence probe is sent from the user's bare JID.
                 let probe = Stanza::presence(PresenceType::Probe);
                 (probe.with_from(from.bare().to_jid()), to)
             }

@@ -44,7 +44,8 @@ impl RemoteHome {
         self.outbox.items().map(|(input, _)| input.messages()).sum()
     }
 
-    /// Whether this entry must be kept, because the account has local sessions or unacknowledged peer messages.
+    /// Whether this record of a remote account must be kept: the account has sessions on this node,
+    /// or its node has yet to acknowledge messages from this one.
     pub(super) fn is_needed(&self, nodes: &dyn ClusterNodes) -> bool {
         !self.sessions.is_empty()
             || !self
@@ -187,7 +188,8 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    /// Resends an input that a former home has not acknowledged. It goes ahead of any held inputs, which are newer.
+    /// Resends an input that the account's previous node did not acknowledge. It goes ahead of any
+    /// inputs that are held back for the account, because those are newer.
     fn resend(&mut self, account: &BareJid, input: AccountInput, cause: InputOrigin) {
         let remote = self.local.remote.as_mut().filter(|_| input.is_of_session());
         match remote.and_then(|remote| remote.held_inputs.get_mut(account)) {
@@ -196,7 +198,8 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    /// Ends a move: registers the local sessions with the new home, then sends it the outbox.
+    /// Completes an account's move to another node: registers this node's sessions there, then
+    /// sends the inputs that were queued during the move.
     fn finish_move(&mut self, account: &BareJid) {
         let remote = self.local.remote.as_mut();
         let Some(home) = remote.and_then(|remote| remote.homes.remove(account)) else {
@@ -227,14 +230,16 @@ impl HomeRoutingProtocol<'_> {
             let is_its =
                 |(input, _): &&QueuedInput| matches!(input, AccountInput::Suspend(it) if it == id);
             if let Some(port) = self.local.sessions.ports.get_mut(id) {
-                // The former home will not answer the session's requests to pause deliveries. So count as unanswered
-                // only those requests that are now resent to the new home.
+                // The account's previous node will never answer this session's requests to pause
+                // deliveries. So expect answers only to the requests that are now resent to the new
+                // node.
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
             }
         }
         match remote.homes.get_mut(account) {
-            // The home was briefly on this node while an earlier home has yet to return our unprocessed stanzas. The
-            // sessions register with the new home once those are back.
+            // The account has moved twice: it was briefly on this node, and the node before that
+            // has yet to return our unprocessed stanzas. Delay registering the sessions until those
+            // stanzas are back.
             Some(home) if home.outbox.is_moving() => {
                 home.sessions.retain(|id| !sessions.contains(id));
                 home.sessions.extend(sessions);
@@ -246,8 +251,8 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    /// Sends the inputs that were held back after a home move, for each account whose earlier stanzas have finished
-    /// passing through its former homes.
+    /// Sends the inputs that were held back after an account moved to another node, once none of
+    /// the earlier stanzas is still in flight through its previous nodes.
     pub(super) fn release_held_inputs(&mut self) {
         let Some(remote) = &mut self.local.remote else {
             return;

@@ -25,8 +25,9 @@ impl ShardClusterState {
         let Some(slot) = slots.of(account) else {
             return;
         };
-        // The home may have followed a moving session to another node and come back, before this node saw it leave. A
-        // newer epoch shows this. The home must then be reloaded, or it would wait for that session forever.
+        // The account may have followed a moving session to another node and come back, without
+        // this node seeing it leave. A higher epoch (fencing number) reveals that. The account must
+        // then be reloaded, or it would wait for that session forever.
         let home = &slot.home.account;
         let was_away = || home.has_suspended() && home.epoch() < self.epoch(account);
         if self.nodes.home(account).is_some() || was_away() {
@@ -55,7 +56,8 @@ impl ShardClusterState {
         self.returns.post(&*self.nodes);
     }
 
-    /// Marks a home as leaving, because a newer home has opened the account's message log.
+    /// Schedules the account to be closed on this node, because a newer owner has opened its
+    /// message log with the higher fencing number `epoch`.
     pub(in crate::shard) fn fenced(&mut self, slot: &mut LoadedAccountHome, epoch: u64) {
         slot.shared().fenced_by = epoch;
         self.leaving.insert(slot.home.account.jid().clone());
@@ -257,7 +259,8 @@ impl HomeRoutingProtocol<'_> {
             }
         }
         late.extend(self.register_again(account, &mut waiting, &here, &mut sessions));
-        // Unsent deliveries to remote sessions are older than everything in the queue.
+        // Requeue the stanzas that were not yet sent to sessions on other nodes first, because they
+        // are older than everything in the account's input queue.
         let late = late.into_iter();
         let late = late
             .flat_map(|(batch, by)| self.deliveries_to_inputs(batch, FlowControlPermit::merge(by)));
@@ -297,8 +300,9 @@ impl HomeRoutingProtocol<'_> {
         (rest, permits)
     }
 
-    /// Passes the session registrations that a closing home has not handled on to the next home. Returns the unsent
-    /// stanzas of those sessions that are on other nodes.
+    /// Takes the unhandled session registrations out of the queue of an account that is leaving
+    /// this node, so that they can be repeated on its next node. Returns the unsent stanzas of
+    /// those sessions that are on other nodes.
     fn register_again(
         &mut self,
         account: &BareJid,

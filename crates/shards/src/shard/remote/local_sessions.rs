@@ -274,7 +274,8 @@ impl HomeRoutingProtocol<'_> {
     /// Handles a local session having moved to another node.
     pub(in crate::shard) fn session_left(&mut self, session: &SessionKey) {
         let account = session.jid.bare();
-        // A local home holds the session's stanzas until the other node registers it.
+        // If the account is on this node, it holds the session's stanzas back until the session's
+        // new node has registered the session.
         let slot = self.local.slots.of(&account);
         let is_known = slot.is_some_and(|slot| {
             let AccountHome {
@@ -305,7 +306,8 @@ impl HomeRoutingProtocol<'_> {
             let Some(port) = self.local.sessions.ports.get(&session) else {
                 continue;
             };
-            // Report 0 for a disconnected session. Its queue cannot drain, so the home would pause forever.
+            // Report an empty queue for a disconnected session. Its queue cannot drain, so the
+            // account's node would otherwise wait for it forever.
             let queued = if port.port.is_detached() {
                 0
             } else {

@@ -94,7 +94,7 @@ impl HomeRoutingProtocol<'_> {
     ) {
         let resource = bind.resource.as_ref().unwrap_or(&bind.random);
         let Ok(jid) = account.with_resource(resource) else {
-            // RFC 6120 §7.7.2.1.
+            // An invalid resource gets `bad-request` (RFC 6120 §7.7.2.1).
             let input = AccountInput::Bind(bind);
             return self.local.refuse(input, Condition::BadRequest, None);
         };
@@ -226,7 +226,8 @@ impl HomeRoutingProtocol<'_> {
             PeerMessage::AskToRegister(account) => self.asked_to_register(&account),
             PeerMessage::Recall(account) => self.recalled(&account, cause),
             PeerMessage::Returned(back) => self.handle_returned(from, &back),
-            // These never reach a shard: the service router and the peer queues handle them.
+            // These peer messages never reach this actor: the service router and the node-to-node
+            // queues handle them earlier.
             PeerMessage::ForService(..) | PeerMessage::Notice(_) | PeerMessage::Flush => {}
             PeerMessage::CloseAccount(account, reason) => {
                 self.close_account_anywhere(&account, reason, cause);

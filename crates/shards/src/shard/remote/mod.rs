@@ -81,7 +81,8 @@ pub(super) struct ShardClusterState {
     released: Vec<PendingResourceRelease>,
     /// Accounts whose sessions must be closed, but whose home is moving or does not know all its sessions yet.
     closing: Vec<(BareJid, SessionCloseReason)>,
-    /// Sessions with a long queue and a remote home, and whether that home was informed.
+    /// Local sessions with a long output queue whose account is on another node. The flag says
+    /// whether that node has been told to slow down.
     congested: Vec<(SessionId, bool)>,
 }
 
@@ -175,7 +176,8 @@ impl ShardClusterState {
         !self.nodes.sessions(account).is_empty()
     }
 
-    /// Whether any work needs the retry timer.
+    /// Whether any work is waiting, such as an account's move to another node, so that the retry
+    /// timer must run.
     pub(super) fn is_waiting(&self) -> bool {
         !self.leaving.is_empty()
             || !self.awaiting_registrations.is_empty()
@@ -184,7 +186,8 @@ impl ShardClusterState {
             || !self.congested.is_empty()
     }
 
-    /// Whether a home is about to leave, or anything waits to be sent elsewhere.
+    /// Whether an account is about to move to another node, or any other work waits for another
+    /// node.
     pub(super) fn is_sending(&self) -> bool {
         self.is_waiting() || self.homes.values().any(|it| it.outbox.is_moving())
     }
@@ -247,7 +250,8 @@ impl HomeRoutingProtocol<'_> {
     }
 
     fn location(&mut self, account: &BareJid, source: InputSource) -> HomeLocation {
-        // A host's own domain has a home on every node, so only accounts are looked up.
+        // Every node handles stanzas to a host's own domain itself, so look up the owner node only
+        // for a JID with a localpart.
         match self
             .local
             .remote
@@ -259,7 +263,8 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    /// Periodically drops unused remote homes, and retries failed work.
+    /// Runs periodic maintenance: forgets remote accounts that are no longer in use, and retries
+    /// failed confirmation writes and deferred requests to close an account's sessions.
     pub(super) fn sweep_remote(&mut self) {
         let Some(remote) = &mut self.local.remote else {
             return;

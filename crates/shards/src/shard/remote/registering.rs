@@ -64,7 +64,8 @@ impl ShardClusterState {
         nodes.remove(&own);
         for node in &nodes {
             let ask = PeerMessage::AskToRegister(account.clone());
-            // If that node is down, the home does not wait for it.
+            // Ignore a failed send: the node is down, and the account does not wait for a dead node
+            // to register its sessions.
             drop(self.nodes.post(*node, ask.into()));
         }
         if self
@@ -90,7 +91,8 @@ impl ShardClusterState {
 // === impl HomeRoutingProtocol: the nodes of the sessions ===
 
 impl HomeRoutingProtocol<'_> {
-    /// Registers the local sessions of an account with its home. The caller then sends the inputs in `waiting`.
+    /// Registers this node's sessions of an account with the node that now owns the account. The
+    /// caller sends the queued inputs in `waiting` afterwards.
     pub(super) fn register_own(
         &mut self,
         account: &BareJid,
@@ -141,7 +143,8 @@ impl HomeRoutingProtocol<'_> {
         };
         remote.registration_requests.insert(account.clone());
         if self.local.slots.find(account).is_some() {
-            // This node still runs the account's old home. Close that first; its sessions then register with the new.
+            // This node still runs the account. Close it here first, which also registers its
+            // sessions with the new owner node.
             return self.moved(account);
         }
         if self.location(account, InputSource::Here) == HomeLocation::Hold {
@@ -165,7 +168,8 @@ impl HomeRoutingProtocol<'_> {
         mut sessions: Vec<SessionRegistration>,
     ) {
         if let Some(remote) = &self.local.remote {
-            // Ignore sessions that have ended or left that node.
+            // Ignore the sessions that the routing table no longer places on the sending node,
+            // because they have ended or moved.
             let there = remote.nodes.sessions(account);
             let is_there = |id| {
                 there
@@ -195,8 +199,9 @@ impl HomeRoutingProtocol<'_> {
                 port.is_suspended = session.is_suspended;
             }
         }
-        // A session that has just moved here registers on its own. This node's other sessions follow once the former
-        // home has returned their unprocessed stanzas, so keep waiting for this node.
+        // A session that has just moved to this node registers alone. This node's other sessions
+        // register only after the account's previous node has returned their unprocessed stanzas,
+        // so do not count this node as fully registered yet.
         let is_first =
             |it: &ShardClusterState| from == it.nodes.own_id() && it.homes.contains_key(account);
         let is_first = self.local.remote.as_deref().is_some_and(is_first);

@@ -20,7 +20,7 @@ const DEPARTURE_TIMEOUT: u64 = 3000;
 pub(super) struct PendingResourceRelease {
     session: SessionKey,
     remote_port: Option<Arc<RemoteSession>>,
-    /// The flow-control credit of the input that unbound the session.
+    /// The flow-control permit of the unbind request, held until the resource is freed.
     permit: Option<FlowControlPermit>,
     /// Counts the session's unavailable presence that is in flight to rooms.
     departures: InFlightCounter,
@@ -59,9 +59,9 @@ impl ShardClusterState {
         });
     }
 
-    /// If this is the presence of an ended session to a local room, returns a permit that delays the release of the
-    /// session's resource. Without that delay the next session, which may have another home, could join the room ahead
-    /// of this presence.
+    /// Returns a permit for an ended session's presence to a local room; `None` for other presence.
+    /// The session's resource stays reserved while the permit is held. Otherwise a new session with
+    /// the same JID, perhaps on another node, could join the room ahead of this presence.
     pub(in crate::shard) fn departure_permit(
         &self,
         presence: &Stanza,
@@ -85,8 +85,8 @@ impl ShardClusterState {
 
     /// Frees the resources of unbound sessions, on their nodes.
     pub(in crate::shard) fn release(&mut self, slots: &mut LoadedAccountTable, now: u64) {
-        // The home may move after its last session has ended. So persist confirmations first, or the next home would
-        // deliver those messages again.
+        // The account may move to another node after its last session has ended. So wait until its
+        // delivery confirmations are persisted, or that node would deliver the messages again.
         let is_noted = |released: &mut PendingResourceRelease| {
             if !released.departures.is_drained() && now < released.until {
                 return false;

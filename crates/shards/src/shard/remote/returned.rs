@@ -78,7 +78,8 @@ impl HomeRoutingProtocol<'_> {
         Vec::from_iter(input.map(|input| (account, input, cause)))
     }
 
-    /// Marks the unstored messages in a peer message whose node is down as delayed.
+    /// Adds delay stamps (XEP-0203) to the unstored messages in a peer message that is being resent
+    /// because its target node is down.
     pub(super) fn stamp_resent_messages(&self, envelope: &mut PeerEnvelope) {
         let now = self.local.clock.now().into_std();
         let age = (envelope.permit.as_ref()).map_or(0, |it| (now - it.since()).as_millis());

@@ -95,7 +95,8 @@ impl ShardClusterState {
         let there = bound
             .chain(binding)
             .filter(|remote_port| remote_port.node == node);
-        // A session that was moving to or from that node may not have registered yet.
+        // Also check the sessions that are moving between nodes. One that was moving to or from the
+        // dead node may not have registered yet.
         let moving = sessions.ports.iter().filter(|(_, port)| port.is_suspended);
         let moving = moving.map(|(id, port)| SessionKey {
             jid: port.jid.clone(),

@@ -47,8 +47,8 @@ pub(super) enum SessionFlushResult {
     /// Nothing was sent: the session has no pending stanzas, or is moving to another node.
     Nothing,
     Taken,
-    /// The session could not accept the stanzas. The permit delays the acknowledgement to the senders of those that
-    /// are not in the message log.
+    /// The session rejected the batch. The flow-control permit keeps the stanzas that are not in
+    /// the message log from being acknowledged to their senders yet.
     Refused(BareJid, RejectedBatch, Option<FlowControlPermit>),
 }
 

@@ -29,8 +29,9 @@ impl ShardSessions {
         }
     }
 
-    /// Resumes deliveries to a session whose home is remote, and records its `state`. Called when the session reports
-    /// that state, which it does only if it is not moving to another node.
+    /// Resumes deliveries to a session whose account is on another node, and updates its `state` in
+    /// the metrics. Called when the session reports its state, which shows that it is not moving to
+    /// another node.
     pub(in crate::shard) fn cancel_move(&mut self, session: SessionId, state: SessionStateLabel) {
         self.count_as(session, state);
         self.resume_port(session);
@@ -44,7 +45,8 @@ impl ShardSessions {
         }
     }
 
-    /// Stops deliveries to a moving session, and sends it its state.
+    /// Pauses deliveries to a session that is moving to another node, and sends the session the
+    /// serialised `state` that its account keeps for it.
     pub(in crate::shard) fn suspend(
         &mut self,
         session: SessionId,
@@ -58,12 +60,14 @@ impl ShardSessions {
             return port.suspended(state);
         };
         port.is_suspended = true;
-        // The permit leaves the session's request unacknowledged until this answer arrives. So if this node crashes
-        // first, the session's node resends the request.
+        // Pass the permit along, so that the session's pause request is acknowledged only after
+        // this answer has arrived. If this node crashes first, the session's node resends the
+        // request.
         remote_port.suspend(state, permit.cloned());
     }
 
-    /// Caches the home's state for a local session, so that the session can register with the next home.
+    /// Caches the state that the account keeps for a local session, so that the session can
+    /// register with the next node that owns the account.
     pub(in crate::shard) fn cache_state(
         &mut self,
         session: SessionId,

@@ -62,8 +62,8 @@ pub(in crate::shard) struct CachedSessionRegistration {
 pub(in crate::shard) struct BindingSession {
     pub(in crate::shard) port: Arc<dyn SessionDeliverySink>,
     pub(in crate::shard) answer: BindReply,
-    /// Stanzas that arrived for the session before its bind result: messages to the account's other clients whose
-    /// store write finished during the bind.
+    /// Stanzas that arrived for the session before its bind result. They stem from messages to the
+    /// account's other clients, whose store write finished while this session was binding.
     pub(in crate::shard) early: Vec<SessionDelivery>,
     /// The serialised session state that the home last sent, if the home is remote.
     pub(in crate::shard) state: Bytes,
@@ -122,10 +122,11 @@ impl SessionDeliveryState {
         }
     }
 
-    /// Handles the home's confirmation that it has paused deliveries for a move.
+    /// Handles the account's confirmation that deliveries to this session are paused, so that it
+    /// can move to another node.
     ///
-    /// The session may leave only once its latest request is confirmed, because deliveries resume after an earlier
-    /// one.
+    /// The session is told only when its latest pause request is confirmed. Earlier requests belong
+    /// to cancelled moves, after which deliveries resume.
     pub(in crate::shard) fn suspended(&mut self, state: Bytes) {
         let suspension = &mut self.suspension;
         suspension.unanswered = suspension.unanswered.saturating_sub(1);

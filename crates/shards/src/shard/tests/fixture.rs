@@ -338,12 +338,12 @@ impl TestShards {
         sender
     }
 
-    /// How many messages an account is owed.
+    /// The number of the account's stored messages that no client has confirmed.
     pub(super) async fn owed(&self, account: &BareJid) -> u64 {
         self.log.tail(account).await.unwrap().owed
     }
 
-    /// Waits until an account is owed nothing.
+    /// Waits until clients have confirmed all of the account's stored messages.
     pub(super) async fn wait_confirmed(&self, account: &BareJid) {
         let noted = async {
             while self.owed(account).await > 0 {

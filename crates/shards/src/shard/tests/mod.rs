@@ -25,7 +25,7 @@ use rookery_storage_suite::{AppendDrafts as _, Draft};
 
 use fixture::{Client, ONE_STANZA, TestShards, parse, run, take_permit};
 
-/// A log row for a message that an account is owed.
+/// Builds a message log entry for a message that no client of the account has confirmed.
 fn owed_draft(account: &BareJid, xml: &str) -> Draft {
     Draft {
         ingress: StanzaDedupId {

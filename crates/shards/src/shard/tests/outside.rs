@@ -144,7 +144,7 @@ fn subscription_to_a_component_and_its_presence_go_both_ways_by_rfc6121_s3_1() {
                 .await
                 .contains("type='probe'")
         );
-        // §2.5.2
+        // Removing the roster item ends the subscription (RFC 6121 §2.5.2).
         let item = "<item jid='irc.example.com' subscription='remove'/>";
         let remove = format!("<query xmlns='jabber:iq:roster'>{item}</query>");
         shards.submit(&romeo, &[&format!("<iq type='set' id='r'>{remove}</iq>")]);

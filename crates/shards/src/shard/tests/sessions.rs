@@ -97,7 +97,8 @@ fn messages_queued_before_an_unbind_precede_later_ones_s10_1() {
             let message = unarchived_message(juliet.key.jid.bare().as_str(), number);
             shards.submit_with(&romeo, &[&message], take_permit(&credit));
         };
-        // All further inputs of her account queue behind this.
+        // Block the store, so that all further inputs of Juliet's account queue behind her roster
+        // change.
         shards.store.close();
         let item = "<item jid='nurse@example.com'/>";
         let change =

@@ -164,7 +164,8 @@ impl TestServer {
                 self.perform_all(jid, step);
             }
             if let Some(epoch) = fenced {
-                // The fenced home continues in the role of its successor.
+                // The store has rejected this home's epoch. Adopt the new epoch, so that the same
+                // home can stand in for the one that took over.
                 let (home, _) = self.home(jid).unwrap();
                 home.account.begin_epoch(epoch);
                 home.scheduler.is_fenced = false;

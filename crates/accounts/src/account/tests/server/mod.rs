@@ -332,7 +332,7 @@ impl TestServer {
         self.input(&client.bare(), AccountInput::Confirmed { session, rows });
     }
 
-    /// The rows that an account is owed.
+    /// The account's stored messages that no client has confirmed.
     pub(super) fn owed(&self, account: &str) -> Vec<MessageRow> {
         let account = bare(account);
         let owed = self.log.read_owed(&account, None, 10_000);
