@@ -11,8 +11,8 @@ fn main() {
     set("REVISION", revision);
     set("RUSTC_VERSION", output(compiler, &["--version"]));
     instruct("rerun-if-env-changed=SOURCE_REVISION");
-    // The log of HEAD grows with every commit and checkout. For a debug build the revision of the last
-    // build that had another reason is good enough.
+    // Rerun a release build after each commit or checkout, both of which append to the reflog of
+    // HEAD. A debug build is not rerun for that, so its revision may be stale.
     let git = output("git", &["rev-parse", "--git-path", "logs/HEAD"]);
     let is_release = std::env::var_os("PROFILE").is_some_and(|profile| profile == "release");
     if let Some(path) = git.filter(|path| is_release && Path::new(path).exists()) {
@@ -21,18 +21,19 @@ fn main() {
     instruct("rerun-if-changed=build.rs");
 }
 
-/// Sets a compile-time variable. It has no `ROOKERY_` prefix, because `cargo run` exports it and the server would read it as a setting.
+/// Sets the compile-time variable `BUILD_{name}`. The prefix is not `ROOKERY_`, because `cargo run`
+/// exports the variable and the server would read it as a setting.
 fn set(name: &str, value: Option<String>) {
     let value = value.unwrap_or_else(|| "unknown".to_owned());
     instruct(&format!("rustc-env=BUILD_{name}={value}"));
 }
 
-/// Cargo reads what a build script prints.
+/// Prints a build script instruction for Cargo.
 fn instruct(text: &str) {
     println!("cargo::{text}");
 }
 
-/// What a command prints, if it succeeds.
+/// Runs a command and returns its output; `None` if it fails.
 fn output(program: impl AsRef<OsStr>, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;

@@ -181,16 +181,16 @@ impl AdminOperations {
 
     async fn delete(&self, jid: &str) -> Result<(), AccountError> {
         let account = BareJid::parse(jid)?;
-        // End the sessions before deleting the account. Only then does the account's actor still know the contacts that
-        // must be sent unavailable presence.
+        // End the sessions before deleting the account. After the deletion, the account's actor no
+        // longer knows which contacts must be sent unavailable presence.
         self.end_sessions(&account).await;
         let farewells = self.accounts.removal_notifications(&account).await?;
         let deleted = self.accounts.delete(jid).await;
         if let (Ok(_), Some(sessions)) = (&deleted, &self.sessions) {
             sessions.send(farewells).await;
         }
-        // End the sessions a second time, even if the account no longer existed. That call also updates the account's
-        // contacts, which an interrupted earlier deletion may have left unfinished.
+        // Call `end_sessions` again, even if the account no longer existed. The call also updates
+        // the account's contacts, a step that an interrupted earlier deletion may have missed.
         self.end_sessions(&account).await;
         deleted.map(drop)
     }

@@ -31,16 +31,16 @@ pub enum CliError {
     /// The configuration is wrong.
     #[error(transparent)]
     Config(#[from] ConfigProblems),
-    /// The server did not start, or the store was not opened.
+    /// The server failed to start, or the store could not be opened.
     #[error(transparent)]
     Start(#[from] NodeError),
-    /// The running server was not reached.
+    /// The request to the running server's administration socket failed.
     #[error(transparent)]
     Client(#[from] AdminClientError),
     /// The command line contradicts itself.
     #[error("{0}")]
     Usage(String),
-    /// The server or the rules for accounts refused the operation.
+    /// The server refused the operation, or the operation violates a rule for accounts.
     #[error("{0}")]
     Refused(String),
     /// The operation was refused, with an explanation of several lines.

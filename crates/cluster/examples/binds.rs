@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 const NODES: u64 = 3;
 
-/// The parameters of every process.
+/// The benchmark parameters, which are the same for every node process.
 #[derive(Clone, Copy)]
 struct Load {
     seconds: u64,
@@ -141,7 +141,8 @@ async fn come_and_go(
         session: SessionId(session),
     };
     let mut taken = Histogram::new(3)?;
-    // All sessions of all nodes share the rate; one round of a session is two changes.
+    // Microseconds per bind/unbind cycle at one change per second: a cycle is two changes, and all
+    // sessions on all nodes share the rate.
     let round = 2_000_000 * NODES * load.sessions;
     let pause = (load.rate > 0).then(|| round / load.rate);
     let first = pause.unwrap_or_default() * session / load.sessions;

@@ -1,7 +1,8 @@
-//! Measures how long a new node takes to join a cluster whose routing table has many sessions, and whether others notice.
+//! Measures how long a new node takes to join a cluster whose routing table has many sessions, and
+//! whether the join slows down resource binding.
 //!
-//! `cargo run --release -p rookery-cluster --example join -- SESSIONS`: one node gets so many sessions, then a second one joins
-//! while further sessions bind on the first, one after the other.
+//! `cargo run --release -p rookery-cluster --example join -- SESSIONS`: binds SESSIONS sessions on
+//! one node. A second node then joins while further sessions bind on the first, one at a time.
 
 #![expect(clippy::print_stdout, reason = "that is what it is for")]
 

@@ -55,7 +55,8 @@ impl ClusterNode {
         self.member.has_leader()
     }
 
-    /// Returns when this node process was declared dead while the node is still a member. It then needs a restart.
+    /// Waits until the cluster has declared this process dead while its node is still a member. The
+    /// node then needs a restart.
     pub async fn until_declared_dead(&self) {
         // Removing a node first declares it dead and then ends its membership. Check several times, so that a removal
         // in progress is not mistaken for a member that needs a restart.

@@ -1,7 +1,8 @@
-//! Asks the nodes in `cluster.peers`, and those that the store announces, for their status.
+//! Peer discovery: requests the status of the nodes listed in `cluster.peers`, and of those that
+//! have announced their addresses in the store.
 //!
-//! A name may resolve to many addresses, as a Kubernetes headless service does. Each query resolves it again and asks
-//! all of them. A lack of replies never proves that there are no other nodes.
+//! A name may resolve to many addresses, as a Kubernetes headless service does. Each query resolves
+//! it again and asks all of them. A lack of replies never proves that there are no other nodes.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -67,7 +68,8 @@ impl PeerDirectory {
         &self.resolver
     }
 
-    /// Asks all peers for their status, and whether the member with id `about` was removed. Pass 0 to skip the latter.
+    /// Asks all peers for their status. Unless `about` is 0, also asks whether the member with that
+    /// id was removed from the cluster.
     pub(crate) async fn query_peers(&self, about: u64) -> PeerStatuses {
         let mut announced = self.resolver.announcements.all().await;
         let own = announced
@@ -196,10 +198,11 @@ impl PeerDirectory {
 // === impl PeerStatuses ===
 
 impl PeerStatuses {
-    /// Adds the replies of nodes known only from announcements in the store. They do not override `cluster.peers`:
-    /// configured peers of another cluster are a configuration error that must be reported.
+    /// Adds the status replies of nodes that were found only through the store. If nodes in
+    /// `cluster.peers` have replied, replies from other clusters are dropped, so that they cannot
+    /// hide a wrong `cluster.peers` setting.
     ///
-    /// An announcement may be stale, so a certificate mismatch at its address is not an error.
+    /// An address in the store may be stale, so a certificate mismatch there is not an error.
     fn add_announced(&mut self, announced: Self) {
         let configured = self.clusters();
         let fits =

@@ -36,7 +36,8 @@ pub enum ClusterError {
     },
     /// Another node of the cluster uses a different protocol version.
     #[error(
-        "the node at {address} speaks version {theirs} of the protocol between nodes, and this one version {}: stop all nodes of \
+        "the node at {address} speaks version {theirs} of the protocol between nodes, but this \
+         node speaks version {}: stop all nodes of \
          the earlier version before you start one of the later",
         rookery_wire::VERSION
     )]

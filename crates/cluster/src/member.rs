@@ -39,7 +39,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for openraft to commit an entry before proposing it again.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause between attempts.
+/// Pause before a failed Raft proposal is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Milliseconds without contact after which the leader is considered lost. An election takes about as long.
@@ -111,7 +111,8 @@ impl RaftMember {
 
     /// Whether there is a leader with a quorum, as far as this node knows.
     ///
-    /// A learner never starts an election, so it would not notice a lost leader. It requires a recent message instead.
+    /// A learner never starts an election, so it would not notice a lost leader. On a learner, this
+    /// therefore also requires a recent message from the leader.
     pub(crate) fn has_leader(&self) -> bool {
         let metrics = self.raft.metrics().borrow().clone();
         let is_confirmed = match metrics.state {
@@ -241,8 +242,9 @@ impl RaftMember {
         }
         let applied = self.table.applied();
         let members = self.table.members();
-        // A member was removed if the Raft entry that admitted it is applied, yet the routing table does not list it.
-        // An empty table proves nothing, because the cluster has not been founded yet.
+        // Member `about` was removed if the Raft entry that admitted it (whose index is its id) is
+        // applied, but the routing table does not list it. An empty table only means that the
+        // cluster has not been founded yet.
         let admitted = (1..=applied).contains(&about) && !members.is_empty();
         let removed = admitted && members.get(MemberId(about)).is_none();
         let metrics = self.raft.metrics().borrow().clone();

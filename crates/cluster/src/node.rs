@@ -89,7 +89,8 @@ async fn discover_peers(
     let resolver = PeerAddressResolver::start(Arc::clone(&settings.claims), dialer, scope);
     let resolver = resolver.map_err(|_| ClusterError::stopping())?;
     let others = PeerDirectory::new(&settings.peers, &settings.address, resolver.clone());
-    // A new node that advertises an existing member's address evicts that member. Check that no such node is running.
+    // The cluster evicts a member when a new node joins with the same advertised address. So a new
+    // node first checks that no running node uses its address.
     if NodeIdentity::read(&settings.directory)?.is_none_or(|identity| identity.member == 0) {
         others.check_address_is_free().await?;
     }
@@ -135,7 +136,8 @@ async fn open(
     let machine = machine.map_err(|error| disk(&error))?;
     let identity = identify(settings, others, known).await?;
     if log.is_empty() {
-        // Create the Raft log with an empty vote first, so that a crash never leaves an identity file without a log.
+        // Create the Raft log, by saving an empty vote, before writing the identity file. A crash
+        // then never leaves an identity file without a log.
         let none = raft::Vote::default();
         log.save_vote(&none).await.map_err(|error| disk(&error))?;
         identity.write(directory)?;
@@ -400,7 +402,8 @@ impl ClusterNode {
     /// When Raft has stopped on this node.
     pub async fn until(&self, holds: impl Fn(&Self) -> bool) -> Result<(), ClusterError> {
         let mut metrics = self.member.raft.metrics();
-        // `wait_for` would call `holds` while locking the Raft metrics, which `holds` also reads.
+        // Loop instead of using the watch channel's `wait_for`: that would call `holds` with the
+        // Raft metrics locked, and `holds` reads them too.
         loop {
             metrics.mark_unchanged();
             if holds(self) {
@@ -444,7 +447,8 @@ impl ClusterNode {
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = &metrics.membership_config;
         let votes = group.membership().voter_ids().any(|id| id == member.0);
-        // A leader must wait until the change is committed; a follower learns of the change from the leader.
+        // On the leader, the member counts as a voter until its removal is committed. A follower
+        // need not check that, because it learns of the change from the leader.
         let is_agreed = metrics.last_applied >= *group.log_id();
         votes || (metrics.state == ServerState::Leader && !is_agreed)
     }

@@ -56,7 +56,8 @@ pub(crate) struct PeerChannels {
     pub(crate) calls: PeerRpcMetrics,
     /// The channel to each member, with its address.
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
-    /// The addresses that members reported themselves. The Raft membership may lag behind them.
+    /// The address that each member sent with its own RPCs. It may be newer than the one in the
+    /// Raft membership.
     reported_addresses: Arc<Mutex<HashMap<u64, String>>>,
 }
 
@@ -122,8 +123,8 @@ impl PeerChannels {
         )
     }
 
-    /// Records the address that a member reported itself. Otherwise a leader that knows only a follower's old address
-    /// could never update the membership.
+    /// Records the address that a member sent with its own RPC. Without this, a leader that knows
+    /// only a follower's old address could never update the Raft membership.
     pub(crate) fn record_address(&self, member: u64, address: &str) {
         let mut moved = self.reported_addresses.lock();
         if member != 0 && moved.get(&member).is_none_or(|known| known != address) {
@@ -202,7 +203,8 @@ impl PeerChannels {
         }
     }
 
-    /// Proposes a command to a member, and returns its index and answer.
+    /// Sends a routing command to `member` as a Raft proposal, and returns its log index and
+    /// result.
     pub(crate) async fn propose(
         &self,
         member: u64,

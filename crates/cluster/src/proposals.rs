@@ -110,8 +110,8 @@ impl ProposalQueue {
         answered.await.unwrap_or(Err(RouteChangeError::Stopped))
     }
 
-    /// Queues a change in the background, and retries it until it commits or this node is declared dead. For removals
-    /// and component connections.
+    /// Queues a routing table change without waiting for it. The change is retried until it commits
+    /// or this node is declared dead. Used to remove entries and to register component connections.
     pub fn propose_in_background(&self, change: RouteChange) {
         self.background.changes.lock().push(change);
         self.background.has_changes.notify_one();

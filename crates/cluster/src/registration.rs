@@ -123,11 +123,11 @@ impl NodeProcessRegistration<'_> {
         }
     }
 
-    /// Tells the followers this node's address by sending them its registration. They refuse the command, as only
-    /// the leader accepts it, but record the caller's address.
+    /// Tells the followers this node's address, by sending them its `Register` command. Only the
+    /// leader accepts commands, but a follower records the caller's address before it refuses.
     ///
-    /// Older nodes (Git revision `1ca6625`) learn a member's new address only from a Raft RPC by that member, and
-    /// would otherwise keep dialling the old address.
+    /// Older nodes (Git revision `1ca6625`) need this: they learn a member's new address only from
+    /// a Raft RPC by that member, and would otherwise keep dialling the old address.
     async fn announce_to_followers(&self, register: &RoutingCommand) {
         let member = self.member;
         let (command, members) = (Bytes::from(register.encode()), member.table.members());
@@ -216,7 +216,8 @@ impl NodeProcessRegistration<'_> {
     /// It times out only if the leader goes silent, because receiving a large snapshot may take long.
     async fn catch_up(&self, index: u64) -> Result<(), ClusterError> {
         let member = self.member;
-        // Disable elections: without this entry the node cannot win one, and starting one would depose the leader.
+        // Disable elections while catching up. This node cannot win one with an incomplete Raft
+        // log, and starting one would depose the leader.
         member.raft.runtime_config().elect(false);
         let mut retry = StartupRetry::new(
             &self.settings.wait,

@@ -203,7 +203,7 @@ mod tests {
             let mut outward = message(id);
             outward.permit = Some(credit.take(load, since));
             if id == 2 {
-                // An error cannot bounce, so it stays.
+                // An error stanza cannot be bounced, so it stays queued.
                 outward.stanza.kind = StanzaType::Message(MessageType::Error);
             }
             queue.push(outward);

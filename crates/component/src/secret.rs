@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn handshake_is_the_sha1_of_id_and_secret_in_lowercase_by_s3() {
-        // The example of the standard.
+        // The example handshake from XEP-0114.
         let right = "aaee83c26aeeafcbabeabfcbcd50df997e0a2a1e";
         assert!(ComponentSecret::new("test").is_proved_by(right, "3BF96D32"));
     }

@@ -42,8 +42,8 @@ impl AccountDependencies<'_> {
     pub fn authenticator(&self) -> Authenticator {
         let services = AuthenticatorDependencies {
             store: self.stores.store(),
-            // The task limit can be 1, because password hashing uses only the blocking threads of this scope's
-            // runtime. The authenticator itself limits how many hashes run at once.
+            // A task limit of 1 is enough: password hashing uses only the runtime's blocking
+            // threads, and the authenticator itself limits how many hashes run at once.
             scope: TaskScope::new("auth", self.runtime.clone(), 1),
             clock: Clock::system(),
             registry: self.registry.clone(),
@@ -79,7 +79,8 @@ impl AccountDependencies<'_> {
         }
     }
 
-    /// Tells account deletion which stored lists can mention an account: those of rooms, pubsub and PEP nodes.
+    /// Lists where the store may refer to an account, so that deleting the account can remove those
+    /// references: in the lists of rooms, pubsub nodes and PEP nodes.
     fn account_lists(&self) -> AccountReferenceLocations {
         let hosts = self.host_names();
         let rooms = service_names::rooms(self.config, &hosts);

@@ -84,8 +84,8 @@ impl ClusterMembership {
         stores: &OpenedStores,
         certificates: &CertificateStore,
     ) -> Result<Option<(Self, AppliedEntryReceiver)>, NodeError> {
-        // `claims` holds the values through which nodes form a cluster. Only a store that nodes can share has them,
-        // and configuration validation rejects a cluster on any other store.
+        // Only a store that nodes can share supports cluster bootstrap (`claims`). With any other
+        // store this node is standalone, since configuration validation rejects a cluster on it.
         let Some(claims) = stores.claims() else {
             return Ok(None);
         };
@@ -109,7 +109,8 @@ impl ClusterMembership {
         let (answer, joined) = oneshot::channel();
         let (config, registry) = (context.config.clone(), context.registry.clone());
         let mut settings = settings(context, claims, tls)?;
-        // The cluster node's tasks stay on the runtime that starts it, so start it in the cluster's task scope.
+        // Run the join as a task in the cluster's scope, because the tasks that `ClusterNode`
+        // spawns stay on the runtime that starts it.
         let join = async move {
             let bound = bind(listen).await;
             let node = match bound.map_err(|error| NodeError::address(&config, listen, &error)) {
@@ -224,10 +225,10 @@ impl ClusterMembership {
         Ok(Some(handover))
     }
 
-    /// Announces to the other nodes that this process stops, and leaves the cluster.
+    /// Announces to the other nodes that this process stops, and shuts down Raft on this node.
     pub(crate) async fn leave(&self) {
-        // Give up the Raft leadership once more. The drain has already done so, but another node may since have left
-        // or have made this node the leader.
+        // Step down again, although the drain already did. Since then, another node may have left
+        // or may have transferred the Raft leadership to this one.
         if self.node.has_leader() {
             self.node.step_down().await;
         }

@@ -22,7 +22,7 @@ label! {
         Allocated = "allocated",
         /// Resident bytes, including fragmentation.
         Resident = "resident",
-        /// Unbacked virtual memory kept for reuse.
+        /// Virtual memory that the allocator keeps for reuse, with no physical memory behind it.
         Retained = "retained",
     }
 }
@@ -165,7 +165,8 @@ fn memory_cgroup(line: &str, mounts: &str) -> Option<(PathBuf, PathBuf)> {
             "cgroup" => !is_second_version && kind.nth(1)?.split(',').any(|it| it == "memory"),
             _ => false,
         };
-        // In a container, the mount's root may be the process's own cgroup, named as on the host. Strip that prefix.
+        // In a container, the mount's root may be the process's own cgroup, under its path on the
+        // host. Strip that prefix from the cgroup's path.
         let group = Path::new(group);
         let group = group.strip_prefix(top).unwrap_or(group);
         let relative = |path: &Path| path.strip_prefix("/").unwrap_or(path).to_owned();
@@ -217,7 +218,7 @@ mod tests {
         assert_eq!(kibibytes("A:\t 1 kB\nB: 7 kB\n", "B:"), Some(7 * 1024));
         assert_eq!(kibibytes("A: 1", "A:"), None);
     }
-    /// A file system in which the process is in these groups, and these files have this text.
+    /// Builds a fake root file system with this cgroup membership, these mounts and these files.
     fn system(groups: &str, mounts: &str, files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let known = [

@@ -185,7 +185,8 @@ impl RunningSettingsInner {
             return Err(ConfigReloadError::HostRemoved(host.name.clone()));
         }
         let config = &comparison.config;
-        // Settings that need a restart keep their old values. Validate this mix of old and new values too.
+        // Validate the configuration that will actually run: the new values, except for settings
+        // that need a restart, which keep their old ones.
         config::validate(config)?;
         components::check(config)?;
         if certificates::differ(&current, config) {

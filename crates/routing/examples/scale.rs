@@ -1,4 +1,5 @@
-//! How a table of many sessions behaves: memory, time to apply, to take a snapshot, to write and to install it.
+//! Measures a routing table with many sessions: its memory use, and the time to apply changes and
+//! to take, write and install a snapshot.
 //!
 //! `cargo run --release -p rookery-routing --example scale -- 10000000`
 
@@ -26,7 +27,7 @@ const CLIENTS: [&str; 4] = [
     "Monal-iOS.9c41e0",
 ];
 
-/// A table, and how long its log is.
+/// A routing table, and the index of its last Raft log entry.
 #[derive(Default)]
 struct Node {
     table: ClusterRoutingTable,
@@ -137,7 +138,7 @@ fn end_a_run(node: &mut Node) {
     println!("its {swept} sessions swept in {:?}", began.elapsed());
 }
 
-/// Accounts with one client each; every tenth has two.
+/// Builds the bind of session `number`. Most accounts get one session; every tenth gets two.
 fn bind(number: u32) -> RouteChange {
     let person = number - number / 10;
     let pick = |list: [&'static str; 4]| list.into_iter().cycle().nth((number % 4) as usize);
@@ -153,7 +154,7 @@ fn bind(number: u32) -> RouteChange {
     )
 }
 
-/// Bytes of memory that the process has.
+/// The resident memory of this process, in bytes.
 fn resident() -> Result<u64, Box<dyn Error>> {
     let statm = std::fs::read_to_string("/proc/self/statm")?;
     let pages: u64 = statm.split(' ').nth(1).ok_or("no such field")?.parse()?;

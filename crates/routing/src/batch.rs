@@ -131,8 +131,8 @@ impl<'a> RouteBatchApplier<'a> {
             session,
             to: custodian,
         });
-        // If another session waits for this resource, ask the moved session again to close. It may have left its old
-        // node before the first request arrived.
+        // If another session waits for this resource, repeat the request that the moved session
+        // close. The first request may have reached the old node after the session had left.
         if let (Some(owner), Some(by)) = (owner, waiting) {
             self.events.push(RoutingEvent::Displaced {
                 account,

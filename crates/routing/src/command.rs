@@ -66,11 +66,12 @@ pub enum RouteChange {
     Bind(RoutedSessionKey, OnResourceConflict),
     /// Removes a session that has ended or no longer waits for its resource.
     Unbind(RoutedSessionKey),
-    /// A session became available with a priority, or unavailable (RFC 6121 §4).
+    /// Records a session's presence priority; `None` if it became unavailable (RFC 6121 §4).
     Presence(RoutedSessionKey, Option<i8>),
     /// Moves a disconnected, resumable session to another node process, which must not be draining.
     MoveSession(RoutedSessionKey, NodeProcessId),
-    /// Makes the proposing node the owner of a room. If it already is, its fencing token (epoch) stays the same.
+    /// Makes the proposing node the owner of a room. If it already owns the room, its fencing token
+    /// (epoch) stays the same.
     ClaimRoom {
         /// JID of the room to claim.
         room: BareJid,
@@ -235,7 +236,8 @@ pub enum RoutingEvent {
         /// The session whose bind fails.
         session: SessionRef,
     },
-    /// Another node now owns the account. Emitted on its former owner, and on nodes where the account has sessions.
+    /// The account's home has moved to another node. Emitted on the node that it left, and on nodes
+    /// where the account has sessions.
     HomeMoved(BareJid),
     /// A session has moved to another node.
     SessionMoved {

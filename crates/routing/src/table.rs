@@ -96,9 +96,10 @@ impl ClusterRoutingTable {
         rendezvous::place(account.as_str(), self.members.read().hosting())
     }
 
-    /// Returns a fencing token if `member` hosts the account's home. The token is the last applied Raft log index.
+    /// Returns a fencing token for store writes if `member` owns the account. The token is the last
+    /// applied Raft log index.
     ///
-    /// No two members get the same index for an account, and a later home gets a greater one.
+    /// No two members get the same token for an account, and a later owner gets a greater one.
     pub fn is_home(&self, account: &BareJid, member: MemberId) -> Option<u64> {
         let _unchanged = self.writing.lock();
         (self.home(account) == Some(member)).then(|| self.applied())
@@ -184,7 +185,7 @@ impl ClusterRoutingTable {
         };
         let (from, to) = (home(before), home(after));
         let is_here = |route: &SessionRoute| members.owner(route.hosting_run()) == Some(*own);
-        // If the account had no sessions before this change, none needs to be told that its home has moved.
+        // An account that had no sessions before this change has no session to notify of the move.
         let has_sessions = || before.is_some() && routes.iter().any(is_here);
         from != to && (from == Some(*own) || has_sessions())
     }

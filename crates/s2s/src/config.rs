@@ -120,7 +120,7 @@ pub enum FederationConfigError {
     InvalidDomain(&'static str, String),
     /// An entry of `block_list_nodes` lacks the service or the node.
     #[error(
-        "federation.block_list_nodes: {0} is not a service and its pubsub node, such as example.org/node"
+        "federation.block_list_nodes: {0} must have the form SERVICE/NODE, such as example.org/node"
     )]
     InvalidNode(String),
 }

@@ -57,7 +57,8 @@ struct OutboundStreamRequest<'a> {
 /// Callback that receives progress messages.
 pub(crate) type ProgressCallback<'a> = &'a (dyn Fn(String) + Sync);
 
-/// The point that the negotiation of an outbound stream has reached.
+/// The points at which the negotiation of an outbound stream returns to its caller: TLS must start,
+/// the stream is ready, or a dialback verdict has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutboundNegotiationStep {
     Tls,
@@ -146,10 +147,12 @@ pub(crate) async fn close_stream(mut socket: TlsStream<TcpStream>) {
     drop(socket.shutdown().await);
 }
 
-/// Connects to the server of `pair.remote` and negotiates until stanzas may be sent or a dialback key is verified.
+/// Connects to the server of `pair.remote` and negotiates until stanzas may be sent or a dialback
+/// key is verified.
 ///
-/// If the peer answers `host-unknown` to an internationalised domain in Unicode, this retries in punycode: see
-/// [`wire_domains`](crate::header::spelled). Retrying needs no stored state about the peer, so it works on every node.
+/// If the peer answers `host-unknown` to an internationalised domain in Unicode, this retries in
+/// punycode: see [`wire_spelling`](crate::header::wire_spelling). Retrying needs no stored state
+/// about the peer, so it works on every node.
 pub(crate) async fn connect_and_negotiate(
     connector: &S2sConnector,
     pair: &DomainPair,

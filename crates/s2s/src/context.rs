@@ -53,7 +53,7 @@ impl S2sContext {
         for node in nodes.others() {
             let message = PeerMessage::Notice(notice.clone());
             if nodes.post(node, message.into()).is_err() {
-                tracing::debug!("federation notice not sent to a cluster node");
+                tracing::debug!("cannot notify another node of a change in blocked senders");
             }
         }
     }

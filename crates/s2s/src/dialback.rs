@@ -11,7 +11,7 @@ use subtle::ConstantTimeEq as _;
 
 /// The namespace of dialback elements, which have the prefix `db`.
 pub(crate) const NAMESPACE: &str = "jabber:server:dialback";
-/// The namespace of the stream feature (§2.4).
+/// The namespace of the dialback stream feature (XEP-0220 §2.4).
 pub(crate) const FEATURE: &str = "urn:xmpp:features:dialback";
 
 /// Generates and verifies dialback keys.
@@ -23,7 +23,7 @@ pub(crate) struct DialbackKeys(String);
 pub(crate) enum DialbackVerdict {
     Valid,
     Invalid,
-    /// Verification failed for a reason unrelated to the key (§2.5).
+    /// Verification failed for a reason unrelated to the key (XEP-0220 §2.5).
     Error(Condition),
 }
 

@@ -1,7 +1,7 @@
 //! Logs why streams with other servers fail.
 //!
-//! Each log statement has its own rate limit. Stream failures get a statement of their own here, so that they are
-//! still logged when more frequent events have used up their limits.
+//! Log lines are rate-limited per call site. Stream failures have their own call site here, so that
+//! more frequent events cannot use up their limit.
 
 use std::fmt::Display;
 use std::net::SocketAddr;

@@ -24,9 +24,11 @@ use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzaCounts, settled};
 use crate::stream::S2sStream;
 
-/// How many more bytes a bidirectional stream reads after it has reached its limit of stanzas in processing.
+/// How many more bytes a bidirectional stream may read after reaching its limit of in-flight
+/// stanzas.
 ///
-/// Reading cannot stop at once, because the peer's acks for our own stanzas may be queued behind the peer's stanzas.
+/// Reading cannot stop at once, because the peer's acks for our own stanzas may be queued behind
+/// the peer's stanzas.
 const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
 
 /// Number of received stanzas that are routed together. The limit on stanzas in processing is checked between batches.
@@ -317,7 +319,8 @@ impl StreamReceiveHalf {
         count
     }
 
-    /// After a failed resumption, makes the duplicate filter treat this as a new stream, so it drops resent messages.
+    /// After a failed resumption, gives this stream a new number. The duplicate filter then drops
+    /// the messages that the peer resends.
     pub(crate) fn reset_after_failed_resume(&mut self) {
         (self.has_stream_management, self.stream_number) =
             (false, self.context.duplicates.new_stream_number());
@@ -330,7 +333,7 @@ impl StreamReceiveHalf {
         let streams = &context.streams;
         let peer = stream.authenticated_peer().unwrap_or_default().to_owned();
         let earlier = streams.resume(id, &peer)?;
-        // Stop the previous connection.
+        // Stop the connection that carried the stream until now.
         earlier.lock().release();
         settled(&earlier).await;
         let count = self.take_over(&earlier);
@@ -348,7 +351,7 @@ impl StreamReceiveHalf {
         self.received.lock().resumed_elsewhere_signal()
     }
 
-    /// Whether the other server has begun to use the stream.
+    /// Whether the peer has enabled stream management or sent a stanza on this stream.
     pub(crate) fn has_begun(&self) -> bool {
         self.has_stream_management || self.received.lock().has_any()
     }

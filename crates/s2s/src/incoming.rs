@@ -196,7 +196,7 @@ async fn apply_effects(
                 wait_for_end(socket).await;
                 return Some(false);
             }
-            // Nothing else is allowed before TLS.
+            // No other stream action is allowed before TLS, so end the connection.
             _ => return Some(false),
         }
     }

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 /// Every server accepts stanzas of this size (RFC 6120 §13.12, rule 4).
 pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
 
-/// The stanza size that servers accept in practice. While it is unknown whether the peer accepts a stanza of up to
-/// this size, a larger stanza may still be sent. After a bigger one, it has to wait.
+/// The stanza size that servers accept in practice. After a stanza above this size is written,
+/// still larger ones wait until the peer has accepted it.
 const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
 
 /// Minimum time to keep a copy of a large stanza after writing it, in case the peer rejects it as too large.

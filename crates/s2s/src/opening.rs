@@ -76,7 +76,8 @@ pub(crate) struct OutboundNegotiation {
     config: Arc<ClientStreamConfig>,
     policy: Arc<FederationPolicy>,
     pair: DomainPair,
-    /// The domains of `pair` as they are written on this stream, which may be in punycode: see [`header::wire_domains`].
+    /// The domains of `pair` as they are written on this stream, which may be in punycode: see
+    /// [`header::wire_spelling`].
     wire_domains: DomainPair,
     purpose: OutboundStreamPurpose,
     framing: StreamFramer,
@@ -302,7 +303,8 @@ impl OutboundNegotiation {
         self.supports_piggybacking |= has("dialback", dialback::FEATURE);
         self.supports_dialback |= self.supports_piggybacking;
         self.supports_stream_management |= has("sm", ns::STREAM_MANAGEMENT);
-        // Use the peer's stanza size limit only after authentication: before, it may advertise a lower one.
+        // Use the peer's stanza size limit only after authentication, because the peer may
+        // advertise a lower limit to unauthenticated streams.
         let features_of_known = features.filter(|_| self.has_authenticated);
         self.max_stanza_size = features_of_known.and_then(header::max_stanza_size);
         let wants_bidi = matches!(

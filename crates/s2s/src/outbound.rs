@@ -156,8 +156,8 @@ impl StreamSendHalf {
         }
     }
 
-    /// Starts counting acks after the peer has enabled stream management on its own stream. Stanzas written earlier
-    /// count as delivered.
+    /// Handles `<enable/>` on a stream that the peer opened: from now on, the peer acknowledges our
+    /// stanzas. Those written earlier count as delivered.
     pub(crate) fn handle_peer_enable(&mut self, id: Option<&str>) {
         let through = self
             .link(RemoteServerQueue::mark_all_delivered)
@@ -291,7 +291,7 @@ impl StreamSendHalf {
             }
         };
         if self.context.scope.spawn("s2s-refused", giving).is_err() {
-            tracing::debug!("refused stanzas not bounced: the node is stopping");
+            tracing::debug!("cannot bounce stanzas that the peer refused: the node is stopping");
         }
     }
 
@@ -316,8 +316,8 @@ impl StreamSendHalf {
         } else {
             return;
         }
-        // Report progress, because the offending stanza is gone. A stream that ends with progress does not use up one
-        // of the queue's reconnect attempts.
+        // Removing the offending stanza counts as progress, so that the end of this stream does not
+        // use up one of the queue's reconnect attempts.
         self.end = OutboundStreamOutcome::Progress;
     }
 
@@ -451,11 +451,12 @@ impl StreamSendHalf {
             self.link(|link| link.resumable = None);
         }
         if self.request.ended.send(self.end).is_err() {
-            tracing::debug!("s2s stream outcome dropped: the node is stopping");
+            tracing::debug!("end of an s2s stream not reported to its queue: the node is stopping");
         }
     }
 
-    /// Records the end of the stream. `is_missed`: the peer may have more stanzas, so this server must reconnect.
+    /// Records that the stream was closed gracefully (`is_over`) or broke. `is_missed` means that
+    /// the peer may have more stanzas for us, so this server must reconnect.
     pub(crate) fn record_stream_end(&self, is_over: bool, is_missed: bool) {
         self.link(|link| {
             link.needs_resume = is_missed;

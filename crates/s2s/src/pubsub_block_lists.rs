@@ -83,7 +83,8 @@ impl PubsubBlockLists {
         }
     }
 
-    /// The lists to request now, each with whether an earlier request went unanswered.
+    /// The block lists that are due to be requested, each with a flag that is true if an earlier
+    /// request went unanswered.
     fn due(&self, named: &[String], now: Instant) -> Vec<(String, bool)> {
         let named: Vec<String> = named
             .iter()
@@ -203,7 +204,7 @@ fn name(service: &Jid, items: &Element) -> Option<String> {
     Some(format!("{service}/{}", items.attribute("node")?))
 }
 
-/// Parses a publish or retract notification (§7.1.2.1).
+/// Parses a publish or retract notification (XEP-0060 §7.1.2.1).
 fn event(from: &Jid, message: &Stanza) -> Option<BlockListItems> {
     let event = message.child("event", ns::PUBSUB_EVENT).ok()??;
     let items = event.child("items", ns::PUBSUB_EVENT)?;
@@ -215,7 +216,7 @@ fn event(from: &Jid, message: &Stanza) -> Option<BlockListItems> {
     })
 }
 
-/// Parses a page of a node's items (§6.5).
+/// Parses a page of a pubsub node's items (XEP-0060 §6.5).
 fn items(from: &Jid, result: &Stanza) -> Option<BlockListItems> {
     let pubsub = result.child("pubsub", PUBSUB).ok()??;
     let items = pubsub.child("items", PUBSUB)?;

@@ -31,11 +31,13 @@ pub(crate) struct ReceivedStanzaCounts {
     count: u32,
     /// How many of the dispatched stanzas, from the first on, are delivered, stored or bounced.
     settled: u32,
-    /// Received batches that cannot be acknowledged yet: each one's ack count, and the deliveries that it waits for.
+    /// Received batches that cannot be acknowledged yet. Each has the stanza count at its end, and
+    /// handles to its unfinished deliveries.
     pending: VecDeque<(u32, Vec<WeakInFlightCounter>)>,
     /// For each unanswered ack request (`<r/>`), the number of stanzas received before it.
     ack_requests: VecDeque<u32>,
-    /// Another connection has resumed the stream; `resumed_elsewhere_signal` notifies the previous one.
+    /// Whether another connection has resumed the stream. `resumed_elsewhere_signal` then notifies
+    /// the old connection.
     is_resumed_elsewhere: bool,
     resumed_elsewhere_signal: Arc<Notify>,
     /// When the stream's connection ended; the resumption timeout starts then.

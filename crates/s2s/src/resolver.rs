@@ -173,8 +173,8 @@ impl S2sResolver {
             let servers = ResolverConfig::from_name_servers(servers.collect());
             TokioResolver::builder_with_config(servers, TokioRuntimeProvider::default())
         };
-        // Query one name server at a time, with a short timeout. With parallel queries, a name server that stays
-        // silent would delay the answers that have to be fetched over TCP.
+        // Query one name server at a time, with a short timeout. If they were queried in parallel,
+        // an unresponsive one would delay answers that must be retried over TCP.
         let options = builder.options_mut();
         options.num_concurrent_reqs = 1;
         (options.timeout, options.attempts) = (NAME_SERVER_TIMEOUT, ATTEMPTS);
@@ -286,7 +286,8 @@ impl S2sResolver {
         Ok((services, failure))
     }
 
-    /// The IPv4 or IPv6 addresses of a service that may be connected to.
+    /// Looks up the IPv4 or IPv6 addresses of an SRV target, and keeps those that this server may
+    /// connect to.
     async fn addresses(
         &self,
         service: SrvRecord,

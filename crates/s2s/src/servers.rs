@@ -82,7 +82,8 @@ impl FederationService {
             self.shared.queues.lock().all().any(|(_, link)| is(link))
         };
         let (share, is_sent) = (time_limit / 5, || !is_any(|link| link.stanzas() > 0));
-        // Keep accepting connections while the queues empty: a new outbound stream may need a dialback connection.
+        // Keep accepting connections while the queues empty: to authenticate a new outbound stream,
+        // the remote server may connect back for dialback.
         poll_until(2 * share, is_sent).await;
         self.shared.drain.start();
         let has_visitors = || {
@@ -96,7 +97,7 @@ impl FederationService {
             !has_visitors() && !is_any(|link| link.is_bidirectional)
         })
         .await;
-        // Send the replies to the last stanzas that the other servers sent.
+        // Wait until our replies to the remote servers' last stanzas have been sent.
         poll_until(share, is_sent).await;
         self.shared.queues.lock().close();
         poll_until(share, || !is_any(|link| link.peer.is_some())).await;

@@ -58,8 +58,8 @@ impl<'a> ConnectTargetQueue<'a> {
     /// Waits for further addresses and appends them to `ready`.
     ///
     /// # Errors
-    /// No remaining lookup yields one. A DNS failure is reported before a negative answer, because it may be
-    /// temporary.
+    /// When no remaining lookup yields an address. A DNS failure takes precedence over a negative
+    /// answer, because the failure may be temporary.
     pub(crate) async fn refill(&mut self) -> Result<(), ServerLookupError> {
         let mut found: BTreeMap<AddressLookupRank, Vec<ConnectTarget>> = BTreeMap::new();
         let (mut failure, mut first_found_at) = (ServerLookupError::NoServer, None);

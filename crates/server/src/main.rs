@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-/// Chosen by measurement: freeing messages on another thread is cheap, and the memory of ended sessions
-/// returns to the OS. `malloc_conf.c` sets when.
+/// jemalloc, chosen by measurement: it frees memory from another thread cheaply, and returns the
+/// memory of ended sessions to the OS after the delay set in `malloc_conf.c`.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

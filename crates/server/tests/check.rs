@@ -161,7 +161,7 @@ async fn in_a_pod_a_check_outlasts_negative_and_stale_dns_answers() {
         .spawn()
         .unwrap();
     for next in [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::LOCALHOST] {
-        // More than one lookup, each of which asks for both address families.
+        // Wait for two more lookups. Each makes two queries, one per address family.
         let seen = dns.queries() + 4;
         while dns.queries() < seen {
             assert_eq!(check.try_wait().unwrap(), None);

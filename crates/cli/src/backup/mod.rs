@@ -99,7 +99,7 @@ fn write(file: &Path, config: &RookeryConfig, uploads: bool) -> Result<(), CliEr
     )))
 }
 
-/// Writes a backup of the store of this configuration.
+/// Reads the configured store, and writes its contents as a backup.
 fn read_store(
     config: &RookeryConfig,
     uploads: bool,

@@ -126,7 +126,7 @@ impl<'a> RestoreJob<'a> {
         }
     }
 
-    /// Restores accounts into an existing store.
+    /// Opens the existing store, and restores the backup's accounts into it.
     fn open_and_restore(
         &self,
         runtime: &Runtime,
@@ -221,7 +221,7 @@ impl<'a> RestoreJob<'a> {
         self.file.display().to_string()
     }
 
-    /// Restores into new files, which then replace the empty store.
+    /// Restores the backup into a staging directory, whose files then replace the empty store.
     fn replace_files(
         &self,
         runtime: &Runtime,

@@ -99,7 +99,8 @@ fn evaluate(wanted: &[MetricInfo], pages: &[MetricsPage]) -> Result<String, Stri
 // === impl MetricsPage ===
 
 impl MetricsPage {
-    /// Describes the expected metrics that the node lacks.
+    /// Builds an error message about the `wanted` metrics that the node does not export; `None` if
+    /// it exports them all.
     fn missing(&self, wanted: &[MetricInfo]) -> Option<String> {
         let lines = self.text.lines();
         let names = lines.filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());

@@ -112,7 +112,7 @@ pub(crate) fn execute(config: &RookeryConfig, command: &ImportCommand) -> Result
                         password: Secret(said.password),
                     },
                 }),
-                Some(other) => Err(format!("{account}: is in line {other} already")),
+                Some(other) => Err(format!("{account}: duplicate of line {other}")),
             }
         });
         match entry {
@@ -210,7 +210,7 @@ impl AccountImport {
         }
     }
 
-    /// Returns the entries whose accounts do not exist yet.
+    /// Filters a batch down to the entries whose accounts do not exist yet.
     fn missing(&mut self, batch: Vec<ImportEntry>) -> Result<Vec<ImportEntry>, CliError> {
         let mut missing = Vec::new();
         for entry in batch {

@@ -81,7 +81,7 @@ impl AccountTable {
         lines
     }
 
-    /// The account of a row; `None` for a comment.
+    /// Parses the account in a table row; `None` if the row is a comment.
     fn account(
         &self,
         row: &StringRecord,
@@ -202,7 +202,8 @@ mod tests {
     use super::super::list::tests::ParsedLine;
     use super::*;
 
-    /// The accounts and faults of a text with the only host `example.org`, each with its line.
+    /// Parses an account list for a server whose only host is `example.org`. Returns each line's
+    /// number with its account or error.
     fn said(text: &str) -> Vec<ParsedLine> {
         let options = ImportParseOptions {
             only_host: Some("example.org".to_owned()),

@@ -1,4 +1,4 @@
-//! A node for benchmarks, with a table and a log but no clients.
+//! A cluster node for benchmarks. It has a routing table and a Raft log, but no clients.
 
 use std::error::Error;
 use std::path::Path;
@@ -17,7 +17,8 @@ use tokio::sync::mpsc;
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Starts a node that keeps its log in this directory and joins the one at the address of the founder, or founds the cluster.
+/// Starts a node with its Raft log in `directory`. It joins the node at the address `founder`, or
+/// founds the cluster if that is `None`.
 pub(crate) async fn start(
     directory: &Path,
     listener: TcpListener,
@@ -33,7 +34,8 @@ pub(crate) async fn start(
         },
         peers: founder.into_iter().collect(),
         claims: Arc::new(MemoryStore::new()),
-        // Each node has a store of its own here, and may claim it.
+        // Each node has its own empty store here. Setting `replaces` lets a joining node write the
+        // cluster id to it.
         replaces: Some("nobody".to_owned()),
         registry: MetricRegistry::new(),
         tls: None,

@@ -1,4 +1,5 @@
-//! The socket addresses that nodes announce in the shared store, by advertised address.
+//! Address announcements: each node writes its current socket addresses to the shared store, keyed
+//! by its advertised address, so that other nodes can find it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -39,7 +40,7 @@ pub(crate) struct AddressAnnouncement {
 /// Announcements by advertised address.
 type AnnouncementsByAddress = BTreeMap<String, AddressAnnouncement>;
 
-/// Reads the announcements of all nodes. Cheap to clone.
+/// A reader for the socket addresses that all nodes have announced in the store. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct AddressAnnouncements {
     store: Arc<dyn ClusterBootstrapStore>,
@@ -93,7 +94,8 @@ impl AddressAnnouncements {
         )
     }
 
-    /// All announcements: the current ones if the store answers in time, otherwise those of the last read.
+    /// Returns the address announcements of all nodes. If the store does not answer in time,
+    /// returns those from the previous read.
     pub(crate) async fn all(&self) -> AnnouncementsByAddress {
         let mut last = self.last_read.clone();
         last.mark_unchanged();
@@ -120,7 +122,7 @@ async fn announce(store: Arc<dyn ClusterBootstrapStore>, own: OwnNodeAddresses, 
         {
             Ok(()) => sleep(REFRESH_INTERVAL).await,
             Err(error) => {
-                tracing::debug!(%error, "this node's address was not written to the store");
+                tracing::debug!(%error, "cannot write this node's address to the store; retrying");
                 sleep(RETRY_INTERVAL).await;
             }
         }
@@ -141,7 +143,7 @@ async fn read(
                 last.send_replace(all.collect());
             }
             Err(error) => {
-                tracing::debug!(%error, "the addresses of the nodes were not read from the store");
+                tracing::debug!(%error, "cannot read the nodes' addresses from the store");
                 // The store read failed. Wake the waiting lookups, which then use the previously read announcements.
                 last.send_modify(|_| {});
             }
@@ -194,9 +196,10 @@ impl OwnNodeAddresses {
     }
 }
 
-/// Picks the addresses to announce among the `local` addresses of a wildcard listener.
+/// Picks which of this machine's IP addresses (`local`) to announce for a wildcard listener.
 ///
-/// If the advertised name resolves to some of them, the operator has chosen that network, so only those are picked.
+/// If the advertised host name resolves to some of them (`named`), only those are picked, because
+/// the operator has chosen that network.
 fn select_sockets(listen: SocketAddr, local: &[IpAddr], named: &[SocketAddr]) -> Vec<SocketAddr> {
     let is_usable = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),

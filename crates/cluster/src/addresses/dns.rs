@@ -1,7 +1,8 @@
-//! Name lookups through the system's resolver, with a deadline.
+//! DNS lookups through the system's resolver, with a timeout.
 //!
-//! `getaddrinfo` blocks a thread and cannot be cancelled. There is at most one call per name, so a silent name server costs one
-//! thread per name, and an answer that comes late serves the next lookup.
+//! `getaddrinfo` blocks a thread and cannot be cancelled. At most one call per name runs at a time,
+//! so an unresponsive name server blocks only one thread per name. A late answer is kept for the
+//! next lookup.
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -28,10 +29,10 @@ struct DnsLookupState {
 // === impl DnsResolver ===
 
 impl DnsResolver {
-    /// The addresses of a name: the current answer if it comes within `limit`, otherwise the previous one.
+    /// Resolves `name`. If the lookup takes longer than `limit`, returns the previous result.
     ///
     /// # Errors
-    /// The resolver's error, or that it has not answered yet.
+    /// When the resolver fails, or has not answered yet.
     pub(crate) async fn look_up(
         &self,
         name: &str,

@@ -32,7 +32,7 @@ use crate::transport::PeerDialer;
 use announcements::AddressAnnouncements;
 use dns::DnsResolver;
 
-/// How long a lookup in DNS or in the store is waited for.
+/// Timeout for looking up a node's address in DNS or in the store.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often a peer's announced addresses are reread while it does not answer. It may be restarting at a new address.
@@ -121,7 +121,7 @@ impl PeerAddressResolver {
         let outcome = match answer.map(tonic::Response::into_inner) {
             Ok(status) if status.cluster == cluster && status.address == address => Ok(()),
             Ok(status) => Err(format!(
-                "is {} of cluster {}",
+                "a different node answers there: {} of cluster {}",
                 status.address, status.cluster
             )),
             Err(status) => Err(status.message().to_owned()),
@@ -129,13 +129,13 @@ impl PeerAddressResolver {
         (candidate, outcome)
     }
 
-    /// Where the node with this advertised address was last reached.
+    /// The socket address at which the node that advertises `address` was last reached.
     pub(crate) fn last_known(&self, address: &str) -> Option<SocketAddr> {
         let confirmed = || self.confirmed.lock().get(address).copied();
         address.parse().ok().or_else(confirmed)
     }
 
-    /// Forgets the addresses that are not in use.
+    /// Discards the cached lookup results of advertised addresses that are no longer in use.
     pub(crate) fn retain(&self, is_in_use: impl Fn(&str) -> bool) {
         self.confirmed
             .lock()

@@ -1,7 +1,9 @@
-//! Autopilot: the leader changes the Raft membership, one step at a time, to match the routing table's member list.
+//! Autopilot: the leader changes the Raft membership, one step at a time, to match the routing
+//! table's member list.
 //!
-//! A new member starts as a learner. [`voters`] chooses who votes. A member that is removed from the table leaves the group; so does
-//! one that has lost its disk, as soon as the new member at its address is there.
+//! A new member starts as a learner, and [`voters`] chooses the voters. A member that is removed
+//! from the routing table is removed from the Raft group. So is a member that has lost its disk,
+//! once a new member has joined at its address.
 
 pub(crate) mod voters;
 
@@ -22,7 +24,8 @@ use voters::{VoterAvailability, VoterCandidates};
 /// Interval between the leader's membership checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Delay before the leader demotes a voter. If the whole cluster is being stopped at once, no voter is then demoted.
+/// Delay before the leader demotes a voter. It prevents demotions when all nodes of the cluster are
+/// being stopped at once.
 const DEMOTION_DELAY: Duration = Duration::from_secs(1);
 
 /// How long the leader waits for a Raft membership change to commit. The change may still commit later.
@@ -198,9 +201,10 @@ fn next_membership_change(
     }
 }
 
-/// Chooses new voters, and checks with a status request that each is eligible.
+/// Chooses new Raft voters, and sends each a status request to check that it is eligible.
 ///
-/// The routing table shows a crash only after seconds, and a change that depends on a dead node would block Raft.
+/// The check is needed because the routing table takes seconds to show a crash, and a membership
+/// change that depends on a dead node would block Raft.
 async fn choose_verified(
     member: &RaftMember,
     mut electorate: VoterCandidates,
@@ -278,7 +282,7 @@ async fn apply_membership_change(
             MembershipChangeResult::Ok
         }
         Err(error) => {
-            tracing::warn!(?step, %error, "Raft membership change failed; it is tried again");
+            tracing::warn!(?step, %error, "Raft membership change failed; retrying");
             MembershipChangeResult::Error
         }
     };

@@ -60,7 +60,8 @@ impl PeerReceiveState {
         }
     }
 
-    /// Marks all message numbers below `end` as received, and returns the first number that is not a duplicate.
+    /// Marks the sequence numbers below `end` as received, and returns the first one that had not
+    /// been received before.
     pub(super) fn mark_received(&self, end: u64) -> u64 {
         let before = self
             .received
@@ -90,8 +91,8 @@ impl PeerReceiveState {
         if has_greeted && settled.is_pending() {
             return Poll::Pending;
         }
-        // Shutdown drops messages, which makes them look handled. Check for it after polling, so that none of them is
-        // acknowledged.
+        // Shutdown drops unprocessed messages, and a dropped message looks handled. Check the
+        // shutdown flag after polling, so that no such message is acknowledged.
         if self.stopped_acknowledging.load(Ordering::SeqCst) {
             return Poll::Ready(None);
         }

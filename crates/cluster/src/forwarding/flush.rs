@@ -21,10 +21,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 // === impl PeerForwarder ===
 
 impl PeerForwarder {
-    /// Waits until `peers` have no messages in flight to this node, or are exiting too.
+    /// Waits until each of `peers` has no messages in flight to this node, or is exiting too.
     ///
-    /// The peers must already know that this node is draining. If all nodes are draining (`none_serves`), homes cannot
-    /// move away and keep receiving messages. This function then waits until all peers are exiting.
+    /// The peers must already know that this node is draining. If all nodes are draining
+    /// (`none_serves`), this node's accounts and rooms have nowhere to move, so messages for them
+    /// keep arriving. This function then waits until all peers are exiting.
     pub(crate) async fn flush(&self, peers: Vec<NodeId>, none_serves: impl Fn() -> bool) {
         let queues: Vec<_> = peers.into_iter().filter_map(|it| self.queue(it)).collect();
         for queue in &queues {
@@ -48,7 +49,8 @@ impl PeerForwarder {
         }
     }
 
-    /// Tells an exiting node that it may exit, once it has acknowledged everything that this node queued for it.
+    /// Handles the flush message of an exiting node. The message is acknowledged, which lets that
+    /// node exit, once the node has acknowledged everything that this node queued for it.
     pub(super) fn answer_flush(&self, from: NodeId, permit: FlowControlPermit) {
         let Some(queue) = self.queue(from) else {
             return;

@@ -9,10 +9,11 @@ use rookery_stanza::StanzaType;
 /// About how many bytes of memory a peer message takes besides its stanzas.
 const MESSAGE_OVERHEAD_BYTES: usize = 200;
 
-/// How full the queue to a peer must be before this message is refused, as a multiple of the configured queue limit.
+/// How full the queue to a peer must be before this message is refused, as a multiple of the
+/// configured queue limit.
 ///
-/// Stanzas that can be bounced are refused first, other stanzas much later. `None` means never: the number of sessions
-/// already bounds such messages.
+/// The factor is 1 for stanzas that can be bounced, and 4 for other stanzas. `None` means that the
+/// message is never refused, because the number of sessions already bounds such messages.
 pub(super) fn limit_factor(envelope: &PeerEnvelope) -> Option<usize> {
     match &envelope.message {
         PeerMessage::Stanzas(RoutedPayload::One(stanza, _))

@@ -22,7 +22,8 @@ pub(super) struct QueuedPeerMessage {
     pub(super) envelope: PeerEnvelope,
     /// Estimated memory use of the message, in bytes.
     pub(super) bytes: usize,
-    /// Positions, in the original message, of the items that were removed because the peer will not process them.
+    /// Original indexes of the items, such as the recipients of a fan-out, that were removed from
+    /// this message because the peer reported that it will not process them.
     pub(super) taken: Vec<u32>,
 }
 
@@ -43,7 +44,7 @@ pub(super) struct SendWindow {
     messages: VecDeque<Option<QueuedPeerMessage>>,
     /// Sequence number of the first element of `messages`.
     first: u64,
-    /// Number of leading `messages` that the current stream has sent or can skip.
+    /// How many entries at the front of `messages` need no more sending on the current gRPC stream.
     sent: usize,
     /// Number of the current gRPC stream. It may send only once `is_open` is set.
     stream: u64,
@@ -54,9 +55,11 @@ pub(super) struct SendWindow {
 // === impl QueuedPeerMessage ===
 
 impl QueuedPeerMessage {
-    /// Splits off the items at these original positions. Returns them, and whether the message is now empty.
+    /// Removes the items, such as the recipients of a fan-out, at these original indexes. Returns
+    /// them as a new message, and whether this message is now empty.
     ///
-    /// This may be called repeatedly, because each recipient of a fan-out reports its unprocessed item separately.
+    /// This may be called repeatedly, because each recipient of a fan-out reports its unprocessed
+    /// item separately.
     fn take(&mut self, items: &[u32]) -> (PeerMessage, bool) {
         let left = |item: &u32| {
             let before = self.taken.iter().filter(|taken| *taken < item).count();
@@ -144,7 +147,8 @@ impl SendWindow {
         }
         self.sent += messages.len();
         OutgoingPeerBatch {
-            // A batch holds consecutive messages only, so it stops at an acknowledged one even if unsent ones follow.
+            // A batch holds consecutive messages only, so it ends at an acknowledged message.
+            // Unsent messages may therefore remain even if the batch is not full.
             more_follows: messages.len() == MAX_BATCH_MESSAGES
                 || bytes >= MAX_BATCH_BYTES
                 || self.has_more(),
@@ -162,7 +166,8 @@ impl SendWindow {
         let mut settled = Vec::new();
         for range in ranges.chunks_exact(2) {
             let &[first, last] = range else { continue };
-            // An acknowledged range may include messages not yet resent on this stream: an earlier one delivered them.
+            // The range may include messages that the current gRPC stream has not sent yet, because
+            // an earlier stream delivered them.
             let end = self.index(last.saturating_add(1));
             let start = self.index(first).min(end);
             settled.extend(self.messages.range_mut(start..end).filter_map(Option::take));

@@ -53,7 +53,7 @@ struct UnbatchedPeerMessages {
     is_closed: bool,
 }
 
-/// The fill level of a queue.
+/// The size of the queue to a peer, and the sequence numbers that it holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PeerQueueDepth {
     pub(super) messages: usize,
@@ -133,7 +133,7 @@ impl PeerQueue {
         self.settled.load(Ordering::Acquire)
     }
 
-    /// The fill level; `None` if the queue is closed.
+    /// The queue's current size; `None` if the queue is closed.
     pub(super) fn depth(&self) -> Option<PeerQueueDepth> {
         let outstanding = self.outstanding.lock();
         let posted = self.posted.lock();
@@ -145,9 +145,11 @@ impl PeerQueue {
         })
     }
 
-    /// Whether the peer has acknowledged all messages, ignoring this node's exit notice (the flush message).
+    /// Whether the peer has acknowledged all messages except the flush message, which announces
+    /// that this node is exiting.
     ///
-    /// If it counted, two exiting nodes would each wait for the other to acknowledge first.
+    /// Without that exception, two exiting nodes would each wait for the other to acknowledge
+    /// first.
     pub(super) fn is_empty(&self) -> bool {
         let flush = self.flush.load(Ordering::Acquire);
         let depth = self.depth();
@@ -246,8 +248,8 @@ impl PeerQueue {
             return Poll::Pending;
         }
         drop(posted);
-        // Read the routing table's index after taking the messages, so that it is at least as new as the table that
-        // routed them.
+        // Read the routing table's applied index only after dequeuing the messages. The index sent
+        // with the batch is then at least as new as the table that routed them.
         let filled = outstanding.batch(self.table.applied());
         drop(outstanding);
         self.metrics.sent.add(filled.stanzas);

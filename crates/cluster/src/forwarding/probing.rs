@@ -58,7 +58,8 @@ impl PeerForwarder {
             return;
         };
         let begun = Instant::now();
-        // Detect the acknowledgement with a drop guard: the queue drops `permit` then, which wakes `settlements`.
+        // When the peer acknowledges the probe, the queue drops `permit`, and that wakes
+        // `settlements`.
         let settlements = AcknowledgeableStanzas::new();
         let permit = SenderCredit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
         let permit = Some(permit.report_when_settled(&settlements, 0..1));

@@ -23,7 +23,8 @@ use crate::peer_api::PeerAckStream;
 /// Maximum number of queued batches per peer. Further batches are not read from the stream.
 const MAX_QUEUED_BATCHES: usize = 8;
 
-/// Consecutive peer messages whose timestamps differ by less than this are tracked as one unit by flow control.
+/// Consecutive messages from a peer share one flow-control permit if their timestamps differ by
+/// less than this.
 const AGE_TOLERANCE: Duration = Duration::from_millis(10);
 
 /// The gRPC service that receives messages from other nodes. It refuses calls until `open` is called at start-up.
@@ -134,7 +135,8 @@ impl PeerMessageDispatcher {
         let handler = shared.handler.wait().await;
         while let Some(batch) = batches.recv().await {
             shared.table.until_applied(batch.table).await;
-            // The routing table is now at least as new as the sender's, so a sender that is missing from it is dead.
+            // The local routing table is now at least as new as the sender's. If it does not list
+            // the sending node, that node was declared dead.
             if shared.table.address(self.from).is_none() {
                 tracing::info!(
                     node = self.from.0,
@@ -154,7 +156,7 @@ impl PeerMessageDispatcher {
         }
     }
 
-    /// Decodes a batch and skips duplicates.
+    /// Decodes a batch of peer messages, and skips those that were already received.
     fn decode_batch(
         &self,
         batch: wire::Batch,
@@ -200,7 +202,8 @@ impl PeerMessageDispatcher {
                     });
                 }
                 Err(error) => {
-                    // A retry would fail too, and would block all later messages.
+                    // Skip the message: decoding it again would fail too, and would block all later
+                    // messages.
                     tracing::error!(
                         node = self.from.0,
                         number,

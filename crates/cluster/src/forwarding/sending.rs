@@ -130,7 +130,7 @@ impl QueueAgeSamples {
     /// Estimates the age of the oldest message from the samples.
     fn age(&mut self, depth: PeerQueueDepth, now: Instant) -> Duration {
         self.0.push_back((depth.last, now));
-        // Drop the samples that precede the oldest message.
+        // Drop the samples that were taken before the oldest unacknowledged message was queued.
         while self.0.front().is_some_and(|(last, _)| *last < depth.first) {
             self.0.pop_front();
         }

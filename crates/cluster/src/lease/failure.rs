@@ -17,12 +17,14 @@ use super::{RENEW_INTERVAL, RPC_TIMEOUT, with_rpc_timeout};
 use crate::member::RaftMember;
 use crate::rpc_metrics::RpcMethod;
 
-/// How long the voters' confirmation that a node is dead stays valid.
+/// How long the leader may act on the voters' confirmation that a node is dead.
 ///
-/// A voter forgets its confirmation when it restarts, but cannot restart and register again within this time.
+/// A voter forgets its confirmation when it restarts, so this is shorter than the time that a voter
+/// needs to restart and register again.
 const INQUIRY_VALIDITY: Duration = Duration::from_secs(1);
 
-/// How many consecutive checks must pick the same partly partitioned node before it is declared dead.
+/// How many consecutive checks must pick a node that only some peers can reach, before it is
+/// declared dead.
 ///
 /// One check is not enough, because nodes notice a partition at different times.
 const REQUIRED_CONFIRMATIONS: u32 = 4;
@@ -31,7 +33,8 @@ const REQUIRED_CONFIRMATIONS: u32 = 4;
 pub(crate) async fn run(member: Arc<RaftMember>) {
     let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The partly partitioned node to evict, and the number of consecutive checks that picked it.
+    // The node to declare dead because only some peers can reach it, and the number of consecutive
+    // checks that picked it.
     let mut found = (None, 0);
     while !member.has_stopped() {
         ticks.tick().await;
@@ -66,7 +69,8 @@ pub(crate) async fn run(member: Arc<RaftMember>) {
 
 /// Declares a node process dead if a majority of the voters confirms it.
 ///
-/// `is_odd` marks a node that only some peers can reach. The voters must first stop renewing its lease.
+/// `is_odd` is true for a node that only some peers can reach. Such a node still renews its lease,
+/// so the voters are first told to refuse its renewals.
 async fn declare_dead(member: &RaftMember, run: NodeProcessId, is_odd: bool) {
     if !is_odd && !majority_considers_dead(member, run, false).await {
         return;
@@ -183,7 +187,8 @@ fn partitioned_run(
 mod tests {
     use super::*;
 
-    /// The run to evict when run 1 leads. Each report pairs a run with the runs that it cannot reach.
+    /// The node process to declare dead when process 1 is the leader. Each report pairs a process
+    /// with the processes that it cannot reach.
     fn evicted(reports: &[(u32, &[u32])]) -> Option<u32> {
         evicted_while_joining(reports, &[])
     }

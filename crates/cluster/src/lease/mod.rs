@@ -52,7 +52,8 @@ pub(crate) struct ClusterLeaseState {
     renewals: Mutex<LeaseRenewalTracker>,
     /// This node's process id, set once the local routing table lists it.
     ///
-    /// Until then the node grants no leases: after a restart, it has forgotten which peers it must refuse.
+    /// Until then the node renews no peer's lease, because after a restart it does not yet know
+    /// which peers it must refuse.
     own_run: Mutex<Option<NodeProcessId>>,
     /// This node's process id, once so many voters refuse its renewals that it can never get a lease again.
     refused: Mutex<Option<NodeProcessId>>,

@@ -10,8 +10,8 @@ use super::LEASE_DURATION;
 /// A node that has not renewed its lease for this long is considered dead. By then its last lease has expired.
 const DEAD_AFTER: Duration = Duration::from_secs(15);
 
-/// Once this voter refuses a node's lease renewals, it considers the node dead this long after the last granted one.
-/// Slightly longer than a lease.
+/// How long after its last granted renewal a node counts as dead, if this voter has begun to refuse
+/// its lease renewals. Slightly longer than a lease lasts.
 const DEAD_AFTER_REFUSAL: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(500));
 
 /// Time without a renewal after which a node is dead if its port refuses connections. Three renewal intervals.
@@ -25,7 +25,7 @@ const FREEZE_THRESHOLD: Duration = Duration::from_secs(2);
 pub(crate) struct LeaseRenewalTracker {
     /// When this process started, or last resumed after being frozen.
     running_since: Duration,
-    /// Time of the last request.
+    /// When this voter last saw a lease request.
     last_request: Duration,
     /// When each node process first appeared in this node's routing table.
     first_seen: BTreeMap<NodeProcessId, Duration>,
@@ -132,8 +132,8 @@ impl LeaseRenewalTracker {
         self.last_request = now;
     }
 
-    /// How long a node has not renewed its lease. Counted from this voter's start at the earliest, because the voter
-    /// may have granted a lease just before it restarted.
+    /// Time since a node last renewed its lease. It is counted from this voter's start at the
+    /// earliest, because the voter may have granted a lease just before it restarted.
     fn silence(&self, run: NodeProcessId, now: Duration) -> Duration {
         let first = || self.first_seen.get(&run).copied().unwrap_or(now);
         let last = self

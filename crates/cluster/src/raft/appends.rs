@@ -16,14 +16,14 @@ use super::{Raft, RaftTypeConfig};
 
 /// Maximum number of `AppendEntries` requests passed to openraft at once.
 ///
-/// One is not enough: while it waits for the disk, a second must be queued. openraft then hears from the leader before
-/// it checks its election timer.
+/// While one request waits for the disk, a second must already be queued. Otherwise openraft could
+/// check its election timer before it hears from the leader again.
 const MAX_CONCURRENT_APPENDS: usize = 2;
 
 /// Maximum number of the leader's heartbeats passed to openraft at once.
 ///
-/// They are small, and openraft must see each at once: it answers nothing while it installs a snapshot, and without
-/// heartbeats this node would start an election.
+/// The limit is high because heartbeats are small, and must keep reaching openraft while it
+/// installs a snapshot and answers nothing. Without them, this node would start an election.
 const MAX_CONCURRENT_HEARTBEATS: usize = 256;
 
 /// Passes the leader's requests to openraft.
@@ -37,7 +37,7 @@ pub(crate) struct AppendEntriesLimiter {
 // === impl AppendEntriesLimiter ===
 
 impl AppendEntriesLimiter {
-    /// Requests are processed on tasks of `scope`.
+    /// Creates a limiter that processes requests on tasks of `scope`.
     pub(crate) fn new(scope: TaskScope) -> Self {
         Self {
             append_slots: Arc::new(Semaphore::new(MAX_CONCURRENT_APPENDS)),

@@ -109,7 +109,7 @@ impl RoutingStateMachine {
         let answer = self.table.apply(id.index, command, &mut events);
         if !events.is_empty() {
             let index = id.index;
-            // The receiver is closed during shutdown.
+            // Ignore a send error: the event channel is closed only during shutdown.
             drop(self.applied.send(AppliedRaftEntry { index, events }).await);
         }
         Ok(answer)

@@ -79,8 +79,9 @@ pub(crate) fn config(heartbeat: Duration) -> Config {
     Config {
         cluster_name: "rookery".to_owned(),
         heartbeat_interval: millis(heartbeat),
-        // An election begins after 10 to 12 missed heartbeats: openraft first waits out the leader's lease, which is
-        // the maximum timeout (6), and then the election timeout (4 to 6).
+        // An election begins after 10 to 12 missed heartbeats. openraft first waits for the
+        // leader's lease to expire (`election_timeout_max`, 6 heartbeats), and then for the
+        // election timeout (4 to 6 heartbeats).
         election_timeout_min: millis(heartbeat * 4),
         election_timeout_max: millis(heartbeat * 6),
         install_snapshot_timeout: 600_000,

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 #[derive(Debug, Default)]
 pub(super) struct PendingBinds(Mutex<BTreeMap<SessionId, PendingBind>>);
 
-/// One pending bind.
+/// A resource bind that waits for another session to release the resource.
 #[derive(Debug)]
 struct PendingBind {
     key: SessionKey,
@@ -47,7 +47,10 @@ impl PendingBinds {
             return;
         };
         if waiting.answer.send(has_it).is_err() {
-            tracing::debug!(session = %waiting.key.jid, "bind was decided after its client stopped waiting");
+            tracing::debug!(
+                session = %waiting.key.jid,
+                "resource bind completed after its client had stopped waiting"
+            );
         }
     }
 

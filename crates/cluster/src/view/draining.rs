@@ -78,7 +78,8 @@ impl ClusterSessionTransfer {
             let answers = join_all(under_way).await;
             let gone = answers.iter().filter(|answer| answer.is_ok()).count();
             given.moved += gone;
-            // Do not count an unknown session as remaining here: it has ended, or another node has fetched it.
+            // Count only `NotMoved` sessions as remaining. One that this node no longer knows has
+            // ended, or was fetched by another node.
             let stays = |answer: &&Result<(), SessionMoveError>| {
                 **answer == Err(SessionMoveError::NotMoved)
             };

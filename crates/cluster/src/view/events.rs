@@ -28,12 +28,12 @@ impl ClusterRouter {
         homes: Arc<dyn ClusterEventHandler>,
         services: DomainServices,
     ) {
-        // Catch up on changes from before this task started.
+        // Publish this node's state now, in case it changed before this task started.
         self.publish_own_state();
         if !self.others().is_empty() {
-            // Silently drop the sessions of nodes that died before this node started. Other nodes have already sent
-            // unavailable presence for those sessions. If they stayed, this node would send it again when the next
-            // node dies.
+            // Silently drop the sessions of nodes that died before this node started. Other nodes
+            // have already sent unavailable presence for them. Left in the table, they would get it
+            // a second time when the next node dies.
             (0..ClusterRoutingTable::PARTS).for_each(|part| drop(self.table.sweep(part)));
         }
         // The next routing table partition to clear of dead nodes' sessions, and the delay before doing so.
@@ -60,10 +60,10 @@ impl ClusterRouter {
         }
     }
 
-    /// Removes dead nodes' sessions from one partition of the routing table. Returns those for which this node must
-    /// send unavailable presence.
+    /// Removes dead nodes' sessions from one partition of the routing table. Returns those for
+    /// which this node must send unavailable presence.
     ///
-    /// Exactly one node does so for each session, wherever its client is now.
+    /// Exactly one node sends it for each session, no matter where the client has reconnected.
     fn sweep(&self, part: usize) -> Vec<Jid> {
         let over = self.table.sweep(part).into_iter();
         if part == 0 {
@@ -175,7 +175,10 @@ impl ClusterRouter {
         if node == self.own_id() {
             homes.receive(node, vec![close.into()]).await;
         } else if self.forwarder.post(node, close.into()).is_err() {
-            tracing::debug!(%account, "the session to displace has already ended with its node");
+            tracing::debug!(
+                %account,
+                "no need to close a session after a resource conflict: its node is down"
+            );
         }
     }
 
@@ -197,7 +200,8 @@ impl ClusterRouter {
             if let Some(displaced) = self.displaced_ref(&session) {
                 self.displace(&session.jid.bare(), displaced, homes).await;
             }
-            // Remove the saved session only after its home has received it: shutdown waits until none are left here.
+            // Remove the saved session only after the account's actor has received it, because
+            // shutdown waits until `arriving` is empty.
             return self.sessions_service.arriving.remove(id);
         }
         // The sending node took too long to commit the move.
@@ -205,7 +209,8 @@ impl ClusterRouter {
         self.released(&session);
     }
 
-    /// The session's entry in the routing table, if another session waits for its resource.
+    /// Returns a reference to the session `key` if it holds a resource that another session is
+    /// waiting for, and so must be closed.
     pub(super) fn displaced_ref(&self, key: &SessionKey) -> Option<SessionRef> {
         let routes = self.table.routes(&key.jid.bare());
         let resource = key.jid.resource();

@@ -206,8 +206,8 @@ impl AccountHomes for ClusterAccountHomes {
             if let Ok(Ok(bound)) = tokio::time::timeout(BIND_TIMEOUT, answered).await {
                 return bound;
             }
-            // The bind timed out. Cancel it, so that it closes no other session and releases the resource if it gets
-            // it.
+            // Cancel the timed-out bind. It then closes no other session, and releases the resource
+            // if that is granted later.
             view.pending_binds.cancel(session);
             Err(busy())
         }

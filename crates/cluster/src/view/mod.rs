@@ -49,7 +49,8 @@ pub struct ClusterRouterDependencies {
     pub member: MemberId,
     /// The id under which this node process is registered in the cluster.
     pub run: NodeProcessId,
-    /// The base of the fencing tokens for store writes of accounts and rooms. Exceeds all tokens of earlier clusters.
+    /// The base value of this cluster's epochs, the fencing tokens with which accounts and rooms
+    /// write to the store. It exceeds every epoch of an earlier cluster.
     pub first_epoch: u64,
     /// This node's copy of the routing table.
     pub table: Arc<ClusterRoutingTable>,

@@ -33,7 +33,7 @@ const UNKNOWN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a starting node waits for the other members to restore their saved sessions and start serving.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause between attempts.
+/// Pause between retries and polls while this node waits for a session transfer or another node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Session transfer to and from the other nodes. Cheap to clone.
@@ -63,7 +63,11 @@ impl ClusterSessionTransfer {
         let answer = self.view.peers.relay(id, &address, request).await;
         answer
             .inspect_err(|status| {
-                tracing::debug!(node = id.0, %status, "cannot relay a request to the node of its HTTP session");
+                tracing::debug!(
+                    node = id.0,
+                    %status,
+                    "cannot forward a BOSH request to the node that hosts its session"
+                );
             })
             .ok()
     }
@@ -181,7 +185,8 @@ impl ClusterSessionTransfer {
             written,
         };
         let address = address.ok_or(SessionMoveError::NotMoved)?;
-        // The session's home is paused during the call, so stop waiting as soon as the target node is declared dead.
+        // The account's actor is paused during this RPC, so abandon the RPC as soon as the target
+        // node is declared dead.
         let ended = async {
             while table.members().is_alive(run) {
                 sleep(RETRY_INTERVAL).await;
@@ -239,7 +244,8 @@ impl SessionRestorePeers for ClusterSessionTransfer {
             let mut absent: Vec<_> = table.members().iter().map(|(id, _)| id).collect();
             while Instant::now() < until {
                 let members = table.members();
-                // A node that started after this one may have served only briefly, between two polls.
+                // A member counts as returned if it serves clients. So does one that started after
+                // this node and is draining again, because it may have served between two polls.
                 let has_returned = |id| {
                     let is_new = members.run(id) > Some(self.view.run);
                     let is_draining = members

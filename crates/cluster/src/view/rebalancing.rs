@@ -96,7 +96,8 @@ impl RebalanceState {
         let RebalanceRequest { rate, age } = request;
         let pause = Duration::from_secs(1).checked_div(rate.min(MAX_RATE));
         let age = Duration::from_secs(age.into());
-        // Report one session left until the surplus is counted, so that rebalancing does not look finished.
+        // Report one session left to move until the real number is known, so that rebalancing does
+        // not look finished.
         self.left.store(rate.min(1).into(), Ordering::Relaxed);
         self.parameters
             .send_replace(pause.map(|pause| RebalanceParameters { pause, age }));
@@ -131,7 +132,8 @@ impl RebalanceState {
     }
 }
 
-/// How many of this node's `own` sessions each other node gets, so that all end up equal.
+/// How many of this node's `own` sessions to move to each other node, so that all nodes end up with
+/// the same number.
 fn shares(own: u64, others: &BTreeMap<NodeProcessId, u64>) -> Vec<(NodeProcessId, u64)> {
     let all = own.saturating_add(others.values().sum());
     let average = all / (others.len() as u64 + 1);
@@ -139,7 +141,8 @@ fn shares(own: u64, others: &BTreeMap<NodeProcessId, u64>) -> Vec<(NodeProcessId
     {
         return Vec::new();
     }
-    // Other nodes may be above the average too. Each fills the emptier nodes in proportion to its own surplus.
+    // Other nodes may be above the average too, and move sessions as well. So this node fills only
+    // part of each deficit, in proportion to its share of the total surplus.
     let surplus = |has: u64| has.saturating_sub(average);
     let surpluses: u64 = others.values().copied().map(surplus).sum::<u64>() + surplus(own);
     let share = |(run, has): (&NodeProcessId, &u64)| {
@@ -236,7 +239,8 @@ impl ClusterSessionTransfer {
         let mut all: BTreeMap<NodeProcessId, u64> = serving
             .map(|run| (run, counts.get(&run).copied().unwrap_or_default()))
             .collect();
-        // If this node is draining, it is not in the map and counts as empty: the drain moves its sessions anyway.
+        // A draining node is not in `all`, so it counts as having no sessions to rebalance. The
+        // drain moves them anyway.
         let own = all.remove(&self.view.run).unwrap_or_default();
         let places = round_robin(shares(own, &all)).map(node_id);
         local_sessions
@@ -246,7 +250,8 @@ impl ClusterSessionTransfer {
             .collect()
     }
 
-    /// Moves one session per `pause`, until done or cancelled.
+    /// Moves the planned sessions at the requested rate, until all are moved or rebalancing is
+    /// cancelled.
     async fn move_sessions(
         &self,
         local_sessions: &dyn LocalSessions,

@@ -65,7 +65,7 @@ impl SessionTransferService {
             Ok(()) => (Given::Sent, 0),
             Err(SessionMoveError::Expired(handled)) => (Given::Over, handled),
             Err(SessionMoveError::NotMoved) => (Given::Stays, 0),
-            // The session may be moving to this node.
+            // The session may still be moving to this node, so do not report it as unknown.
             Err(SessionMoveError::Unknown) if self.arriving.has_account(&account) => {
                 (Given::Stays, 0)
             }

@@ -129,7 +129,8 @@ fn remove(directory: &TempDir, ending: &str) {
     }
 }
 
-/// On a busy machine, another node may be elected first.
+/// Makes member `id` the leader. Retries, because on a busy machine another node may be elected
+/// first.
 async fn have_lead(asked: &GroupNode, id: MemberId) {
     let led = || asked.node.until(|node| node.leader().is_some());
     led().await.unwrap();

@@ -19,7 +19,7 @@ async fn until(running: &GroupNode, series: &str, least: f64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_show_silent_followers_and_a_missing_leader() {
-    // No other node can be elected.
+    // Allow only one voter, so that no other node can be elected leader.
     let mut founder = NodeBuilder::new(tempfile::tempdir().unwrap(), &[]).await;
     founder.settings.max_voters = 1;
     let first = founder.start().await.unwrap();

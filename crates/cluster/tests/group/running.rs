@@ -54,7 +54,8 @@ impl NodeBuilder {
                 BootstrapMode::Never
             },
             claims: Arc::new(MemoryStore::new()),
-            // Each node has its own store here, and may claim it.
+            // Each node has its own empty store here. Setting `replaces` lets a joining node write
+            // the cluster id to it.
             replaces: Some("nobody".to_owned()),
             secret: ClusterSecret([listener.local_addr().unwrap().port().to_le_bytes()[0]; 32]),
             clock: Clock::system(),

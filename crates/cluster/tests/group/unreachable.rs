@@ -71,7 +71,8 @@ async fn runs_declared_dead_while_joining_get_no_vote_and_are_replaced_by_new_ru
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_run_that_was_reported_as_unreachable_is_replaced_before_it_serves() {
-    /// Longer than peers wait before they report a run, shorter than the leader waits before it declares one dead.
+    /// Long enough for peers to report the node as unreachable, but too short for the leader to
+    /// declare it dead.
     const OUTAGE: Duration = Duration::from_secs(7);
     let first = new(&[]).await;
     let (plan, wire) = unreachable(&first).await;

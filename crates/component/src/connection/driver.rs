@@ -85,8 +85,8 @@ impl ComponentConnectionDriver {
                 return Poll::Pending;
             };
             let timer = match &mut self.timer {
-                // Keep a timer that is set earlier than the deadline. When it fires, it is set again for the later
-                // time.
+                // Reuse the timer if it fires no later than the deadline. If it fires too early, it
+                // is set again then.
                 Some(timer) if timer.deadline() <= deadline => timer,
                 timer => timer.insert(Box::pin(tokio::time::sleep_until(deadline))),
             };

@@ -62,7 +62,7 @@ struct ComponentConnection {
 /// The write buffer of a connection.
 #[derive(Debug, Default)]
 struct ComponentWriteBuffer {
-    /// Total bytes written before the current buffer.
+    /// Number of bytes written to the socket before the first byte of `buffer`.
     before: u64,
     buffer: Vec<u8>,
     /// Number of bytes at the start of `buffer` that have been written to the socket.

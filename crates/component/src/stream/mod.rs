@@ -68,7 +68,8 @@ pub(crate) struct ComponentStream {
     /// Whether unprocessed input may remain in the buffer, because the last call to `receive` reached its limit of
     /// actions.
     has_more: bool,
-    /// The time of the last input or keepalive; before the handshake, the time of connection.
+    /// When the component last sent input or was last sent a keepalive. Until the handshake, this
+    /// is the time at which it connected.
     since: Instant,
 }
 
@@ -351,8 +352,8 @@ impl ComponentStream {
         }
     }
 
-    /// Parses a stanza by the slow path, which serialises it again. This is needed if the stanza redeclares the
-    /// content namespace or has a malformed sender.
+    /// Parses a stanza into an element tree and re-serialises it in `jabber:client`. This slow path
+    /// is needed if the stanza redeclares the content namespace or has a malformed `from`.
     fn parse_as_declared(&self, bytes: &[u8]) -> Result<Stanza, StanzaParseError> {
         let Some(AcceptedComponentHeader {
             header: greeting, ..

@@ -292,7 +292,8 @@ impl NodeContext {
         stores: &OpenedStores,
         files: Option<UploadManager>,
     ) -> Result<AccountDependencies<'_>, NodeError> {
-        // In a cluster, joining has replaced the secret in `data_dir` with the cluster's, so all nodes read the same.
+        // All nodes of a cluster read the same secret here: joining has replaced the one in
+        // `data_dir` with the cluster's.
         let secret = self.directory.secret()?;
         Tracer::of(&self.registry).set_hash_secret(secret);
         Ok(AccountDependencies {

@@ -126,8 +126,8 @@ impl ServerNode {
         }
         self.wait_status()
             .begin("the stanzas in flight to be stored");
-        // If sessions must still be saved, limit this wait so that time is left for that. Otherwise only the overall
-        // shutdown timeout applies.
+        // If sessions must be saved afterwards, limit this wait to leave time for saving them.
+        // Otherwise only the overall shutdown timeout applies.
         let limit = if to_save.is_some() {
             within
         } else {
@@ -207,8 +207,8 @@ impl ServerNode {
 
     /// Waits until the account actors have stored the undelivered stanzas of closed sessions.
     ///
-    /// Counting the sessions sends a request through every account actor's queue, so the replies show that those
-    /// queues were processed. If no account task is running after that, all earlier work is done.
+    /// `router.sessions()` is used as a barrier: it returns once every account actor has processed
+    /// its earlier messages. If no account task is running after that, all earlier work is done.
     async fn wait_for_idle_homes(&self) {
         until_idle(async || {
             self.router.sessions().await;

@@ -1,7 +1,8 @@
 //! The session table: which session holds each resource, and on which node.
 //!
-//! Accounts are spread over many partitions, each with its own lock and `Arc`. A snapshot clones the `Arc`s, and a
-//! writer copies a partition only if a snapshot still holds it. A copy is always two allocations.
+//! Accounts are spread over many partitions, each with its own lock and `Arc`. A snapshot clones
+//! the `Arc`s, and a writer copies a partition only if a snapshot still holds it. Copying a
+//! partition takes two allocations, whatever its size.
 
 mod account;
 mod shard;
@@ -56,7 +57,8 @@ pub struct DeadNodeSession {
     pub account: BareJid,
     /// The session's removed entry in the routing table.
     pub route: SessionRoute,
-    /// Whether the node that owned the account died too. If so, it cannot send the session's unavailable presence.
+    /// Whether the node that ran the account's actor died too. If so, another node must send the
+    /// session's unavailable presence.
     pub lost_home: bool,
 }
 
@@ -123,7 +125,8 @@ impl SessionTable {
         let (mut live, mut dead): (AccountSessionRoutes, AccountSessionRoutes) =
             before.iter().cloned().partition(is_alive);
         let answer = change(&mut live);
-        // Keep the oldest session first, even if its node is dead: its node is, or was, the account's home.
+        // Keep the oldest session first, even if its node is dead, because the first entry shows
+        // which node owns, or owned, the account.
         let after = if before.first().is_some_and(is_alive) {
             live.append(&mut dead);
             live
@@ -209,8 +212,8 @@ impl SessionTable {
         reason = "there are SHARDS of them, and the remainder is below that"
     )]
     fn shard(&self, key: SessionTableKey<'_>) -> &RwLock<Arc<SessionTablePartition>> {
-        // Choose the partition with an unseeded hash. Partitions are cleaned up in order, and simulation tests need
-        // the same order each time.
+        // Use an unseeded hash, so that an account is always in the same partition. Partitions are
+        // cleaned up in order, and simulation tests need that order to be reproducible.
         let (domain, local) = key.parts();
         let fnv = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
         let hash = local.bytes().fold(0x811c_9dc5 ^ domain, fnv);

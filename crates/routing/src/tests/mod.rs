@@ -26,7 +26,7 @@ struct TestCluster {
 }
 
 impl TestCluster {
-    /// Creates a cluster of `nodes` members with one run each.
+    /// Creates a cluster of `nodes` members, each with one registered process.
     fn of(nodes: u64) -> Self {
         let mut cluster = Self::default();
         for node in 0..nodes {
@@ -67,7 +67,7 @@ impl TestCluster {
         self.table.apply(index, command, &mut self.events)
     }
 
-    /// Applies one change proposed by the run `by`.
+    /// Applies one change proposed by the node process `by`.
     fn change(&mut self, by: u32, change: RouteChange) -> RouteChangeOutcome {
         let by = NodeProcessId(by);
         match self.apply(RoutingCommand::Batch {
@@ -91,7 +91,7 @@ impl TestCluster {
         std::mem::take(&mut self.events)
     }
 
-    /// The run and the session that hold the resource.
+    /// The ids of the node process and the session that hold the resource of `jid`.
     fn owner(&self, jid: &str) -> Option<(u32, u64)> {
         let (account, resource) = parts(jid);
         let (place, acting) = self.table.session(&account, &resource)?;

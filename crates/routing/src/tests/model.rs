@@ -27,7 +27,7 @@ struct Model {
     alive: Vec<u32>,
 }
 
-/// The run, account, resource and session of a change.
+/// The node process, account, resource and session that a change refers to.
 #[derive(Clone, Copy, Debug)]
 struct ChangeTarget {
     by: u32,

@@ -80,7 +80,8 @@ fn only_the_latest_bind_stays_pending_for_a_resource() {
         resource: resource.clone(),
         session: place(2, 20),
     };
-    // `Displaced` is emitted again: the overtaken login may have been refused before it asked the holder to stop.
+    // `Displaced` is emitted again, because the superseded bind may have been refused before it
+    // asked the resource's holder to close.
     let displaced = RoutingEvent::Displaced {
         account,
         resource,

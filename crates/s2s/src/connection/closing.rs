@@ -28,8 +28,8 @@ impl S2sConnection {
         self.close_by = Some(self.context.clock.now() + FINAL_ACK_TIMEOUT);
     }
 
-    /// Closes the stream if its scheduled close is due. Also detaches it from an outbound queue that no longer needs
-    /// it. Returns true if it did either.
+    /// Closes the stream if its scheduled close is due, or detaches the stream from an outbound
+    /// queue that no longer needs it. Returns whether either happened.
     pub(super) fn close_if_due(&mut self, effects: &mut Vec<S2sStreamEffect>) -> bool {
         if let Some(outbound) = self
             .outbound
@@ -167,8 +167,8 @@ impl S2sConnection {
     /// Cleans up after the stream has closed or its connection has broken.
     pub(super) async fn end(mut self) -> S2sConnectOutcome {
         self.withdraw_offer();
-        // Close the channel of send requests. If an outbound queue has just picked this stream, its task then looks
-        // for another stream at once.
+        // Close the channel on which outbound queues ask this stream to send. A queue that has just
+        // picked this stream then looks for another one at once.
         self.send_requests = None;
         let is_over = self.final_bytes.is_some();
         if let Some(mut outbound) = self.outbound.take() {

@@ -304,8 +304,8 @@ impl S2sConnection {
                 inbound.reset_after_failed_resume();
                 outbound.handle_failed(count, socket);
             }
-            // Ignore this stream management response: this server sends no stanzas on this stream, so it asked for
-            // none.
+            // Ignore an unsolicited stream management response: this server sends no stanzas on
+            // this stream, so it made no request.
             (_, None) => {}
         }
         Ok(())

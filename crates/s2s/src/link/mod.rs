@@ -18,7 +18,8 @@ use crate::received::ReceivedStanzaCounts;
 /// Approximate size of one write.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// A stanza is bounced after the remote server has closed the stream this many times, apparently because of it.
+/// After this many stream errors that one stanza seems to have caused, that stanza is bounced
+/// instead of resent.
 const MAX_STREAM_ERRORS_PER_STANZA: u32 = 2;
 
 /// Maximum number of written stanzas kept for resending, in case the peer closes the stream because one is too large.
@@ -71,8 +72,8 @@ pub(crate) struct RemoteServerQueue {
     pub(crate) backoff_reason: Option<UnreachableReason>,
     /// The local domains that have sent stanzas through this queue.
     local_domains: BTreeSet<String>,
-    /// Whether we must open a stream ourselves. The bidirectional streams that the peer opened are not authenticated
-    /// for all the local domains that use this queue.
+    /// Whether this server must open its own stream, because the peer's bidirectional streams are
+    /// not authenticated for all the local domains that use this queue.
     pub(crate) needs_own_stream: bool,
     /// The stream is bidirectional.
     pub(crate) is_bidirectional: bool,
@@ -84,8 +85,8 @@ pub(crate) struct RemoteServerQueue {
     pub(crate) close_when_empty: bool,
     /// Number of stream errors from the peer that the first unacknowledged stanza may have caused.
     stream_error_count: u32,
-    /// How many of the next stanzas get an ack request of their own. After a stream error, these acks show which of
-    /// the resent stanzas causes it.
+    /// How many of the next stanzas each get their own ack request. It is set after a stream error,
+    /// so that the acks show which resent stanza causes the error.
     suspect_count: usize,
     /// Whether the current stream has stream management.
     pub(crate) has_stream_management: bool,
@@ -242,7 +243,8 @@ impl RemoteServerQueue {
         taken
     }
 
-    /// The broken stream, if it should be resumed because either side has stanzas outstanding.
+    /// Returns the resumption state of the broken stream, if either side still has stanzas to
+    /// deliver on it.
     pub(crate) fn stream_to_resume(&mut self) -> Option<S2sResumptionState> {
         let resumable = self.resumable.clone()?;
         let is_needed = match resumable {
@@ -387,8 +389,8 @@ impl RemoteServerQueue {
     /// Removes all stanzas, so that they can be rerouted to the cluster node that now sends to this remote domain.
     /// Removes none if this node has already begun to send them.
     pub(crate) fn take_unstarted(&mut self) -> Vec<ServiceStanza> {
-        // Reroute only if every stanza still counts against its sender's in-flight limit. A stanza that no longer
-        // counts was already written to a stream once, and its sender has no copy left to resend.
+        // Reroute only if every stanza still has its flow-control permit. A stanza without one was
+        // already written to a stream, and its sender has no copy left to resend.
         let is_unstarted = self.peer.is_none()
             && self.resumable.is_none()
             && self.sent.is_empty()

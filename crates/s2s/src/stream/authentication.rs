@@ -68,7 +68,7 @@ impl S2sStream {
         effects.push(S2sStreamEffect::Send(failure.into()));
     }
 
-    /// Marks the pair as authenticated.
+    /// Records that the peer has authenticated as `remote` towards `local`.
     fn mark_authenticated(
         &mut self,
         remote: String,
@@ -145,7 +145,8 @@ impl S2sStream {
             self.report(cause, effects);
         }
         let verdict = match verdict {
-            // XEP-0220 §2.2.1: send an error, since `invalid` would close the stream for its other domains too.
+            // XEP-0220 §2.2.1: answer with an error instead of `invalid`, which would close the
+            // stream for the peer's other domains too.
             DialbackVerdict::Invalid if !is_alone => DialbackVerdict::Error(Condition::Forbidden),
             other => other,
         };

@@ -2,14 +2,15 @@
 
 use rookery_xml::Element;
 
-/// A stream management element from the peer. The initiating side enables the feature.
+/// A stream management element (XEP-0198) received from the peer. Only the server that opened the
+/// stream enables stream management.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum StreamManagementElement {
-    /// `<enable/>` (§3), optionally with resumption.
+    /// `<enable/>` (XEP-0198 §3), optionally with resumption.
     Enable {
         can_resume: bool,
     },
-    /// `<resume/>` (§5), with the stream id and the peer's handled count.
+    /// `<resume/>` (XEP-0198 §5), with the stream id and the peer's handled count.
     Resume(String, u32),
     /// `<enabled/>`, with the id for resumption.
     Enabled(Option<String>),
@@ -18,7 +19,7 @@ pub(crate) enum StreamManagementElement {
     Failed(Option<u32>),
     /// `<r/>`: an ack request (XEP-0198 §4).
     AckRequest,
-    /// `<a/>`, with the peer's handled count (§4).
+    /// `<a/>`, with the peer's handled count (XEP-0198 §4).
     Acknowledged(u32),
 }
 

@@ -42,7 +42,8 @@ pub(crate) enum S2sStreamEffect {
     Stanza(Stanza),
     /// A stanza that is rejected without closing the stream.
     Fault(Box<InvalidStanza>),
-    /// Log that a received stanza was rejected for this reason. A separate action counts and answers the stanza.
+    /// Log that a received stanza was rejected for this reason. Counting and answering the stanza
+    /// is a separate effect.
     Rejected(String),
     /// The stream or an authentication attempt failed for this reason, which the operator should see.
     Failed(String),
@@ -77,7 +78,7 @@ pub(crate) struct S2sStream {
     config: Arc<ClientStreamConfig>,
     policy: Arc<FederationPolicy>,
     framing: StreamFramer,
-    /// A random value and the number of stream restarts, which together form the stream id (§4.7.3).
+    /// A random value. Together with `restart_count`, it forms the stream id (RFC 6120 §4.7.3).
     secret: String,
     restart_count: u32,
     peer_header: Option<PeerStreamHeader>,
@@ -172,7 +173,7 @@ impl S2sStream {
         stream
     }
 
-    /// Restarts the stream after the TLS handshake (§5.4.3.3).
+    /// Restarts the stream after the TLS handshake (RFC 6120 §5.4.3.3).
     pub(crate) fn secured(&mut self, proof: CertificateDomainCheckFn) {
         self.certificate_check = Some(proof);
         self.peer_header = None;
@@ -180,7 +181,7 @@ impl S2sStream {
         self.framing = StreamFramer::new(&self.config.limits(false));
     }
 
-    /// The stream id, which the receiving server assigns (§4.7.3).
+    /// The stream id, which the receiving server assigns (RFC 6120 §4.7.3).
     pub(crate) fn id(&self) -> String {
         let given = self.peer_header.as_ref().filter(|_| self.is_outbound);
         let given = given.and_then(|greeting| greeting.id.clone());
@@ -291,7 +292,7 @@ impl S2sStream {
         }
     }
 
-    /// Ends the stream with an error (§4.9).
+    /// Ends the stream with an error (RFC 6120 §4.9).
     pub(crate) fn fail(&mut self, error: &StreamError, effects: &mut Vec<S2sStreamEffect>) {
         if self.has_ended {
             return;
@@ -309,7 +310,8 @@ impl S2sStream {
         self.end(out, effects);
     }
 
-    /// Closes the stream gracefully (§4.4) and keeps reading what the peer has sent. False if it was already closing.
+    /// Closes the stream gracefully (RFC 6120 §4.4) and keeps reading what the peer has sent.
+    /// Returns false if it was already closing.
     pub(crate) fn close(&mut self, effects: &mut Vec<S2sStreamEffect>) -> bool {
         let is_new = !self.is_closing && !self.has_ended;
         if is_new {

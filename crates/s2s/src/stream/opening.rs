@@ -18,7 +18,7 @@ impl S2sStream {
         let (from, to) = (greeting.from.clone(), greeting.to.clone());
         let has_features = greeting.has_features;
         let is_known = to.as_ref().is_none_or(|to| self.policy.is_local(to));
-        // §4.9.1.3: never answer in the name of a domain that is not served here.
+        // RFC 6120 §4.9.1.3: our header must not name a domain that this server does not host.
         let name = greeting.wire_to.as_deref().filter(|_| is_known);
         let name = name.unwrap_or(self.policy.name());
         let peer = greeting.wire_from.as_deref();
@@ -34,7 +34,8 @@ impl S2sStream {
             return Err(StreamError::new(StreamCondition::HostUnknown).with_text(text));
         }
         if !has_features && self.certificate_check.is_none() {
-            // §4.7.5: a peer without stream features cannot start TLS.
+            // RFC 6120 §4.7.5: a peer older than version 1.0 has no stream features, so it cannot
+            // start TLS.
             return Err(StreamCondition::UnsupportedVersion.into());
         }
         if let Some(from) = from

@@ -72,8 +72,9 @@ impl S2sStream {
             _ if !is_stanza(head) => return Err(stream_error(cause)),
             // RFC 6120 §13.12, rule 4: a stanza over a limit may be answered with a stanza error.
             _ if cause.is_over_limit() => Condition::PolicyViolation,
-            // Reject only the stanza (RFC 6120 §11.3, rule 4). Some names are legal in the fifth edition of XML 1.0,
-            // but we refuse them because they would break the parsers of clients.
+            // Reject only the stanza (RFC 6120 §11.3, rule 4). `ILLEGAL_NAME` includes some XML
+            // names that the fifth edition of XML 1.0 allows, but that would break clients'
+            // parsers.
             XmlError::UnboundPrefix | XmlError::BadNamespace(_) | XmlError::ILLEGAL_NAME => {
                 Condition::NotAcceptable
             }
@@ -83,7 +84,8 @@ impl S2sStream {
         self.reject(head, error, effects)
     }
 
-    /// Rejects one stanza. It yields exactly one stanza or fault, because acks must count it too (XEP-0198 §4).
+    /// Rejects one stanza. This emits exactly one `Stanza` or `Fault` effect, because stream
+    /// management acks must count rejected stanzas too (XEP-0198 §4).
     fn reject(
         &self,
         head: &[u8],
@@ -122,11 +124,12 @@ impl S2sStream {
         }
     }
 
-    /// Checks that the sender's domain is authenticated on this stream and the recipient's is local (§8.1.1.2,
-    /// §8.1.2.2).
+    /// Checks that the sender's domain is authenticated on this stream, and that the recipient's
+    /// domain is local (RFC 6120 §8.1.1.2, §8.1.2.2).
     ///
-    /// Any local recipient domain is accepted, as in Prosody and ejabberd. This is needed because Prosody sends the
-    /// replies for all local domains that share our stream over its one stream to the first of them.
+    /// Any local recipient domain is accepted, as in Prosody and ejabberd. When several local
+    /// domains share our outbound stream, Prosody sends the replies to all of them over its stream
+    /// to the first one.
     fn check(&self, stanza: &Stanza) -> Result<(), StreamError> {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {
             return Err(StreamCondition::ImproperAddressing.into());

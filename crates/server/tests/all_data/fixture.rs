@@ -112,7 +112,8 @@ pub(crate) async fn start(options: Options) -> (Server, Client) {
     .await
     .unwrap();
 
-    // Dave is deleted while the server is down, which leaves a note for Carol until she logs in.
+    // Delete Dave while the server is down. That stores a pending update for his contact Carol,
+    // which stays until she logs in.
     let mut dave = server.log_in("dave", "phone").await.unwrap();
     set(
         &mut dave,

@@ -107,7 +107,8 @@ async fn delete_alice(store: &str) {
             );
         }
     }
-    // The first login of an invited account would make it a contact of the new owner of the inviter's name.
+    // An invited account becomes the inviter's contact at its first login. That must not happen
+    // with a new account that has the deleted inviter's name.
     let mut newcomer = server.log_in("newcomer", "phone").await.unwrap();
     newcomer.become_available(0).await.unwrap();
     for (user, mut client) in [

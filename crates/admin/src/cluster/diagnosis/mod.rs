@@ -129,12 +129,12 @@ impl Cluster {
     /// Checks that a node can be drained.
     ///
     /// # Errors
-    /// Why the node cannot be drained.
+    /// Returns the reason why the node cannot be drained.
     pub fn may_drain(&self, id: u64) -> Result<(), String> {
         let node = self.require_node(id)?;
         self.check_quorum()?;
         if node.state == State::Down {
-            return Err(format!("{node} is down: it has no sessions"));
+            return Err(format!("{node} is down: it has no sessions to drain"));
         }
         if !node.responds() {
             return Err(format!(
@@ -145,10 +145,10 @@ impl Cluster {
         self.check_others_serve(node)
     }
 
-    /// Returns the nodes that can take part in rebalancing.
+    /// Returns the ids of the nodes that can take part in rebalancing: those that serve clients.
     ///
     /// # Errors
-    /// Why rebalancing is impossible.
+    /// When the cluster has no quorum, or fewer than two nodes serve clients.
     pub fn may_rebalance(&self) -> Result<Vec<u64>, String> {
         self.check_quorum()?;
         let serving = self.nodes.iter();
@@ -162,17 +162,17 @@ impl Cluster {
         }
     }
 
-    /// Checks that a node can be undrained.
+    /// Checks that a drained node can be returned to service.
     ///
     /// # Errors
-    /// Why the node cannot be undrained.
+    /// When the node is unknown, still joining or down, or the cluster has no quorum.
     pub fn may_undrain(&self, id: u64) -> Result<(), String> {
         let node = self.require_node(id)?;
         self.check_quorum()?;
         match node.state {
             State::Serving | State::NotReady | State::Draining | State::Silent => Ok(()),
-            State::Joining => Err(format!("{node} is starting: it serves when it is ready")),
-            State::Down => Err(format!("{node} is down: start it, and it serves")),
+            State::Joining => Err(format!("{node} is starting and will serve once ready")),
+            State::Down => Err(format!("{node} is down: start it to return it to service")),
         }
     }
 
@@ -265,7 +265,8 @@ impl Cluster {
         }
         let needed = majority(voters);
         Err(format!(
-            "only {answering} of {voters} voters answer, and {needed} have to agree: bring others back first"
+            "only {answering} of {voters} voters answer, but a quorum needs {needed}: bring the \
+             missing voters back first"
         ))
     }
 

@@ -55,7 +55,7 @@ async fn messages_use_a_new_connection_when_the_old_one_stalls() {
     let envelope = second.next().await;
     assert_eq!(id(&envelope), 1);
     wire.fall_silent();
-    // The settlement report is lost.
+    // The second node acknowledges the message, but the silent link loses the acknowledgement.
     drop(envelope);
     for number in 2..=100 {
         first
@@ -63,7 +63,7 @@ async fn messages_use_a_new_connection_when_the_old_one_stalls() {
             .post(SECOND, credited(number, &credit))
             .unwrap();
     }
-    // Detection takes ten seconds, which the test clock skips.
+    // Detecting the dead link takes ten seconds. Pause the clock to skip that wait.
     tokio::time::pause();
     until("all arrive", || second.received.len() >= 99).await;
     for number in 2..=100 {
@@ -92,7 +92,7 @@ async fn a_stalled_peer_gets_a_bounded_window_and_blocks_no_other_peer() {
     assert!(posted <= 1 + (16 << 20) / LARGE_BODY_BYTES as u64);
     first.forwarder.post(THIRD, message(1)).unwrap();
     assert_eq!(id(&third.next().await), 1);
-    // By then, at most a full window has been sent.
+    // After this pause, the stalled node has been sent at most one full window.
     tokio::time::sleep(Duration::from_millis(300)).await;
     let sent = first.sent_to(SECOND);
     assert!(

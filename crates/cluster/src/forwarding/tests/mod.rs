@@ -19,7 +19,8 @@ use nodes::{ForwardingNode, id, message};
 
 const SECOND: NodeId = NodeId(2);
 
-/// Unlimited credit, whose in-flight count shows how many messages are unsettled.
+/// Creates an unlimited flow-control credit. Its in-flight count shows how many messages the peer
+/// has not acknowledged.
 fn credit() -> Arc<SenderCredit> {
     SenderCredit::new(StanzaAndByteCount {
         stanzas: usize::MAX,
@@ -27,7 +28,7 @@ fn credit() -> Arc<SenderCredit> {
     })
 }
 
-/// A peer message that holds credit.
+/// A peer message that counts against `credit` until it is acknowledged.
 fn credited(id: u64, credit: &Arc<SenderCredit>) -> PeerEnvelope {
     let one = StanzaAndByteCount {
         stanzas: 1,
@@ -150,7 +151,8 @@ async fn peer_messages_arrive_exactly_once_across_reconnects() {
             wire.cut();
         }
         if number % 1499 == 0 {
-            // Settle every second message, so that the settled ranges have gaps at the reconnect.
+            // Acknowledge every second message by dropping it, so that the acknowledged ranges have
+            // gaps at the reconnect.
             held = held.into_iter().step_by(2).collect();
         }
     }

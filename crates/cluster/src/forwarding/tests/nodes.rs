@@ -72,7 +72,7 @@ impl FakeTable {
         self.applied.send_replace(index);
     }
 
-    /// Adds a run to the table, or removes it if `address` is `None`.
+    /// Adds a node process to the routing table, or removes it if `address` is `None`.
     pub(super) fn set(&self, node: NodeId, address: Option<&Arc<str>>) {
         let mut nodes = self.nodes.lock();
         match address {
@@ -138,7 +138,7 @@ impl ClusterEventHandler for RecordingHandler {
 // === impl ForwardingNode ===
 
 impl ForwardingNode {
-    /// Starts a run of a node and adds it to the table.
+    /// Starts a node process with the id `run`, and adds it to the routing table.
     pub(super) async fn start(run: u32, settings: PeerQueueLimits, view: FakeTable) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address: Arc<str> = socket.local_addr().unwrap().to_string().into();

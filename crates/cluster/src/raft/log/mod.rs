@@ -59,7 +59,8 @@ pub(crate) enum RaftLogError {
     },
     /// A synced record is corrupt, so this node may have lost votes or acknowledged entries.
     #[error(
-        "{path} is damaged at byte {at}, before intact records, so this node may have lost Raft votes or entries: remove its \
+        "{path} is damaged at byte {at}, although later records are intact, so this node may \
+         have lost Raft votes or entries: remove its \
          directory to join as a new member"
     )]
     Damaged {
@@ -96,7 +97,7 @@ impl RaftLog {
         *self.contents.lock() == RaftLogContents::default()
     }
 
-    /// The last purged entry.
+    /// Id of the last entry that was purged from the Raft log.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.contents.lock().purged
     }
@@ -109,7 +110,8 @@ impl RaftLog {
         synced.await.unwrap_or_else(|_| Err(writer::stopped()))
     }
 
-    /// Adds records, which can be read at once and are synced later.
+    /// Adds records to the in-memory log, where they are readable at once, and queues them for the
+    /// writer thread.
     async fn add(&self, records: Vec<RaftLogRecord>, done: RaftWriteCompletion) -> io::Result<()> {
         let job = RaftLogWrite::new(&records, done);
         self.apply_records(records);

@@ -9,7 +9,7 @@ use crate::raft::{LogId, RaftEntry, Vote, message};
 /// One record in a segment file of the Raft log.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum RaftLogRecord {
-    /// The vote that the node has given.
+    /// The Raft vote that this node has cast.
     Vote(Vote),
     /// An entry appended to the Raft log.
     Entry(RaftEntry),

@@ -1,4 +1,4 @@
-//! Segments: the files of a log, in the order of their numbers.
+//! Segments: the numbered, append-only files that make up the Raft log.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -53,11 +53,12 @@ impl RaftLogSegment {
     }
 }
 
-/// Reads all segments in order. A torn write at the very end is ignored, and the next record overwrites it.
+/// Reads all segments in order. A torn write at the very end is ignored, and the next record
+/// overwrites it.
 ///
-/// Only the newest segment should end in a torn write. In files from earlier server versions, a power loss could also
-/// cut off an older segment. That is accepted unless a log entry was lost, because the next segment repeats all other
-/// state.
+/// Earlier server versions could also leave a torn write in an older segment after a power loss.
+/// That is an error only if a log entry was lost, because each segment begins with a copy of all
+/// other state.
 pub(crate) fn read_all(
     directory: &Path,
     mut take: impl FnMut(RaftLogRecord),
@@ -96,9 +97,10 @@ pub(crate) fn read_all(
 /// Checks that no entries are missing after the damaged end of a segment.
 #[derive(Debug, Default)]
 struct RaftLogGapCheck {
-    /// The index of the next entry.
+    /// The Raft log index that the next entry should have.
     next: u64,
-    /// Damage found since the last entry.
+    /// The error for a damaged record found since the last entry. It is returned if the next entry
+    /// shows a gap.
     damage: Option<RaftLogError>,
 }
 

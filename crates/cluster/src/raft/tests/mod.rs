@@ -16,7 +16,7 @@ use super::incoming::SnapshotReceiver;
 use super::snapshot_file;
 use group::Group;
 
-/// A command without effect: this run never existed.
+/// A command without effect: it declares a node process dead that never existed.
 fn nothing() -> bytes::Bytes {
     RoutingCommand::Down(NodeProcessId(u32::MAX))
         .encode()
