@@ -51,7 +51,7 @@ impl AcmeConfig {
 // === impl AcmeClient ===
 
 impl AcmeClient {
-    /// A client that keeps its account in `account_file`.
+    /// Creates a client that keeps its ACME account in `account_file`.
     ///
     /// # Errors
     /// When `acme.ca` or the system's authorities cannot be read.
@@ -137,7 +137,8 @@ impl AcmeClient {
         Ok(account.new_order(&NewOrder::new(&identifiers)).await?)
     }
 
-    /// The stored account if it belongs to the configured authority, or else a new one.
+    /// Loads the stored ACME account if it belongs to the configured CA, or else registers a new
+    /// one.
     async fn account(&self) -> Result<Account, AcmeError> {
         let builder = Account::builder_with_http(Box::new(self.transport.clone()));
         match std::fs::read(&self.account_file) {
@@ -218,7 +219,7 @@ async fn validate(
     Ok(order.poll_ready(&POLLING).await?)
 }
 
-/// The names whose challenges failed, each with the authority's reason (§8).
+/// The DNS names whose challenges failed, each with the CA's reason (RFC 8555 §8).
 async fn failed_challenges(order: &mut Order) -> Vec<String> {
     let mut reasons = Vec::new();
     let mut authorizations = order.authorizations();

@@ -1,4 +1,4 @@
-//! The facts about an issued certificate that its renewal needs.
+//! Reads an issued certificate's lifetime and id, which are needed to renew it.
 
 use std::time::Duration;
 

@@ -31,7 +31,7 @@ label! {
 pub struct CertificateRenewalTask {
     config: AcmeConfig,
     directory: PathBuf,
-    /// The DNS names of the certificate whose renewal `schedule` tracks.
+    /// The DNS names of the certificate that this task is scheduled to renew.
     names: Vec<String>,
     schedule: RenewalSchedule,
     challenges: AcmeChallenges,
@@ -45,7 +45,7 @@ pub fn certificate_path(directory: &Path) -> PathBuf {
     directory.join("acme.pem")
 }
 
-/// Installs the development certificate as a placeholder until one is issued.
+/// Installs the development certificate as a placeholder until the ACME CA has issued a real one.
 pub fn install_placeholder(
     directory: &Path,
     made: &DevelopmentCertificateFiles,
@@ -152,8 +152,9 @@ impl CertificateRenewalTask {
         // Save the renewal time before ordering. If the directory is unwritable, this fails before an order has
         // counted against the CA's rate limit.
         //
-        // The saved time also matters after a change of CA. The order replaces the account file, after which only that
-        // time shows that the old certificate is due for renewal.
+        // The saved time also matters after a change of CA. The order overwrites the account file,
+        // which names the old CA. If the order then fails, only the saved time shows that the old
+        // CA's certificate must be replaced.
         self.store_due_time()?;
         let current = self.current();
         let pem = client.order(&self.names, current.as_ref(), &self.challenges);
@@ -192,7 +193,7 @@ impl CertificateRenewalTask {
         AcmeClient::new(&self.config, self.account_file(), self.clock.clone())
     }
 
-    /// The stored certificate, if it is for these names and from this authority.
+    /// The stored certificate, if it is for the current DNS names and from the configured CA.
     fn current(&self) -> Option<IssuedCertificate> {
         let pem = std::fs::read(certificate_path(&self.directory)).ok()?;
         IssuedCertificate::read(&pem).filter(|_| self.schedule.renew_at() > 0)

@@ -31,7 +31,7 @@ pub(super) struct AcmeHttpClient {
 // === impl AcmeHttpClient ===
 
 impl AcmeHttpClient {
-    /// A client that trusts the authorities in the file `ca`, or else the system's.
+    /// Creates a client that trusts the CAs in the file `ca`, or else the system's CAs.
     pub(super) fn new(ca: Option<&Path>, clock: Clock) -> Result<Self, AcmeError> {
         let mut builder = reqwest::Client::builder()
             .user_agent(concat!("rookery/", env!("CARGO_PKG_VERSION")))

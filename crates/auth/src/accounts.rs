@@ -105,8 +105,8 @@ impl AccountManager {
     /// contact.
     pub const PRE_APPROVAL_KIND: &'static str = "approved_contact";
 
-    /// Builds the store write that makes an account's subscription pre-approval of `contact` searchable. If the account
-    /// of `contact` is deleted later, a search finds the pre-approvals to cancel.
+    /// Builds the store write that indexes an account's subscription pre-approval of `contact`. If
+    /// the account of `contact` is deleted later, the index shows which pre-approvals to cancel.
     pub fn pre_approval_record(contact: &BareJid) -> AccountRecordWrite {
         AccountRecordWrite::Put {
             kind: Self::PRE_APPROVAL_KIND,

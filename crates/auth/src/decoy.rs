@@ -36,7 +36,8 @@ impl DecoyKeyGenerator {
             ScramHash::Sha256 => "SHA-256",
             ScramHash::Sha512 => "SHA-512",
         };
-        // Neither the label nor the host contains a NUL, so the input is unique for each name.
+        // Join the parts with NUL, which neither the hash label nor the host contains. Different
+        // user names thus never give the same HMAC input.
         let text = [label, host, claim.name()].join("\0");
         let mut salt = hash::hmac(ScramHash::Sha256, self.secret.as_slice(), text.as_bytes());
         salt.truncate(SALT_BYTES);

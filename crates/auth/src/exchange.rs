@@ -70,7 +70,8 @@ enum SaslExchangeState {
     Finished,
 }
 
-/// The SASL mechanism in use, with the client's data, while the account's SCRAM keys are loaded from the store.
+/// A SASL login that waits for the account's SCRAM keys from the store: the mechanism, and what the
+/// client has sent so far.
 #[derive(Debug)]
 enum MechanismAwaitingKeys {
     Scram(Box<ScramServerFirst>),
@@ -83,11 +84,13 @@ enum MechanismAwaitingKeys {
 pub enum SaslOutcome {
     /// Send this SASL challenge to the client and wait for its response.
     Challenge(Vec<u8>),
-    /// Find the keys of an account, then call [`SaslExchange::on_keys_found`].
+    /// The caller must load the account's SCRAM keys, and then call
+    /// [`SaslExchange::on_keys_found`].
     FindKeys(ScramKeyRequest),
     /// The caller must look up the client's FAST tokens and pass them to the exchange.
     FindTokens(ClaimedIdentity),
-    /// Compare a password, which takes about a millisecond, then call [`SaslExchange::on_password_verified`].
+    /// The caller must verify this password, which takes about a millisecond, and then call
+    /// [`SaslExchange::on_password_verified`].
     Verify(PasswordCheck),
     /// Authentication succeeded.
     Success(SaslSuccess),

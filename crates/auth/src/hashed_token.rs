@@ -8,12 +8,13 @@ use zeroize::Zeroizing;
 
 use crate::scram::hash;
 
-/// Maximum length of a user name, in bytes. §"Initiator First Message" requires at least 255.
+/// Maximum length of a user name, in bytes. The SASL HT draft requires at least 255 (§"Initiator
+/// First Message").
 const MAX_NAME: usize = 1023;
-/// The hash of all offered HT mechanisms.
+/// The hash function of all offered Hashed Token (HT) mechanisms.
 const HASH: ScramHash = ScramHash::Sha256;
 
-/// The client's message: `authcid NUL initiator-hashed-token`.
+/// The client's only message in a Hashed Token login: `authcid NUL initiator-hashed-token`.
 pub(crate) struct SaslHtInitialResponse {
     /// The user name of the token's owner.
     pub(crate) authcid: String,

@@ -102,7 +102,7 @@ mod tests {
         let (go, gone) = oneshot::channel::<()>();
         let mut running = Box::pin(hashing.run(move || drop(gone.blocking_recv())));
         let mut waiting = Box::pin(hashing.run(|| 2));
-        // Each is polled once: the first then runs, the second waits.
+        // Poll each future once, so that the first job starts and the second is queued.
         tokio::select! { biased; _ = &mut running => (), () = std::future::ready(()) => () }
         tokio::select! { biased; _ = &mut waiting => (), () = std::future::ready(()) => () }
         assert_eq!(gauge.get(), 1);

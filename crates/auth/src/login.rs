@@ -43,7 +43,7 @@ struct SaslLoginState {
 pub(crate) struct StoredScramKeyInfo {
     /// The salt of the account's password when the login read its keys. A different salt later reveals a new password.
     pub(crate) salt: Option<Vec<u8>>,
-    /// The hashes whose keys are missing or have too few iterations.
+    /// The SCRAM hashes for which the account has no keys, or keys with too few iterations.
     pub(crate) outdated: Vec<ScramHash>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct PendingScramUpgrades {
     pub(crate) success: SaslSuccess,
     /// The upgrade task in progress.
     pub(crate) current: ScramUpgradeTask,
-    /// The SCRAM hashes whose keys remain to be upgraded. The next one is last.
+    /// The SCRAM hashes whose keys remain to be upgraded, in reverse order.
     pub(crate) remaining: Vec<ScramHash>,
     /// Whether the client has started the current task.
     pub(crate) is_started: bool,

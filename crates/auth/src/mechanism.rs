@@ -37,7 +37,7 @@ pub enum SaslMechanism {
     HtSha256None,
 }
 
-/// The channel binding of a mechanism that takes a token, if it has one.
+/// The channel binding of a FAST token mechanism, if it has one.
 pub(crate) type TokenChannelBinding = Option<ChannelBinding>;
 
 // === impl SaslMechanism ===

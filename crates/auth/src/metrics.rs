@@ -42,7 +42,8 @@ label! {
         Unbound = "unbound",
         /// The credentials were wrong, or the client aborted.
         AuthFailed = "auth_failed",
-        /// The client asked for something that is not offered, or has failed too often.
+        /// The login was refused by policy: the client asked for something that is not offered, or
+        /// has failed too often.
         Policy = "policy",
         /// The client timed out.
         Timeout = "timeout",

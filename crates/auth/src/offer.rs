@@ -146,7 +146,8 @@ impl SaslOffer {
         &self.mechanisms
     }
 
-    /// The mechanisms that take a token, for `<fast/>` (XEP-0484), strongest first.
+    /// The SASL mechanisms for FAST token logins, as listed in `<fast/>` (XEP-0484), strongest
+    /// first.
     pub fn tokens(&self) -> &[SaslMechanism] {
         &self.tokens
     }
@@ -161,8 +162,8 @@ impl SaslOffer {
         }
     }
 
-    /// The types for `<sasl-channel-binding/>` (XEP-0440), strongest first. When there are none, the
-    /// feature is left out.
+    /// The channel binding types for the stream feature `<sasl-channel-binding/>` (XEP-0440),
+    /// strongest first. If there are none, the feature is not announced.
     pub fn channel_bindings(&self) -> &[ChannelBinding] {
         &self.channel_bindings
     }

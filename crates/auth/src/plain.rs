@@ -6,7 +6,7 @@ use zeroize::Zeroizing;
 /// The client's only message in SASL PLAIN (RFC 4616 §2).
 #[derive(Debug)]
 pub(crate) struct SaslPlainMessage {
-    /// The identity to act as, where one is given.
+    /// The authorization identity (the identity to act as), if the client sent one.
     pub(crate) authzid: Option<String>,
     /// The user name of the password's owner.
     pub(crate) authcid: String,

@@ -126,7 +126,8 @@ impl Authenticator {
             let salt = after.salt().to_vec();
             let kept = store.replace_credentials(account, before, after).await;
             if kept.map_err(failed)? {
-                // The new keys have a new salt. Remember it, or the rest of the login would assume a new password.
+                // The upgraded keys have a new salt. Remember it, or the rest of the login would
+                // mistake the new salt for a password change.
                 login.update_salt(&salt);
             }
         }
@@ -219,7 +220,7 @@ pub(crate) fn finish_task(
     Ok((tasks, keys))
 }
 
-/// The mechanism for which the client requests a token, if it is offered.
+/// The SASL mechanism for which the client requests a FAST token, if the server offers it.
 fn requested_token_mechanism(login: &SaslLogin) -> Option<String> {
     let wanted = login.sasl2_options()?.token.as_deref()?;
     let offered = login.offer().tokens().iter();

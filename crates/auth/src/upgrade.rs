@@ -42,7 +42,8 @@ impl ScramUpgradeTask {
         self.hash
     }
 
-    /// Builds the task data with the salt and iteration count (§"SCRAM upgrade tasks").
+    /// Builds the element that sends the new salt and iteration count to the client (XEP-0480
+    /// §"SCRAM upgrade tasks").
     pub(crate) fn salt_element(&self) -> Element {
         Element::new("salt", ns::SCRAM_UPGRADE)
             .with_attribute("iterations", self.iterations.to_string())
@@ -70,7 +71,8 @@ impl ScramUpgradeTask {
     }
 }
 
-/// The name of the task for a hash (§"Server advertising possible upgrade tasks").
+/// The name of the upgrade task for a SCRAM hash (XEP-0480 §"Server advertising possible upgrade
+/// tasks").
 pub(crate) fn name(hash: ScramHash) -> &'static str {
     match hash {
         ScramHash::Sha1 => "UPGR-SCRAM-SHA-1",

@@ -1,8 +1,9 @@
 //! The baseline for `rookery bench`: a relay that forwards bytes without parsing them.
 //!
-//! `relay ADDRESS [CERTIFICATE KEY]` listens on the address, with direct TLS if it has a certificate.
-//! The first eight bytes of a connection are its number, and what it sends from then on goes to the other
-//! connection of its pair: 0 and 1, 2 and 3, and so on. `rookery bench --mechanism none` speaks that.
+//! `relay ADDRESS [CERTIFICATE KEY]` listens on the address, with direct TLS if it has a
+//! certificate. The first eight bytes of a connection are its number, and what it sends from then
+//! on goes to the other connection of its pair: 0 and 1, 2 and 3, and so on.
+//! `rookery bench --mechanism none` uses this protocol.
 #![expect(
     clippy::print_stdout,
     reason = "the parent process waits for this line"
@@ -30,7 +31,7 @@ use tokio::sync::Notify;
 use tokio::task::{LocalSet, spawn_local};
 use tokio_rustls::TlsAcceptor;
 
-/// The number that a connection begins with: seven digits and a newline.
+/// Length of the number that each connection sends first, in bytes: seven digits and a newline.
 const NUMBER: usize = 8;
 
 trait Bytes: AsyncRead + AsyncWrite + Unpin {}
@@ -38,10 +39,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Bytes for T {}
 
 type Connection = Box<dyn Bytes>;
 
-/// State shared by all connections. They run on one thread, which is cheapest.
+/// State shared by all connections. They all run on one thread, to minimise the CPU cost.
 struct Relay {
     tls: Option<TlsAcceptor>,
-    /// Write halves that their partner has not claimed yet, by the partner's number.
+    /// The write halves of connections that their partner has not taken yet, keyed by the partner's
+    /// number.
     waiting: RefCell<HashMap<u32, WriteHalf<Connection>>>,
     arrived: Notify,
     /// One shared read buffer, so that an idle connection needs none.
@@ -87,7 +89,7 @@ async fn listen(relay: Rc<Relay>, address: String) -> io::Result<()> {
     loop {
         let (socket, _) = listener.accept().await?;
         socket.set_nodelay(true)?;
-        // A failed connection affects no other; the generator counts the losses.
+        // Ignore a connection's errors: the load generator counts the lost messages.
         spawn_local(carry(relay.clone(), socket));
     }
 }
@@ -118,7 +120,7 @@ async fn carry(relay: Rc<Relay>, socket: TcpStream) -> io::Result<()> {
 // === impl Relay ===
 
 impl Relay {
-    /// Reads once; empty at the end of the stream.
+    /// Reads the next chunk from a connection. Returns no bytes at the end of the stream.
     async fn read(&self, from: &mut ReadHalf<Connection>) -> io::Result<Vec<u8>> {
         poll_fn(|cx| {
             let mut room = self.room.borrow_mut();

@@ -66,7 +66,7 @@ impl SequenceTracker {
         self.received
     }
 
-    /// The final counts, given that `sent` stanzas were sent.
+    /// Returns the final delivery counts. `sent` is the number of stanzas that the sender sent.
     pub(crate) fn final_counts(&self, sent: u64) -> DeliveryCounts {
         let passed_over = u64::try_from(self.missing.len()).unwrap_or(u64::MAX);
         DeliveryCounts {

@@ -33,13 +33,13 @@ impl ClientStreamManagement {
         }
     }
 
-    /// The `<resume/>` request for a new connection (XEP-0198 §5).
+    /// Builds the `<resume/>` request for a new connection (XEP-0198 §5).
     pub(crate) fn resume(&self) -> String {
         let (id, handled) = (&self.id, self.handled);
         format!("<resume xmlns='urn:xmpp:sm:3' previd='{id}' h='{handled}'/>")
     }
 
-    /// The state for the new connection, from the server's `<resumed/>`.
+    /// Builds the stream management state of a resumed stream from the server's `<resumed/>`.
     pub(crate) fn resumed(&self, resumed: &str) -> Self {
         Self {
             acknowledged: handled(resumed.as_bytes()).unwrap_or(self.acknowledged),
@@ -73,7 +73,7 @@ fn handled(acknowledgement: &[u8]) -> Option<u32> {
     count.parse().ok()
 }
 
-/// Whether the element has this name.
+/// Whether the element has the given name. `opening` is `<` followed by that name.
 fn has_name(element: &[u8], opening: &[u8]) -> bool {
     let rest = element.strip_prefix(opening);
     rest.is_some_and(|rest| matches!(rest.first(), Some(b' ' | b'/' | b'>')))

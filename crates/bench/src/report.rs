@@ -19,7 +19,7 @@ pub struct BenchReport {
     pub detail: String,
     /// The command-line options that the benchmark ran with.
     pub options: BenchOptions,
-    /// What is counted: `messages`, `logins`, …
+    /// The operation that the scenario counts, such as `messages` or `logins`.
     pub unit: &'static str,
     /// How many operations (messages, logins, …) completed during the measurement.
     pub done: u64,

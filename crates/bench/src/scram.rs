@@ -18,7 +18,8 @@ pub(crate) enum ClientScramHash {
     Sha256,
 }
 
-/// The keys derived from a password and salt; cached between logins, as §5.1 allows.
+/// The SCRAM keys derived from a password and salt. They are cached between logins, as
+/// RFC 5802 §5.1 allows.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientScramKeys {
     salt: Vec<u8>,
@@ -68,7 +69,7 @@ impl ClientScramExchange {
         format!("{}{}", self.header(), self.bare)
     }
 
-    /// The GS2 header (§7).
+    /// SCRAM's GS2 header, which says whether the client uses channel binding (RFC 5802 §7).
     fn header(&self) -> &'static str {
         if self.binding.is_empty() {
             "n,,"

@@ -133,7 +133,8 @@ impl BenchSession {
         management.map_or(0, |management| management.acknowledged)
     }
 
-    /// Passes each complete stanza to `see`, and consumes it.
+    /// Calls `see` with each complete stanza in the input buffer, and removes the stanza from the
+    /// buffer.
     pub(crate) fn stanzas(
         &mut self,
         mut see: impl FnMut(&[u8]) -> Result<(), BenchError>,
@@ -145,7 +146,8 @@ impl BenchSession {
         Ok(())
     }
 
-    /// The length of the complete stanza at the start of the input, if any. Input that is not a stanza is consumed.
+    /// Returns the length of the next complete stanza in the input buffer, if there is one. First
+    /// consumes any stream header, whitespace and XEP-0198 acks before it.
     fn next_stanza_length(&mut self) -> Result<Option<usize>, BenchError> {
         while !self.input.is_empty() {
             match self.scanner.scan(&self.input)? {
@@ -219,8 +221,8 @@ impl BenchSession {
         self.expect("stream:features").await
     }
 
-    /// Sends this connection's account index to the baseline program (`examples/relay.rs`), which only forwards bytes.
-    /// That program speaks no XMPP, so no stream header is exchanged and the stream counts as open.
+    /// Starts a connection to the baseline relay (`examples/relay.rs`) by sending the account
+    /// index. The relay only forwards bytes, so no stream header is exchanged.
     async fn greet_relay(&mut self, index: u32) -> Result<(), BenchError> {
         self.scanner.scan(header("").as_bytes())?;
         self.send(&format!("{index:07}\n")).await

@@ -1,5 +1,5 @@
-//! The text (*stamp*) that each measured stanza carries: id of the benchmark run, sender, sequence number and send
-//! time.
+//! The payload ("stamp") of each measured stanza: the id of the benchmark run, the sender, a
+//! sequence number and the send time.
 
 use std::io::Write as _;
 
@@ -18,7 +18,7 @@ pub(crate) struct BenchStanzaPayload {
     pub(crate) nanoseconds: u64,
 }
 
-/// The length of a serialised stamp, in bytes.
+/// The length of a benchmark stanza's serialised payload, in bytes.
 pub(crate) const LENGTH: usize = 49;
 
 /// Exclusive upper bound of a benchmark run id, which has eight digits.
@@ -27,7 +27,7 @@ pub(crate) const RUN_ID_LIMIT: u32 = 100_000_000;
 // === impl BenchStanzaPayload ===
 
 impl BenchStanzaPayload {
-    /// Appends the stamp as fixed-length text.
+    /// Appends the payload to `out` as fixed-length text.
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         let Self {
             run_id: run,
@@ -39,8 +39,8 @@ impl BenchStanzaPayload {
         write!(out, "#{run:08} {sender:07} {number:014} {nanoseconds:016}").unwrap_or_default();
     }
 
-    /// Finds the stamp after the start tag `tag` in a stanza; `None` if it is missing or belongs to another benchmark
-    /// run.
+    /// Parses the benchmark payload that follows the start tag `tag` in a stanza. Returns `None` if
+    /// it is missing or belongs to another benchmark run.
     pub(crate) fn find(stanza: &[u8], tag: &[u8], run: u32) -> Option<Self> {
         let at = memmem::find(stanza, tag)? + tag.len();
         let stamp = stanza.get(at..at + LENGTH)?.strip_prefix(b"#")?;

@@ -17,7 +17,8 @@ const MAX_THREADS: usize = 1024;
 /// The lowest allowed limit on concurrent logins; with less, a few slow clients could block all other logins.
 const MIN_CONCURRENT_LOGINS: usize = 16;
 
-/// Maximum of `shutdown.grace_seconds`. A load balancer that checks readiness notices a shutdown sooner than this.
+/// Upper limit of `shutdown.grace_seconds`. No load balancer that checks readiness needs longer to
+/// notice a shutdown.
 const MAX_GRACE_SECONDS: u64 = 300;
 
 /// Returns the key and description of every problem.
@@ -242,7 +243,7 @@ impl ConfigValidator {
         }
         let mut taken = BTreeMap::new();
         for (key, addresses) in listeners {
-            // Port 0 means any free port.
+            // Port 0 means any free port, so it cannot conflict with another listener.
             for address in addresses.iter().filter(|address| address.port() != 0) {
                 if let Some(other) = taken.insert(*address, key) {
                     self.add(key, format!("{address} is used by {other} already"));
@@ -251,7 +252,7 @@ impl ConfigValidator {
         }
     }
 
-    /// Runs each crate's own validation.
+    /// Validates the sections that other crates define, by calling those crates' own checks.
     fn crate_sections(&mut self, config: &RookeryConfig) {
         if let Err(error) = config.stream.validate() {
             self.add(
@@ -272,7 +273,7 @@ impl ConfigValidator {
             );
         }
         if let Err(error) = config.store.redis.validate() {
-            // The URLs may contain a password.
+            // The Redis URLs may contain a password, which must stay out of the error message.
             let urls = config.store.redis.urls.iter().map(|url| format!("{url:?}"));
             let what = urls.fold(error.what, |what, url| what.replace(&url, "an address"));
             self.add(format!("store.redis.{}", error.key), what);

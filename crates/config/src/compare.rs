@@ -9,7 +9,8 @@ use crate::sections::RookeryConfig;
 /// A key whose value has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingChange {
-    /// The key's path. In a repeated section it includes the table's name: `host[example.org].registration`.
+    /// The key's path. In an array of tables it includes the table's name:
+    /// `host[example.org].registration`.
     pub key: String,
     /// The running value in TOML syntax; secrets are hidden.
     pub running: Option<String>,
@@ -78,7 +79,8 @@ struct ConfigDiffer {
 // === impl ConfigDiffer ===
 
 impl ConfigDiffer {
-    /// Records the settings that differ, and copies reloadable ones from `file` to `running`. Both have all keys.
+    /// Compares one table of the running configuration with the file's. Records the settings that
+    /// differ, and copies reloadable ones to `running`. Both tables must contain every key.
     fn table(
         &mut self,
         at: &ComparedKeyPath,
@@ -114,7 +116,7 @@ impl ConfigDiffer {
         }
     }
 
-    /// Compares the tables of a repeated section, matched by name.
+    /// Compares an array of tables such as `[[host]]`, matching the tables by name.
     fn tables(
         &mut self,
         section: &ConfigSection,

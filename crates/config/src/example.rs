@@ -35,13 +35,14 @@ pub fn text() -> String {
     text
 }
 
-/// The line prefix of a section. Repeated sections are commented out, except `[[host]]`, which has a default entry.
+/// Returns `#` for a section that is commented out in the example file. That applies to every array
+/// of tables except `[[host]]`, which has a default entry.
 fn line_prefix(section: &ConfigSection) -> String {
     let is_absent = section.repeated && section.path != "host";
     (if is_absent { "#" } else { "" }).to_owned()
 }
 
-/// The key with its default; a key that has none is commented out.
+/// Formats a key with its default value. A key without a default is commented out.
 fn setting(key: &ConfigKey) -> String {
     match (key.path.as_str(), key.default_text()) {
         // Show the host that the default configuration serves.

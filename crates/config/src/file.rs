@@ -37,7 +37,7 @@ pub(crate) fn read(keys: &ConfigKeys, name: &str, text: &str, draft: &mut Config
     let (document, errors) = DeTable::parse_recoverable(text);
     let mut told = None;
     for error in &errors {
-        // The message names what TOML expects. It never quotes the line, which may hold a secret.
+        // Report what the TOML parser expected, but never quote the line, which may hold a secret.
         let span = error.span().unwrap_or_default();
         let hint = hints::copy_paste_hint(line(text, span.start)).unwrap_or_default();
         let problem = format!("this is not TOML: {}{hint}", error.message());
@@ -111,7 +111,7 @@ impl ConfigFileReader<'_> {
         read
     }
 
-    /// Reads the tables of a repeated section; `None` if any item is not a table.
+    /// Reads an array of tables such as `[[host]]`. Returns `None` if any item is not a table.
     fn tables(&mut self, items: &DeArray<'_>, path: &FileKeyPath) -> Option<toml::Value> {
         let mut read = Vec::new();
         for (index, item) in items.iter().enumerate() {

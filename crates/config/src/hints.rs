@@ -2,7 +2,8 @@
 
 use crate::keys::{ConfigKeys, ConfigSection, join};
 
-/// Settings, each with its names in Prosody, ejabberd and other servers.
+/// Rookery settings, each with its names in Prosody, ejabberd and other servers. Used to suggest
+/// the right key.
 const FOREIGN_NAMES: [(&str, &str); 13] = [
     (
         "host",
@@ -58,8 +59,8 @@ pub(crate) fn unknown_key(keys: &ConfigKeys, section: &str, name: &str) -> Strin
     }
 }
 
-/// The error message for an unknown variable, with a suggestion. Keys in repeated sections have no variable,
-/// except for the host names.
+/// Builds the error message for an unknown environment variable, with a suggestion. Keys in arrays
+/// of tables have no variable, except for the host names.
 pub(crate) fn unknown_variable(keys: &ConfigKeys, name: &str) -> String {
     if let Some(key) = keys.keys().find(|key| key.variable() == name) {
         let section = keys
@@ -94,7 +95,8 @@ pub(crate) fn unknown_variable(keys: &ConfigKeys, name: &str) -> String {
     }
 }
 
-/// A hint if the line has artefacts of copying from a web page, chat or word processor.
+/// Returns a hint if the line has characters that come from pasting it from a web page, chat or
+/// word processor.
 pub(crate) fn copy_paste_hint(line: &str) -> Option<&'static str> {
     let quotes = [
         '\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}', '\u{ff02}', '\u{ab}', '\u{bb}',

@@ -19,7 +19,8 @@ pub struct ConfigSection {
     pub path: String,
     /// Whether the section is an array of tables, like `[[host]]`.
     pub repeated: bool,
-    /// Whether the section is reloadable; for a repeated section, whether tables can be added and removed at run time.
+    /// Whether changes to the section apply without a restart. For an array of tables: whether
+    /// tables can be added and removed without one.
     pub is_reloadable: bool,
     /// The section's description, from its doc comment.
     pub description: String,
@@ -120,7 +121,8 @@ impl ConfigKeys {
         section.map(ConfigSchemaEntry::Section).or_else(key)
     }
 
-    /// Whether a path leads into a repeated section, whose keys have no environment variable.
+    /// Whether a path is inside an array of tables such as `[[host]]`. Such keys have no
+    /// environment variable.
     pub(crate) fn is_repeated(&self, path: &str) -> bool {
         let within = |section: &ConfigSection| {
             let rest = path.strip_prefix(&section.path);
@@ -303,7 +305,8 @@ impl<'a> ConfigSchemaWalker<'a> {
             let target = self.resolve(property);
             let items = target.get("items").map(|items| self.resolve(items));
             let items = items.filter(|items| items.get("properties").is_some());
-            // A key's reloadability comes from its own `x-reload` annotation, else its type's, else its section's.
+            // Whether a key can be reloaded without a restart is decided by the first `x-reload`
+            // annotation found: on the key, on its type, or on its section.
             let own =
                 reload_annotation(property).or_else(|| reload_annotation(items.unwrap_or(target)));
             let reload = own.unwrap_or(section.is_reloadable);
@@ -336,7 +339,7 @@ impl<'a> ConfigSchemaWalker<'a> {
         }
     }
 
-    /// Follows a reference to a definition.
+    /// Resolves a JSON Schema `$ref` to the definition that it names.
     fn resolve<'b>(&self, schema: &'b Value) -> &'b Value
     where
         'a: 'b,
@@ -348,7 +351,7 @@ impl<'a> ConfigSchemaWalker<'a> {
     }
 }
 
-/// The schema's own `x-reload` annotation.
+/// The schema's `x-reload` annotation, which says whether a setting can change without a restart.
 fn reload_annotation(schema: &Value) -> Option<bool> {
     schema.get("x-reload").and_then(Value::as_bool)
 }

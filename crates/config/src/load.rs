@@ -37,7 +37,8 @@ pub struct LoadedConfig {
 pub(crate) struct ConfigDraft {
     /// The valid settings read so far.
     pub(crate) table: toml::Table,
-    /// The origin of each setting, by path. Paths in repeated sections include the index: `host.0.name`.
+    /// The file line or environment variable that set each setting, by path. Paths in an array of
+    /// tables include the index: `host.0.name`.
     pub(crate) origins: BTreeMap<String, SettingOrigin>,
     pub(crate) problems: Vec<ConfigProblem>,
 }
@@ -176,7 +177,8 @@ impl ConfigDraft {
         }
     }
 
-    /// The origin of a setting, or of its nearest ancestor that has one.
+    /// The file line or environment variable that set a setting, or else the nearest table that
+    /// contains it.
     fn origin(&self, path: &str) -> SettingOrigin {
         let mut path = path;
         loop {
@@ -216,7 +218,7 @@ pub(crate) fn check_deserializes(
     }
 }
 
-/// Removes the indices of repeated sections from a path.
+/// Removes the array indices from a path: `host.0.name` becomes `host.name`.
 fn without_indices(path: &str) -> String {
     let names = path
         .split('.')

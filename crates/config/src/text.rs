@@ -16,7 +16,7 @@ pub enum TextDecodeError {
         /// The encoding that was tried.
         encoding: &'static str,
     },
-    /// The text is valid UTF-8, and the named encoding would garble it.
+    /// Another encoding was requested, but the text is valid UTF-8 and would be garbled.
     #[error("the text is in UTF-8, not in {0}")]
     Utf8(&'static str),
 }
@@ -64,8 +64,8 @@ pub fn first_line(from: &mut impl BufRead) -> io::Result<String> {
     let mut bytes = Vec::new();
     from.read_until(b'\n', &mut bytes)?;
     if encoding(&bytes).0 != UTF_8 {
-        // In UTF-16 the `\n` byte may be half a character, so read on. Such text comes from files, so reading to the
-        // end cannot block.
+        // In UTF-16, a `\n` byte may be half of another character, so read the whole input. That
+        // cannot block, because UTF-16 text comes from files.
         from.read_to_end(&mut bytes)?;
     }
     let text = decode(&bytes, None)
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(line(b"a"), "a");
         assert_eq!(line(b""), "");
         assert_eq!(line("\u{feff}ä\n".as_bytes()), "ä");
-        // One of its bytes is that of a line end.
+        // In UTF-16, one byte of `Ċ` (U+010A) equals `\n`.
         assert_eq!(line(&utf16("\u{feff}Ċa\r\nb", u16::to_le_bytes)), "Ċa");
     }
 

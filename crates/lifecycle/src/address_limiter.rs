@@ -10,9 +10,10 @@ use crate::network::ClientNetwork;
 
 /// Limits the rate of events per client network: an IPv4 address or an IPv6 /64 prefix.
 ///
-/// The owner decides what to count: failed logins, registrations or connections. Each network has an expiry time,
-/// which each event moves `window / events` later. A network is blocked while another event would put that time more
-/// than `window` ahead. At most `networks` are tracked; beyond that, the half that expires soonest is dropped.
+/// The caller decides what to count: failed logins, registrations or connections. Each network has
+/// an expiry time, which each event moves `window / events` later. A network is blocked while
+/// another event would put that time more than `window` ahead. At most `networks` are tracked;
+/// beyond that, the half that expires soonest is dropped.
 #[derive(Debug)]
 pub struct IpRateLimiter {
     expires_at: HashMap<ClientNetwork, Instant>,

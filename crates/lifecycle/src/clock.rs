@@ -1,4 +1,4 @@
-//! Time as the server sees it: a monotonic instant for deadlines, and the wall clock for stamps.
+//! The server's clock: monotonic time for deadlines, and wall-clock time for timestamps.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,13 +18,15 @@ pub struct Clock {
     inner: Arc<ClockState>,
 }
 
-/// Returns the Unix time at which the `Clock` was created: the current system time minus the time elapsed since.
+/// A function that returns the Unix time at which the `Clock` was created, as the system clock now
+/// implies it. The result changes when the system clock jumps.
 type WallTimeSource = Box<dyn Fn() -> Duration + Send + Sync>;
 
 struct ClockState {
     started: Instant,
     source: WallTimeSource,
-    /// The wall time at `started`, in milliseconds. A jump of the machine's clock changes it.
+    /// The Unix time at which this clock was created, in milliseconds. Adjusted when the system
+    /// clock jumps.
     epoch: AtomicU64,
     /// Time of the next check of the system clock, in milliseconds after `started`.
     next_check: AtomicU64,
@@ -40,7 +42,8 @@ impl Clock {
         reason = "the one place that reads the machine's clocks"
     )]
     pub fn system() -> Self {
-        // Not tokio's `Instant`, which tests can pause: this must advance with the system time.
+        // Use the standard `Instant`, because tests can pause tokio's, and this one must keep pace
+        // with the system time.
         let started = std::time::Instant::now();
         Self::with_source(move || {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);

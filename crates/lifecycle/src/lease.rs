@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 /// process that was frozen until after its lease expired then does nothing when it resumes.
 #[derive(Clone, Debug, Default)]
 pub struct Lease(
-    /// `None` for a standalone node.
+    /// The lease's expiry time. `None` for a standalone node, whose lease never expires.
     Option<Arc<LeaseExpiry>>,
 );
 

@@ -53,7 +53,8 @@ impl TaskScope {
     pub fn on(&self, runtime: Handle) -> Self {
         Self {
             runtime,
-            // Use a child token, so that tasks on different threads do not contend for one token's lock.
+            // Use a child cancellation token, so that tasks on different threads do not contend for
+            // the lock of a single token.
             cancelled: self.cancelled.child_token(),
             ..self.clone()
         }
@@ -65,7 +66,8 @@ impl TaskScope {
         task: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), TaskSpawnError> {
-        // Box the future to keep the task small: each wrapping future holds it inline, some of them twice.
+        // Box the future to keep the task small. Otherwise each future that wraps it would hold one
+        // or two copies inline.
         let task = self.track(task, Box::pin(future))?;
         drop(self.tasks.spawn_on(task, &self.runtime));
         Ok(())
@@ -117,7 +119,8 @@ impl TaskScope {
         &self.runtime
     }
 
-    /// Completes when the scope cancels its tasks. For tasks that clean up before they exit.
+    /// Completes when the scope cancels its tasks. A task can await this to clean up before it
+    /// exits.
     pub async fn ended(&self) {
         self.cancelled.cancelled().await;
     }

@@ -11,7 +11,7 @@ pub struct RefillRate {
     burst: u32,
 }
 
-/// A token bucket. Spending costs a subtraction and a comparison; it refills from the clock only when it is empty.
+/// A token bucket rate limiter. To keep spending cheap, it is refilled only when it runs empty.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenBucket {
     // The tokens left; negative when the caller has overdrawn the bucket.
@@ -51,8 +51,8 @@ impl TokenBucket {
 
     /// Spends tokens, overdrawing the bucket if necessary, and returns how long the caller must pause.
     ///
-    /// If the caller always pauses for the returned time, it spends at most the burst size, plus the tokens refilled
-    /// over time, plus the tokens of one call.
+    /// A caller that always pauses for that time exceeds the rate by at most the burst size plus
+    /// the tokens of one call.
     pub fn spend(&mut self, rate: RefillRate, tokens: usize, now: Instant) -> Option<Duration> {
         let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
         // Cap the remaining tokens at the burst size, which a configuration reload may have lowered since the last

@@ -35,7 +35,8 @@ impl NodeWaitStatus {
         }));
     }
 
-    /// Records why the current wait is not over yet.
+    /// Records why the start-up, drain or shutdown step that the node waits for has not finished
+    /// yet.
     pub fn set_reason(&self, reason: String) {
         self.0.send_modify(|wait| {
             if let Some(wait) = wait {
@@ -44,12 +45,12 @@ impl NodeWaitStatus {
         });
     }
 
-    /// Ends the current wait.
+    /// Records that the node is no longer waiting for a start-up, drain or shutdown step.
     pub fn end(&self) {
         self.0.send_replace(None);
     }
 
-    /// The current wait, if there is one.
+    /// The start-up, drain or shutdown step that the node is waiting for, if any.
     pub fn current(&self) -> Option<AwaitedLifecycleStep> {
         self.0.borrow().clone()
     }

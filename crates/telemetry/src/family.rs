@@ -57,7 +57,7 @@ pub(crate) struct MetricFamilyCollector<M> {
     series: Vec<(Vec<LabelPair>, M)>,
 }
 
-/// The labels of a series, with a handle to it.
+/// The label names and values of one time series, and its metric handle.
 pub(crate) type LabeledSeries<M> = (Vec<(String, String)>, M);
 
 // === impl LabeledMetric ===
@@ -84,7 +84,8 @@ impl<M: MetricHandle, L: MetricLabelSet> LabeledMetric<M, L> {
         self.members.iter()
     }
 
-    /// The family's series, with the `further` labels before the family's own labels.
+    /// Lists all time series of this metric. The `further` labels are put before each series' own
+    /// labels.
     pub(crate) fn series(&self, further: &[(&str, &str)]) -> Vec<LabeledSeries<M>> {
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let labelled = |(labels, member): (L, &M)| {
@@ -131,7 +132,8 @@ impl<M: MetricHandle, A: MetricLabel, B: MetricLabel, C: MetricLabel, D: MetricL
 }
 
 impl<A: MetricLabel> GaugeFamily<A> {
-    /// Sets the gauge of `label` to 1 and all others to 0, to show which of several states is current.
+    /// Sets the gauge of `label` to 1 and those of all other label values to 0, to show which of
+    /// several states is current.
     pub fn set_only(&self, label: A) {
         for (index, member) in self.members().enumerate() {
             member.set(i64::from(index == label.index()));
@@ -150,7 +152,8 @@ impl<M: MetricHandle, L: MetricLabelSet> MetricWithConfiguredLabel<M, L> {
         }
     }
 
-    /// The metric family for `name`, or the shared `other` family if the name has none of its own.
+    /// The metric handles for the label value `name`. A name that has no series of its own gets
+    /// those of the value `other`.
     pub fn of(&self, name: &str) -> &LabeledMetric<M, L> {
         self.families.get(name).unwrap_or(&self.other)
     }

@@ -39,7 +39,7 @@ impl MaxGauge {
     }
 }
 
-/// The bucket of a value: 0 for 0, otherwise one more than the exponent of the next power of two.
+/// The index of a value's power-of-two bucket: 0 for 0, 1 for 1, 2 for 2, 3 for 3 and 4, and so on.
 fn class(value: usize) -> usize {
     let power = value.checked_next_power_of_two().unwrap_or(usize::MAX);
     let class = if value == 0 {

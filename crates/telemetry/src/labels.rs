@@ -14,23 +14,23 @@ pub trait MetricLabel: Copy + std::fmt::Debug + Send + Sync + 'static {
     fn index(self) -> usize;
 }
 
-/// The label set of a family. A tuple of labels has every combination of their values; a custom type lists only the
-/// valid combinations.
+/// The labels of a metric family. For a tuple of labels, every combination of values gets a series.
+/// A custom type can list only the valid combinations.
 pub trait MetricLabelSet: Copy + 'static {
     /// The names of the labels.
     const NAMES: &'static [&'static str];
 
-    /// All combinations, in the order of [`MetricLabelSet::index`].
+    /// All combinations of label values, in the order of [`MetricLabelSet::index`].
     fn all() -> Vec<Self>;
 
-    /// The values of this combination, in the order of the names.
+    /// The label values of this combination, in the order of `NAMES`.
     fn values(self) -> Vec<&'static str>;
 
     /// The position of this combination in [`MetricLabelSet::all`].
     fn index(self) -> usize;
 }
 
-/// No label: a single series.
+/// The label set of a metric without labels, which has a single series.
 impl MetricLabelSet for () {
     const NAMES: &'static [&'static str] = &[];
 

@@ -140,7 +140,8 @@ where
 
 /// Starts a new interval of the log's rate limit, and returns the number of lines suppressed in the last one.
 ///
-/// The binary calls this periodically. A statement that has used up its limit stays silent until the next call.
+/// The binary calls this periodically. A log statement that has reached its limit is suppressed
+/// until the next call.
 pub fn reset_rate_limit() -> u64 {
     RATE_LIMIT.get().map_or(0, LogRateLimit::reset)
 }

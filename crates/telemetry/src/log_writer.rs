@@ -97,7 +97,8 @@ impl<'a, M: MakeWriter<'a> + 'a> MakeWriter<'a> for RateLimitedLogWriter<M> {
 
     fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {
         let level = *event.level();
-        // An operator who turns on `debug` or `trace` wants every such line.
+        // `debug` and `trace` lines are not rate-limited, because an operator who enables them
+        // wants them all.
         let is_exempt = level > Level::INFO || event.target().starts_with(AUDIT_TARGET);
         LogLineWriter {
             log: self,

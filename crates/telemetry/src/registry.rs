@@ -71,7 +71,7 @@ impl MetricRegistry {
         self.family::<Counter, ()>(name, help).get(()).clone()
     }
 
-    /// Counters by one label.
+    /// Registers a counter with one label.
     pub fn counters<A: MetricLabel>(
         &self,
         name: &'static str,
@@ -80,7 +80,7 @@ impl MetricRegistry {
         self.family(name, help)
     }
 
-    /// Counters by two labels.
+    /// Registers a counter with two labels.
     pub fn counters2<A: MetricLabel, B: MetricLabel>(
         &self,
         name: &'static str,
@@ -89,7 +89,7 @@ impl MetricRegistry {
         self.family(name, help)
     }
 
-    /// Counters by three labels.
+    /// Registers a counter with three labels.
     pub fn counters3<A: MetricLabel, B: MetricLabel, C: MetricLabel>(
         &self,
         name: &'static str,
@@ -98,7 +98,7 @@ impl MetricRegistry {
         self.family(name, help)
     }
 
-    /// Counters by four labels.
+    /// Registers a counter with four labels.
     pub fn counters4<A: MetricLabel, B: MetricLabel, C: MetricLabel, D: MetricLabel>(
         &self,
         name: &'static str,
@@ -107,17 +107,17 @@ impl MetricRegistry {
         self.family(name, help)
     }
 
-    /// A gauge without labels.
+    /// Registers a gauge without labels.
     pub fn gauge(&self, name: &'static str, help: &'static str) -> Gauge {
         self.family::<Gauge, ()>(name, help).get(()).clone()
     }
 
-    /// Gauges by one label.
+    /// Registers a gauge with one label.
     pub fn gauges<A: MetricLabel>(&self, name: &'static str, help: &'static str) -> GaugeFamily<A> {
         self.family(name, help)
     }
 
-    /// Gauges by three labels.
+    /// Registers a gauge with three labels.
     pub fn gauges3<A: MetricLabel, B: MetricLabel, C: MetricLabel>(
         &self,
         name: &'static str,
@@ -126,7 +126,7 @@ impl MetricRegistry {
         self.family(name, help)
     }
 
-    /// Duration gauges by one label.
+    /// Registers a gauge of a duration in seconds, with one label.
     pub fn seconds<A: MetricLabel>(
         &self,
         name: &'static str,
@@ -135,12 +135,12 @@ impl MetricRegistry {
         self.family(name, help)
     }
 
-    /// A histogram of durations in seconds.
+    /// Registers a histogram of durations in seconds, without labels.
     pub fn histogram(&self, name: &'static str, help: &'static str) -> Histogram {
         self.family::<Histogram, ()>(name, help).get(()).clone()
     }
 
-    /// Histograms of durations in seconds by one label.
+    /// Registers a histogram of durations in seconds, with one label.
     pub fn histograms<A: MetricLabel>(
         &self,
         name: &'static str,
@@ -149,7 +149,7 @@ impl MetricRegistry {
         self.family(name, help)
     }
 
-    /// Histograms of durations in seconds by two labels.
+    /// Registers a histogram of durations in seconds, with two labels.
     pub fn histograms2<A: MetricLabel, B: MetricLabel>(
         &self,
         name: &'static str,
@@ -184,7 +184,7 @@ impl MetricRegistry {
         by_name
     }
 
-    /// A gauge whose labels have one constant value each, such as `build_info`.
+    /// Registers an info metric such as `build_info`: a gauge whose labels have constant values.
     pub fn info(&self, name: &'static str, help: &'static str, labels: &[(&'static str, &str)]) {
         let family = LabeledMetric::<Gauge, ()>::new();
         family.get(()).set(1);
@@ -301,7 +301,7 @@ impl MetricKind {
     }
 }
 
-/// The names of labels, with the values that each has in any combination.
+/// Lists each label's name with all values that it can have, for the metrics reference.
 fn described<L: MetricLabelSet>() -> Vec<(&'static str, Vec<&'static str>)> {
     let mut labels: Vec<_> = L::NAMES.iter().map(|name| (*name, Vec::new())).collect();
     for combination in L::all() {

@@ -20,7 +20,7 @@ pub const TRACEPARENT: &str = "traceparent";
 pub struct TraceSpan(Arc<SpanState>);
 
 struct SpanState {
-    /// A context that holds only the span.
+    /// An OpenTelemetry context that holds only this span.
     context: Context,
     active: Arc<TracerState>,
 }
@@ -55,7 +55,7 @@ impl TraceSpan {
         self
     }
 
-    /// Adds the account as a hashed attribute.
+    /// Adds a hash of the account's JID as an attribute of the span.
     pub fn set_account(&self, account: &str) {
         if let Some(hash) = self.0.active.hash(account) {
             let span = self.0.context.span();

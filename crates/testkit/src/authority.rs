@@ -21,7 +21,7 @@ pub struct Authority {
 pub struct Issued {
     /// The certificate.
     pub certificate: String,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: String,
 }
 
@@ -58,7 +58,8 @@ impl Authority {
         })
     }
 
-    /// A client certificate for these XMPP addresses. If not `valid`, it has expired long ago.
+    /// Issues a client certificate for these JIDs. If `valid` is false, the certificate has
+    /// expired.
     pub fn issue_to(&self, addresses: &[String], valid: bool) -> Result<Issued, rcgen::Error> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();

@@ -9,7 +9,8 @@ use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// A load balancer on loopback that runs until dropped. It has its own thread, since tests block theirs on clients.
+/// A load balancer on loopback that runs until dropped. It has its own thread, because a test may
+/// block its thread while it waits for a client.
 #[derive(Debug)]
 pub(crate) struct Balancer {
     pub(crate) address: SocketAddr,

@@ -35,13 +35,13 @@ pub struct Client {
 /// An event received from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Received {
-    /// The header of its stream, as it was written.
+    /// The server's stream header, verbatim.
     Header(String),
     /// A first-level element.
     Element(Element),
-    /// The end of its stream.
+    /// The server has closed its stream.
     StreamEnd,
-    /// The end of the connection.
+    /// The server has closed the connection.
     Closed,
 }
 
@@ -159,12 +159,12 @@ impl Client {
         Ok(())
     }
 
-    /// The next event, or `Silence` on timeout.
+    /// Receives the next event from the server. Fails with `Silence` on timeout.
     pub async fn receive(&mut self) -> Result<Received, ClientError> {
         self.receive_until(Instant::now() + RECEIVE_TIMEOUT).await
     }
 
-    /// The next event, or `Silence` at `deadline`.
+    /// Receives the next event from the server. Fails with `Silence` if none arrives by `deadline`.
     pub async fn receive_until(&mut self, deadline: Instant) -> Result<Received, ClientError> {
         loop {
             if let Some(received) = self.next_buffered()? {

@@ -12,7 +12,8 @@ use crate::server::{Options, Server, free_address};
 /// The variable that sets how many nodes [`Server::start_any`] starts.
 const NODES: &str = "TEST_NODES";
 
-/// If this variable is set, an extra node drains and undrains continuously, which keeps homes moving.
+/// If this environment variable is set, an extra node drains and undrains continuously, so that
+/// accounts and rooms keep moving between nodes.
 const MOVES: &str = "TEST_MOVES";
 
 /// How many nodes [`Server::start_any`] starts: `TEST_NODES`, or 1.
@@ -21,7 +22,7 @@ pub fn nodes() -> usize {
     nodes.and_then(|nodes| nodes.parse().ok()).unwrap_or(1)
 }
 
-/// Whether homes move between those nodes all the time.
+/// Whether `TEST_MOVES` is set, which keeps accounts and rooms moving between the nodes.
 pub fn moves() -> bool {
     variable(MOVES).is_some()
 }
@@ -42,16 +43,17 @@ const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0)
 pub struct Cluster {
     /// The nodes, in the order in which they joined.
     pub nodes: Vec<Server>,
-    /// The options for the next node.
+    /// The options with which the next added node starts.
     pub options: Options,
     founder: Option<SocketAddr>,
-    /// The store of the next node.
+    /// The Redis that the next added node uses as its store.
     pub redis: Redis,
     /// The network between the nodes, if not loopback.
     pub network: Option<Network>,
 }
 
-/// The rest of the cluster behind a server's address.
+/// The other nodes, Redis and load balancers of a cluster that a test uses as if it were a single
+/// server.
 #[derive(Debug)]
 pub(crate) struct OtherNodes {
     pub(crate) nodes: Vec<Server>,
@@ -134,7 +136,8 @@ impl Cluster {
         last.ok_or_else(|| io::Error::other("no node"))
     }
 
-    /// Presents the cluster as one server: the first node, with load balancers for all.
+    /// Returns the first node as a server whose client addresses are load balancers in front of all
+    /// nodes.
     fn behind_one_address(mut self, mover: Option<HomeMover>) -> io::Result<Server> {
         let balance = |address: fn(&Server) -> SocketAddr| {
             Balancer::start(self.nodes.iter().map(address).collect())

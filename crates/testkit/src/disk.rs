@@ -17,21 +17,22 @@ use tempfile::TempDir;
 /// The unit of atomic writes.
 const SECTOR: usize = 512;
 
-/// A directory as a process sees it, and a synced copy of its files and those of its direct subdirectories.
+/// A simulated disk: the directory that the process uses, and a copy with only the synced data. The
+/// copy covers the directory and its direct subdirectories.
 #[derive(Debug)]
 pub struct Disk {
     directory: TempDir,
     library: PathBuf,
-    /// The injected faults, as environment variables for the library.
+    /// The injected disk faults, as environment variables for the library `synced.c`.
     faults: Vec<(String, String)>,
 }
 
-/// Which unsynced writes survive.
+/// Which unsynced writes survive a simulated power loss.
 #[derive(Clone, Copy, Debug)]
 pub enum Survivors {
-    /// None.
+    /// All unsynced writes are lost.
     None,
-    /// Any sector may.
+    /// A random subset of the unsynced sectors survives.
     Any {
         /// The seed that selects the sectors. Must not be 0.
         seed: u64,
@@ -41,7 +42,7 @@ pub enum Survivors {
 // === impl Disk ===
 
 impl Disk {
-    /// An empty folder. Needs a C compiler.
+    /// Creates an empty simulated disk. Needs a C compiler.
     pub fn new() -> io::Result<Self> {
         let directory = tempfile::tempdir()?;
         fs::create_dir(directory.path().join("seen"))?;
@@ -132,7 +133,8 @@ impl Disk {
     pub fn sync(&self) -> io::Result<()> {
         fs::remove_dir_all(self.synced())?;
         fs::create_dir(self.synced())?;
-        // The `-shm` index is rebuilt at every start, and a lock file is meaningless without its process.
+        // Skip SQLite's `-shm` files, which are rebuilt at every start, and lock files, which mean
+        // nothing once their process is gone.
         let kept = |name: &PathBuf| {
             let name = name.to_string_lossy();
             !name.ends_with("-shm") && !name.ends_with(".lock")

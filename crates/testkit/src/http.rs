@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Such as 200.
+    /// The status code, such as 200.
     pub status: u16,
     /// The status line and the headers.
     pub head: String,

@@ -1,4 +1,5 @@
-//! A node that drains and undrains repeatedly, so that tests run while homes are moving.
+//! A node that drains and undrains repeatedly, so that tests run while accounts and rooms move
+//! between nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use crate::server::Server;
 
-/// The pause between two moves.
+/// The pause after each drain or undrain command.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Drains a node and undrains it until this is dropped.
@@ -47,7 +48,8 @@ impl HomeMover {
 impl Drop for HomeMover {
     fn drop(&mut self) {
         self.ends.store(true, Ordering::Relaxed);
-        // The other nodes may be gone, so a drain would block this thread, and the tests on it, until its timeout.
+        // Kill the node instead of letting it finish a drain. The other nodes may be gone, and the
+        // drain would then block this thread until it times out.
         drop(self.node.child().kill());
         if let Some(thread) = self.thread.take() {
             drop(thread.join());

@@ -11,10 +11,11 @@ use tempfile::TempDir;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-/// RFC 1035 §4.1.1.
+/// Length of a DNS message header (RFC 1035 §4.1.1).
 const HEADER_BYTES: usize = 12;
 
-/// Answers queries for IPv4 addresses until it is dropped. It listens on port 53, which takes root.
+/// A DNS server that answers A queries until it is dropped. It listens on port 53, which requires
+/// root.
 #[derive(Debug)]
 pub struct NameServer {
     zone: Arc<Mutex<Zone>>,
@@ -32,7 +33,7 @@ struct Zone {
 // === impl NameServer ===
 
 impl NameServer {
-    /// Starts a server without names at this loopback address.
+    /// Starts a DNS server with no records at this loopback address.
     pub async fn start(address: Ipv4Addr) -> io::Result<Self> {
         let socket = UdpSocket::bind(SocketAddr::from((address, 53))).await?;
         let directory = tempfile::tempdir()?;
@@ -74,7 +75,7 @@ impl NameServer {
         self.zone.lock().delay = delay;
     }
 
-    /// How many queries it has received.
+    /// How many queries the DNS server has received.
     pub fn queries(&self) -> usize {
         self.zone.lock().queries
     }

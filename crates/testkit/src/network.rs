@@ -6,19 +6,20 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::process::{Command, Stdio, id};
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// Tests of one process have different networks.
+/// Counter that gives each test in this process its own network.
 static NETWORKS: AtomicU8 = AtomicU8::new(0);
 
-/// The addresses of the clients and of the store in each network.
+/// The last byte of the clients' and of the store's IP address in each network.
 const CLIENTS: u8 = 254;
 const STORE: u8 = 253;
 
-/// A network. It is removed when it is dropped.
+/// A private network for one test. It is removed when it is dropped.
 #[derive(Debug)]
 pub struct Network {
-    /// The prefix of its namespace and link names.
+    /// The prefix of the names of this network's namespaces and links.
     name: String,
-    /// Its part of 198.18.0.0/15, which is for tests (RFC 2544).
+    /// The first three bytes of this network's addresses, within the test range 198.18.0.0/15
+    /// (RFC 2544).
     part: [u8; 3],
     nodes: u8,
 }

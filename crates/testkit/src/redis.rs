@@ -27,7 +27,7 @@ impl Redis {
         named.unwrap_or_else(|| "/usr/bin/redis-server".into())
     }
 
-    /// Starts one on a free port of loopback.
+    /// Starts a Redis on a free loopback port.
     ///
     /// # Errors
     /// When it does not start.
@@ -35,7 +35,7 @@ impl Redis {
         Self::start_at(Ipv4Addr::LOCALHOST.into())
     }
 
-    /// Starts one on a free port of this address.
+    /// Starts a Redis on a free port of this address.
     pub(crate) fn start_at(address: IpAddr) -> io::Result<Self> {
         let address = SocketAddr::new(address, crate::free_address()?.port());
         let directory = tempfile::tempdir()?;

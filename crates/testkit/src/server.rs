@@ -35,15 +35,16 @@ pub struct Options {
     pub component: Option<SocketAddr>,
     /// The HTTPS listener's address, if any.
     pub https: Option<SocketAddr>,
-    /// The folder with the development certificates of another server, to be shared.
+    /// The directory with another server's development certificates, which this server then uses
+    /// too.
     pub authority: Option<PathBuf>,
     /// Accounts at `localhost` to make before the server starts.
     pub accounts: Vec<String>,
-    /// Where it listens, if not on loopback.
+    /// The IP address that the server listens on; loopback by default.
     pub address: Option<IpAddr>,
     /// Environment variables for the process.
     pub environment: Vec<(String, String)>,
-    /// Its `data_dir`; by default a temporary directory.
+    /// The server's `data_dir`; by default a temporary directory.
     pub data: Option<PathBuf>,
     /// A wrapper command. It gets the server's command line as its last arguments, and must `exec` it.
     pub under: Vec<String>,
@@ -423,7 +424,8 @@ fn spawn(directory: &Path, options: &Options) -> io::Result<Child> {
         .arg("serve")
         .arg("--config")
         .arg(directory.join("rookery.toml"))
-        // Tests poll `/readyz`, but no load balancer needs a grace period.
+        // Skip the shutdown grace period. Polling `/readyz` would enable it, but tests have no load
+        // balancer that needs it.
         .env("ROOKERY_SHUTDOWN_GRACE_SECONDS", "0")
         .envs(
             options
@@ -455,7 +457,8 @@ fn toml_string(path: &Path) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// The next port to try. Ports are not reused at once, since one already handed out may not be bound yet.
+/// The next port to try. It only advances, because a port that was handed out earlier may not be
+/// bound yet.
 static NEXT_PORT: LazyLock<AtomicU64> =
     LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0)));
 

@@ -32,7 +32,7 @@ pub struct TrustError(String);
 pub(crate) enum Transport {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
-    /// Only while TLS is being started.
+    /// A placeholder while the socket is being upgraded to TLS.
     Gone,
 }
 
@@ -109,7 +109,7 @@ impl Transport {
         }
     }
 
-    /// RFC 9266 §2.
+    /// The channel binding `tls-exporter` (RFC 9266 §2), if the connection uses TLS.
     pub(crate) fn exporter(&self) -> Option<[u8; 32]> {
         let label = b"EXPORTER-Channel-Binding";
         self.tls()?

@@ -16,7 +16,7 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// A fault-injecting loopback proxy to one address. It runs on the test's runtime until dropped.
 #[derive(Debug)]
 pub struct Wire {
-    /// Its listen address: `host:port`.
+    /// The proxy's listen address, as `host:port`.
     pub address: Arc<str>,
     state: watch::Sender<Faults>,
     _connections: JoinSet<()>,
@@ -25,9 +25,9 @@ pub struct Wire {
 /// The injected faults.
 #[derive(Clone, Copy, Debug, Default)]
 struct Faults {
-    /// How often all connections were broken.
+    /// Incremented to break all existing connections.
     cuts: u32,
-    /// How often all connections were stalled.
+    /// Incremented to stall all existing connections.
     silences: u32,
     /// The limit in bytes per second for each connection and direction, if any.
     rate: Option<u32>,
@@ -82,7 +82,7 @@ async fn accept(listener: TcpListener, address: Arc<str>, state: watch::Receiver
     }
 }
 
-/// Forwards in both directions until the connection ends or the wire is cut.
+/// Forwards data in both directions until the connection ends or the test breaks it.
 async fn proxy(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Faults>) {
     let Ok(begin) = state.wait_for(|now| !now.is_blocked).await.map(|now| *now) else {
         return;

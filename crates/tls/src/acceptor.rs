@@ -20,7 +20,8 @@ pub struct ClientTlsAcceptor {
 struct ClientTlsAcceptorState {
     store: Arc<CertificateStore>,
     alpn: Vec<Vec<u8>>,
-    /// Cached rustls configurations, one for each certificate used as the fallback without SNI.
+    /// Cached rustls configurations. There is one for each certificate that serves as the default
+    /// for clients without SNI.
     cached_configs: Mutex<Vec<CachedTlsConfig>>,
 }
 
@@ -34,8 +35,9 @@ struct CachedTlsConfig {
 // === impl ClientTlsAcceptor ===
 
 impl ClientTlsAcceptor {
-    /// `alpn` lists the offered protocols (XEP-0368 §3, rule 8: `xmpp-client`). A client that names only others is
-    /// refused (RFC 7301 §3.2). One that sends no ALPN is accepted, because rule 7 is only a SHOULD.
+    /// Creates an acceptor that offers the protocols in `alpn`, such as `xmpp-client`. A client
+    /// that offers only other protocols is refused (RFC 7301 §3.2). A client without ALPN is
+    /// accepted, because XEP-0368 §3 only recommends it.
     pub(crate) fn new(store: Arc<CertificateStore>, alpn: &[&str]) -> Self {
         let alpn = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
         let made = Mutex::default();

@@ -29,7 +29,7 @@ pub enum UnexpectedFileContent {
         /// Whether the bundle is PEM text instead of binary DER.
         is_text: bool,
     },
-    /// DER data, probably of the expected kind.
+    /// The file is binary DER instead of PEM, but probably holds the expected kind of data.
     Binary,
     /// Content of no recognised kind.
     Other,
@@ -59,13 +59,14 @@ impl UnexpectedFileContent {
         }
     }
 
-    /// Classifies a file that starts with a DER sequence of long-form length.
+    /// Classifies a binary (DER) file as PKCS#7, PKCS#12 or other DER data.
     fn of_binary(file: &[u8]) -> Self {
         let begins = |bytes: &[u8]| {
             let beginning = file.get(..24).unwrap_or(file);
             beginning.windows(bytes.len()).any(|some| some == bytes)
         };
-        // The object identifier `signedData` (RFC 5652 §5.1), and the version of a PFX (RFC 7292 §4).
+        // Recognise PKCS#7 by the object identifier `signedData` (RFC 5652 §5.1), and PKCS#12 by
+        // its version field (RFC 7292 §4).
         if begins(b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x02") {
             Self::Pkcs7 { is_text: false }
         } else if begins(b"\x02\x01\x03\x30") {

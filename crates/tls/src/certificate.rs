@@ -154,8 +154,9 @@ impl CertificateFields {
     }
 }
 
-/// Orders a chain: the leaf for `key`, its issuers in turn (RFC 8446 §4.4.2), then the rest without duplicates.
-/// Returns `None` if no certificate matches the key.
+/// Orders a certificate chain: first the leaf that matches `key`, then each issuer in turn
+/// (RFC 8446 §4.4.2), then any other certificates, without duplicates. Returns `None` if no
+/// certificate matches the key.
 fn order_chain<T: PartialEq>(
     mut rest: Vec<(CertificateFields, T)>,
     key: &dyn SigningKey,

@@ -16,7 +16,7 @@ use crate::error::CertificateError;
 use crate::files::FileContents;
 use crate::pem::{self, PemBlockKind};
 
-/// Decides about a client's certificate during the handshake.
+/// A shared rustls verifier that accepts or rejects a client's certificate during the handshake.
 pub(crate) type SharedClientCertVerifier = Arc<dyn ClientCertVerifier>;
 
 /// Accepts only client certificates that are valid for one given name.
@@ -26,8 +26,9 @@ struct ClientCertNameVerifier {
     name: ServerName<'static>,
 }
 
-/// Builds a verifier for optional client certificates. The handshake fails if a certificate does not chain to a CA in
-/// the first file or is revoked in the optional second file, as RFC 6120 §13.7.2.2.1 (sub-case 3) allows.
+/// Builds a verifier for optional client certificates from a CA file and an optional revocation
+/// list file. An untrusted or revoked certificate fails the handshake, as RFC 6120 §13.7.2.2.1
+/// (sub-case 3) allows.
 pub(crate) fn verifier(
     paths: &[PathBuf],
     contents: &FileContents,

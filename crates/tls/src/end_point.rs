@@ -5,7 +5,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::signature_algorithm::SignatureAlgorithm;
 use x509_parser::x509::AlgorithmIdentifier;
 
-/// The hash of a server's certificate, given as DER, by the hash function of its signature algorithm.
+/// Computes the channel binding `tls-server-end-point`: the hash of the server's DER certificate,
+/// made with the hash function of its signature algorithm.
 ///
 /// None where the standard leaves it undefined: the signature algorithm uses no hash function of its
 /// own (Ed25519) or several, or is one that we do not know.

@@ -27,8 +27,8 @@ pub(crate) struct ReloadableFileValue<T> {
     paths: Vec<PathBuf>,
     /// The files' metadata at the last read. The files are not read again while it is unchanged.
     ///
-    /// `None` forces a read, when the metadata might hide a change. That is so if the files were modified just before
-    /// the last read, because a second write could get the same timestamp.
+    /// `None` forces a read. It is used if the files were modified just before the last read,
+    /// because a second write could then get the same timestamp and go unnoticed.
     stamp: Option<FileMetadataStamp>,
     /// Digest of the contents last read, or `None` if that read failed.
     last_digest: Option<[u8; 32]>,
@@ -57,7 +57,7 @@ impl FileContents {
         Err(CertificateError::ChangedDuringRead { path })
     }
 
-    /// The contents of one file; empty when there is no such file.
+    /// The contents of the file at this index; empty if the index is out of range.
     pub(crate) fn get(&self, index: usize) -> &[u8] {
         self.0
             .get(index)

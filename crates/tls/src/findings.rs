@@ -13,7 +13,8 @@ use crate::source::{CertificateSource, pair_paths, to_ascii_host};
 /// A warning about a certificate, for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateWarning {
-    /// Whether clients or other nodes will certainly refuse the certificate. Otherwise it depends on their trusted CAs.
+    /// Whether clients or other nodes are certain to refuse the certificate. If false, that depends
+    /// on which CAs they trust.
     pub is_certain: bool,
     /// The certificate's file.
     pub path: PathBuf,

@@ -172,7 +172,8 @@ impl NodeTls {
         TlsAcceptor::from(config).accept(socket).await
     }
 
-    /// Performs the client handshake with another node. A rejection of our certificate shows only on the first read.
+    /// Performs the client handshake with another node. If that node rejects this node's
+    /// certificate, the error appears only on the first read.
     ///
     /// # Errors
     /// Fails if the peer is not a node of this cluster.

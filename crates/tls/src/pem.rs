@@ -61,7 +61,8 @@ pub fn clean_pem(
             return Err(wanted.missing(path, UnexpectedFileContent::Truncated));
         }
         pem.extend(["-----BEGIN ", block.label, "-----\n"]);
-        // JSON and shells leave a literal `\n` for each line break.
+        // Drop literal `\n` sequences, which replace the line breaks in PEM text that was copied
+        // from JSON or a shell.
         pem.extend(block.body.split("\\n"));
         pem.extend(["\n-----END ", block.label, "-----\n"]);
     }
@@ -85,7 +86,8 @@ pub(crate) fn blocks(text: &str) -> impl Iterator<Item = PemBlock<'_>> {
     std::iter::from_fn(move || {
         let label = parts.find_map(|part| part.strip_prefix("BEGIN "))?;
         let body = parts.next().unwrap_or_default();
-        // Only peek: if the end marker is missing, this may be the start of the next block.
+        // Look at the next marker without consuming it. If this block lacks its `END` marker, the
+        // next marker may be the `BEGIN` of another block.
         let end = parts.clone().next().unwrap_or_default();
         Some(PemBlock {
             label,

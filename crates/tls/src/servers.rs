@@ -120,7 +120,8 @@ impl S2sTls {
         trusted_roots(authorities).map(drop)
     }
 
-    /// Accepts TLS from another server. `is_direct`: the connection begins with TLS (XEP-0368).
+    /// Accepts a TLS connection from another server. `is_direct` selects direct TLS (XEP-0368)
+    /// instead of STARTTLS.
     ///
     /// `domain` is the `to` of the stream header before STARTTLS. It selects the certificate for a peer that sends no
     /// SNI, as Prosody 0.12 does (RFC 6120 §5.4.3.1).
@@ -144,7 +145,8 @@ impl S2sTls {
             .map_err(io::Error::other)?
             .with_client_cert_verifier(verifier.clone())
             .with_cert_resolver(certificates);
-        // A resumed session has no handshake signature, so it could not authenticate the peer.
+        // Disable TLS session resumption: a resumed session has no handshake signature, which is
+        // needed to authenticate the peer.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         if is_direct {

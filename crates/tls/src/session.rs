@@ -20,7 +20,7 @@ pub struct TlsSession {
     connection: ServerConnection,
     /// The certificates that this session chooses from, or `None` if the HTTP listener did the handshake.
     certificates: Option<Arc<CertificateSnapshot>>,
-    /// Whether the pending output (session tickets) can wait for the next write.
+    /// Whether the pending output is only TLS session tickets, which can wait for the next write.
     can_defer_output: bool,
     peer_closed: bool,
 }
@@ -54,7 +54,8 @@ impl TlsSession {
         loaded: Arc<CertificateSnapshot>,
     ) -> Result<Self, TlsError> {
         let mut connection = ServerConnection::new(config)?;
-        // The caller already limits how much it sends. A limit in rustls would only truncate a batch.
+        // Remove the limit on the send buffer of rustls, which would truncate a large write. The
+        // caller already limits how much it sends.
         connection.set_buffer_limit(None);
         Ok(Self {
             connection,
@@ -157,7 +158,8 @@ impl TlsSession {
         self.connection.send_close_notify();
     }
 
-    /// Whether the peer has sent `close_notify`. An end of the socket without it is a truncation.
+    /// Whether the peer has sent `close_notify`. If the socket closes without it, the data may be
+    /// truncated.
     pub fn peer_closed(&self) -> bool {
         self.peer_closed
     }

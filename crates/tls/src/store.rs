@@ -94,8 +94,9 @@ const CLIENT_TRUST: &str = "tls.client_ca";
 
 /// Builds the crypto provider, with the cipher suites in the server's order of preference.
 ///
-/// For TLS 1.3, AES-128-GCM comes first. Every peer supports it (RFC 8446 §9.1), and CPUs accelerate its SHA-256
-/// but rarely the SHA-384 of AES-256-GCM, which matters because a handshake does much hashing.
+/// For TLS 1.3, AES-128-GCM comes first. Every peer supports it (RFC 8446 §9.1), and its handshakes
+/// are cheaper: they hash with SHA-256, which CPUs accelerate, while AES-256-GCM uses SHA-384,
+/// which few do.
 fn provider() -> CryptoProvider {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     provider
@@ -107,8 +108,8 @@ fn provider() -> CryptoProvider {
 // === impl CertificateStore ===
 
 impl CertificateStore {
-    /// Loads everything that the configuration names. `hosts` are all hosts of the server: one without a
-    /// certificate of its own uses the one of `default`.
+    /// Loads all configured certificates. `hosts` lists all hosts of the server. A host without its
+    /// own certificate uses the one in `default`.
     pub fn load(
         default: &TlsConfig,
         hosts: &[(String, HostTlsConfig)],
@@ -177,7 +178,7 @@ impl CertificateStore {
         }
     }
 
-    /// An acceptor whose sessions offer these application protocols: `xmpp-client` for direct TLS
+    /// Creates a TLS acceptor that offers these ALPN protocols: `xmpp-client` for direct TLS
     /// (XEP-0368 §3), none for STARTTLS.
     pub fn acceptor(self: &Arc<Self>, alpn: &[&str]) -> ClientTlsAcceptor {
         ClientTlsAcceptor::new(Arc::clone(self), alpn)

@@ -72,7 +72,7 @@ struct BatchSpanExporter<C> {
 struct OutageLogLimiter {
     /// When the last outage warning was logged.
     warned_at: Option<Instant>,
-    /// Whether an outage was logged and its recovery was not.
+    /// Whether a collector outage has been logged, and the recovery from it not yet.
     is_outage_logged: bool,
 }
 
@@ -90,8 +90,8 @@ pub fn start(
         return Ok(());
     }
     let collector = {
-        // Enter the runtime for background work (`control`), because a gRPC channel runs on the runtime that creates
-        // it.
+        // Enter the `control` runtime, which does background work, because a gRPC channel runs on
+        // the runtime that creates it.
         let _entered = control.enter();
         collector(config)
     };
@@ -245,7 +245,8 @@ impl<C: SpanExporter> BatchSpanExporter<C> {
 // === impl OutageLogLimiter ===
 
 impl OutageLogLimiter {
-    /// Whether to log this result: an outage at most once per interval, and then its recovery.
+    /// Whether to log this export result. An outage is logged at most once per interval, and a
+    /// recovery only if its outage was logged.
     fn should_log(&mut self, is_sent: bool, now: Instant) -> bool {
         if is_sent {
             return std::mem::take(&mut self.is_outage_logged);

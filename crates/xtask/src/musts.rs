@@ -1,5 +1,5 @@
-//! Checks that every server requirement (MUST, MUST NOT) of a standard has a conformance scene (a scripted XMPP
-//! exchange), a test or a stated exemption.
+//! Checks that every MUST and MUST NOT that a standard imposes on the server has a conformance
+//! scene (a scripted XMPP exchange), a test or a stated exemption.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -154,8 +154,8 @@ fn check_row<'a>(
     Ok(([standard, section, demand], scenes))
 }
 
-/// Checks a requirement's evidence column, which cites tests (`scene:`, `test:`) or gives a reason for having `none:`.
-/// Returns the cited scenes (conformance scripts).
+/// Checks a requirement's evidence column. It cites conformance scenes (`scene:`) or Rust tests
+/// (`test:`), or says why there is no test (`none:`). Returns the cited scenes.
 fn check_evidence<'a>(
     evidence: &'a str,
     shown: &KnownConformanceTests,

@@ -153,7 +153,8 @@ impl Authenticator {
         )
     }
 
-    /// Begins a login to `host`, a normalised domain. If `tls` is `None`, no mechanism that needs TLS is offered.
+    /// Begins a login to `host`, a normalised domain. If `tls` is `None`, no SASL mechanism that
+    /// needs TLS is offered.
     pub fn begin(&self, host: &str, tls: Option<TlsAuthDetails>, origin: LoginOrigin) -> SaslLogin {
         let protection = tls.as_ref().map(TlsAuthDetails::protection);
         let offer = self.offer(host, protection.as_ref());

@@ -49,8 +49,8 @@ impl ClientIdAndTokenSecret {
         FastTokenSecret(Zeroizing::new(URL_SAFE_NO_PAD.encode(&*made)))
     }
 
-    /// Derives 256 pseudorandom bits with HMAC. The inputs are joined with NUL bytes; to keep that unambiguous, only
-    /// the final input, `last`, may contain NUL.
+    /// Derives 256 pseudorandom bits from the server secret with HMAC. The inputs are joined with
+    /// NUL bytes, so only the final one, `last`, may contain a NUL.
     fn derive_bytes(&self, use_of: &str, names: &[&str], last: &[u8]) -> Vec<u8> {
         let mut text = [&[use_of], names].concat().join("\0").into_bytes();
         text.push(0);

@@ -31,7 +31,7 @@ use crate::config::AuthConfig;
 use crate::hashed_token::FastTokenSecret;
 use crate::metrics::TokenEvent;
 
-/// The record kind under which an account's client records are stored.
+/// The value of the `kind` field of the store records that describe an account's client apps.
 const CLIENT_RECORD_KIND: &str = "client";
 /// Number of locks that serialise writes to client records. Clients that map to the same lock wait for each other.
 const WRITE_LOCKS: usize = 64;
@@ -169,8 +169,8 @@ impl ClientRegistry {
         })
     }
 
-    /// Records a login with the FAST token that `slot` selects. The client's record is stored before the login reply is
-    /// sent.
+    /// Records a login with the client's newly issued or current FAST token, as `slot` selects. The
+    /// client's record is stored before the login reply is sent.
     pub(crate) async fn record_token_login(
         &self,
         held: LockedClientRecord<'_>,
@@ -407,7 +407,8 @@ impl ClientRegistry {
         let update = AccountRecordUpdate {
             account: account.clone(),
             writes,
-            // No quota is needed: an account has a bounded number of client records, and each is small.
+            // Client records need no storage quota: each is small, and their number per account is
+            // limited.
             limit: i64::MAX.unsigned_abs(),
         };
         self.inner

@@ -112,7 +112,8 @@ pub(crate) fn issue(client: &mut StoredClient, issue: &FastTokenParams<'_>, conf
     });
 }
 
-/// Whether the client has an unexpired FAST token that was issued under the current password, identified by `salt`.
+/// Whether the client has an unexpired FAST token that was issued since the last password change.
+/// `salt` is the salt of the current password.
 pub(crate) fn has_valid_token(client: &StoredClient, salt: &[u8], now: u64) -> bool {
     let good = |token: &StoredFastToken| token.expires > now;
     client.salt == salt

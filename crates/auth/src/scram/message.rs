@@ -112,7 +112,8 @@ fn text(message: &[u8]) -> Result<&str, ScramError> {
         .ok_or(ScramError::Syntax)
 }
 
-/// Returns the next attribute, or a distinct error for a mandatory extension (§5.1).
+/// Returns the next attribute of a SCRAM message. Fails on a mandatory extension (`m=`,
+/// RFC 5802 §5.1).
 fn next<'a>(parts: &mut impl Iterator<Item = &'a str>) -> Result<&'a str, ScramError> {
     let part = parts.next().ok_or(ScramError::Syntax)?;
     if part.starts_with("m=") {
@@ -130,7 +131,8 @@ fn attribute(part: &str, name: char) -> Result<&str, ScramError> {
         .ok_or(ScramError::Syntax)
 }
 
-/// Validates and ignores an optional extension (§5.1). Attributes that RFC 5802 defines are not allowed here.
+/// Validates and ignores an optional SCRAM extension (RFC 5802 §5.1). It must not reuse an
+/// attribute name that the RFC defines.
 fn extension(part: &str) -> Result<(), ScramError> {
     let (name, value) = part.split_once('=').ok_or(ScramError::Syntax)?;
     match name {

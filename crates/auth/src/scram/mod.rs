@@ -22,20 +22,21 @@ pub enum ScramError {
     /// The client sent a mandatory extension (`m=`). None are defined yet (RFC 5802 §5.1).
     #[error("the client requires a SCRAM extension, but the server supports none")]
     Extension,
-    /// The channel binding flag contradicts the mechanism: `p` is required with `-PLUS` and forbidden otherwise (§6).
+    /// The client's channel binding flag contradicts its mechanism: the flag `p` is required with
+    /// `-PLUS` and forbidden otherwise (RFC 5802 §6).
     #[error("the SCRAM channel binding flag must be `p` with a -PLUS mechanism, and only then")]
     Flag,
     /// The client believes that the server offers no channel binding, but it does. An attacker may have removed the
     /// `-PLUS` mechanisms from the list (RFC 5802 §6).
     #[error("possible downgrade attack: channel binding was offered, but the client saw none")]
     Downgrade,
-    /// A type of channel binding that this connection does not have (§6).
+    /// The client chose a channel binding type that this connection does not support (RFC 5802 §6).
     #[error("the client chose a channel binding type that this connection does not support")]
     UnsupportedBinding,
-    /// The client's channel binding data belongs to a different TLS session (§6).
+    /// The client's channel binding data belongs to a different TLS session (RFC 5802 §6).
     #[error("SCRAM channel bindings don't match: client and server see different TLS sessions")]
     Mismatch,
-    /// The nonce is not the one that the server sent (§5.1).
+    /// The nonce is not the one that the server sent (RFC 5802 §5.1).
     #[error("the client's SCRAM nonce differs from the one that the server sent")]
     Nonce,
     /// The proof is wrong, or there is no such user.

@@ -83,7 +83,8 @@ async fn deleting_an_account_leaves_a_removal_notice_for_its_contacts() {
             .await
             .unwrap()
     );
-    // The nurse has pre-approved this account, and tybalt another one whose name has the same prefix.
+    // The user `nurse` has pre-approved the account that is deleted, and `tybalt` another account
+    // whose name has the same prefix.
     for (account, approved) in [
         (&nurse, &romeo),
         (&tybalt, &BareJid::parse("romeo@localhost.net").unwrap()),
@@ -163,7 +164,7 @@ async fn addresses_that_rfc_7622_does_not_allow_are_refused() {
         refused("juliet@localhost/balcony").await,
         AccountError::Address(_)
     ));
-    // An old server may have such names (RFC 6122); a new account may not.
+    // An account from an old server may have such a name (RFC 6122), but a new account may not.
     assert!(matches!(
         refused("\u{2163}@localhost").await,
         AccountError::Address(_)

@@ -24,7 +24,7 @@ pub struct LoginCheckResult {
 /// Logs in at the first reachable address, with verified TLS, SCRAM, resource binding and stream management.
 ///
 /// # Errors
-/// The step that failed.
+/// The error names the login step that failed.
 pub async fn login(
     account: &LoginCheckCredentials,
     security: &CheckTlsOptions,

@@ -63,8 +63,8 @@ pub async fn exchange(
         CrossNodeCheckClient::log_in(one, other, security, here).await?,
         CrossNodeCheckClient::log_in(other, one, security, there).await?,
     ];
-    // Both clients take their send timestamps and the check's id from one harness, so that each can interpret the
-    // other's messages.
+    // Both clients use the first one's clock and run id in their messages, so that the receiver can
+    // recognise a message and compute its latency.
     let clock = ends[0].harness.clone();
     for _ in 0..ROUNDS {
         for end in &mut ends {

@@ -28,7 +28,7 @@ enum MessagePacing {
     Open(Duration),
 }
 
-/// A sender and its receiver.
+/// A sending and a receiving client of the chat benchmark.
 struct ChatPair {
     harness: BenchHarness,
     window: MeasurementWindow,
@@ -42,7 +42,7 @@ struct ChatPair {
     result: ChatPairResult,
 }
 
-/// The results of a pair.
+/// The measurements of one sender and receiver pair in the chat benchmark.
 struct ChatPairResult {
     done: u64,
     latency: LatencyHistogram,

@@ -99,7 +99,7 @@ pub(super) async fn run(
     Ok(report.with_latency(&latency).with_delivery_counts(balance))
 }
 
-/// Sums the delivery counts of every account and contact.
+/// Sums the delivery counts of all pairs of an account and one of its contacts.
 fn sum_results(
     harness: &BenchHarness,
     all: &[PresenceClientResult],

@@ -152,7 +152,7 @@ fn mutual(roster: &str) -> HashSet<&str> {
         .collect()
 }
 
-/// Whether the account has all its contacts.
+/// Whether the account has as many mutual subscriptions as `--contacts` asks for.
 fn is_ready(mutual: &HashSet<&str>, options: &BenchOptions) -> bool {
     u32::try_from(mutual.len()).is_ok_and(|mutual| mutual >= options.contacts)
 }

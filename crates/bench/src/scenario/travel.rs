@@ -34,7 +34,7 @@ struct ResumingClient {
     count: u64,
 }
 
-/// The totals of the account that sends to all other accounts in turn.
+/// How many of the benchmark sender's messages the server has acknowledged or bounced.
 struct SenderTotals {
     /// Messages that the server acknowledged.
     acknowledged: u64,
@@ -153,7 +153,7 @@ fn count_bounces(writer: &mut BenchSession) -> Result<u64, BenchError> {
     Ok(count)
 }
 
-/// The number of receivers.
+/// The number of receiving accounts: all except the one sender.
 fn receiver_count(users: u32) -> u64 {
     u64::from(users).saturating_sub(1).max(1)
 }

@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Maximum size of a version 1 header, including its CRLF (§2.1).
 const MAX_V1_BYTES: usize = 107;
-/// Maximum size of a version 2 header. Senders stay within 536 bytes (§2), except for certificate details.
+/// Maximum accepted size of a version 2 header. Proxies send at most 536 bytes (§2), unless they
+/// add certificate details.
 const MAX_V2_BYTES: usize = 4096;
 /// The signature that starts a version 1 header (§2.1).
 const V1: &[u8] = b"PROXY ";
@@ -22,7 +23,8 @@ const CRC32C: u8 = 0x03;
 pub enum ConnectionOrigin {
     /// A client with this address.
     Client(SocketAddr),
-    /// The proxy itself, as for a health check, or an unknown client.
+    /// The connection comes from the proxy itself, as for a health check, or the proxy does not
+    /// know the client's address.
     Proxy,
 }
 
@@ -61,8 +63,8 @@ pub enum ProxyHeaderError {
 // === impl ProxyHeaderParser ===
 
 impl ProxyHeaderParser {
-    /// Whether a connection that begins with this byte can have a header. XMPP begins with `<`, and TLS
-    /// with 22.
+    /// Whether a PROXY header can start with this byte. XMPP, which starts with `<`, and TLS, which
+    /// starts with byte 22, cannot be mistaken for one.
     pub fn can_begin_with(byte: u8) -> bool {
         [V1, V2].iter().any(|start| start.first() == Some(&byte))
     }
@@ -125,7 +127,8 @@ impl ProxyHeaderParser {
             return Ok(None);
         }
         if command == 0x20 {
-            // The rest of a LOCAL header must be ignored.
+            // The command LOCAL means that the proxy itself made the connection. The rest of such a
+            // header must be ignored.
             return Ok(Some(ConnectionOrigin::Proxy));
         }
         let rest = self.seen.get(V2_START..).unwrap_or_default();
@@ -134,7 +137,8 @@ impl ProxyHeaderParser {
         Ok(Some(source))
     }
 
-    /// Skips the TLVs after the addresses, and verifies a checksum if there is one (§2.2.3).
+    /// Skips the extension fields (TLVs) after the addresses, and verifies the checksum field if
+    /// there is one (§2.2.3).
     fn check(&self, mut tlvs: &[u8]) -> Result<(), ProxyHeaderError> {
         while let Some((&[kind, high, low], rest)) = tlvs.split_first_chunk() {
             let length = usize::from(u16::from_be_bytes([high, low]));
@@ -188,8 +192,8 @@ fn read_port(text: &str) -> Option<u16> {
     (is_number && is_short).then(|| text.parse().ok())?
 }
 
-/// Parses the addresses of version 2, and returns the bytes after them. Anything but TCP over IP counts as unknown
-/// (§2.2).
+/// Parses the addresses in a version 2 header, and returns the bytes after them. For any protocol
+/// but TCP over IP, the client's address counts as unknown (§2.2).
 fn read_addresses(family: u8, rest: &[u8]) -> Option<(ConnectionOrigin, &[u8])> {
     match family {
         0x11 => {

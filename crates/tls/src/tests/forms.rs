@@ -110,7 +110,8 @@ fn a_chain_is_sent_in_order_and_each_certificate_once_s4_4_2() {
     }
 }
 
-/// Extracts the actual content and the message from the error.
+/// Unwraps the error for an unusable file. Returns the kind of content that was found, and the
+/// error message.
 fn instead(
     made: Result<CertificateChainAndKey, CertificateError>,
 ) -> (UnexpectedFileContent, String) {

@@ -94,7 +94,8 @@ async fn certificate_from_the_same_ca_for_another_cluster_is_rejected() {
     let (called, _) = call(&own, &stranger).await;
     let words = error_text(called);
     assert!(words.contains("not valid for name"), "{words}");
-    // The server's certificate has both names, so only the server can be the one to refuse.
+    // The accepting node's certificate has both names, so the connecting node trusts it. Any
+    // refusal must come from the accepting node.
     let both = node(&authority.issue(&[CLUSTER, "padua.example"]), &[&authority]);
     let (called, taken) = call(&stranger, &both).await;
     assert!(error_text(taken).contains("not valid for name"));

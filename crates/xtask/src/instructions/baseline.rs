@@ -107,7 +107,8 @@ impl BenchmarkBaseline {
         costs.iter().filter(improved).count()
     }
 
-    /// Records the cases that changed by more than a tenth, and returns their number.
+    /// Updates the baseline of the benchmark cases that are new or changed by more than 10 %, and
+    /// returns how many there are.
     pub(super) fn update(
         &mut self,
         costs: &BTreeMap<String, InstructionAndAllocCounts>,

@@ -1,4 +1,5 @@
-//! Checks that paths in documents exist: those in backticks relative to the root, links relative to the document.
+//! Checks that the paths named in documents exist. A path in backticks is relative to the
+//! repository root, and a link is relative to its document.
 
 use crate::finding::CheckViolation;
 use crate::repository::{GitRepository, extension};
