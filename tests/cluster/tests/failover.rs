@@ -90,7 +90,8 @@ async fn assert_failover(cluster: &Cluster, gone: usize, bob: &mut Client, withi
     let clients = (3..10).chain([1]);
     let logins = clients.map(|user| log_in(others[user % 2], user, deadline));
     let bob_is_notified = async {
-        // The home of user 1 was on the lost node.
+        // The lost node held the account of user 1 in memory, so another node must take it over to
+        // handle this message.
         bob.tell(&account(1), "are you there?").await.unwrap();
         let leaves = |it: &Element| {
             let from = it.attribute("from") == Some("user1@localhost/here");
@@ -150,11 +151,11 @@ async fn freeze_and_check(frozen: usize) {
     enable_acks(&mut bob).await;
     cluster.nodes[frozen].signal("STOP").unwrap();
     assert_failover(&cluster, frozen, &mut bob, FREEZE_FAILOVER_TIMEOUT).await;
-    // The node reads this message when it continues, and must not deliver it.
+    // The frozen node reads this message when it resumes, and must not deliver it.
     alice.tell(&account(2), "what did I miss?").await.unwrap();
     cluster.nodes[frozen].signal("CONT").unwrap();
     alice.closed().await.unwrap();
-    // The node exits so that its supervisor can start a new run.
+    // The resumed node exits, so that its supervisor can restart it.
     let status = cluster.nodes[frozen].exited().await.unwrap();
     assert_eq!(status.code(), Some(1));
     bob.tell(&account(2), "the last").await.unwrap();
@@ -178,7 +179,8 @@ async fn a_frozen_leader_that_was_declared_dead_exits_without_serving() {
     freeze_and_check(0).await;
 }
 
-/// The node that crashes has the account's oldest session, and therefore its home.
+/// The node that crashes has the account's oldest session, and therefore owns the account (is its
+/// home).
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_on_other_nodes_survive_a_crash_of_their_home_node() {
     let mut cluster = three_voters().await;

@@ -96,7 +96,7 @@ async fn after_a_full_stop_a_majority_serves_and_resumptions_wait_for_the_last_n
         device.resume(&early[0]).await;
     });
     let returns = async {
-        // Longer than a node normally searches for a session.
+        // Keep this node down for longer than the others normally search for a session to resume.
         sleep(Duration::from_secs(3)).await;
         late[0].restart().await.unwrap();
     };

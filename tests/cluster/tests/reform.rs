@@ -79,7 +79,8 @@ async fn reform_keeps_sessions_and_the_former_majority_rejoins_safely() {
     let [first, second, third] = cluster.nodes.as_mut_slice() else {
         return;
     };
-    // This user logs in again elsewhere, and the first session still exists when the other nodes return.
+    // This user logs in again on the surviving node. The session on the frozen node still exists
+    // when that node returns.
     let _former = second.log_in("user2", "here").await.unwrap();
     let (lost, mut both) = reformed(first, &[second, third]).await;
     let mut carol = ResumableClient::start_on(first, 2).await;

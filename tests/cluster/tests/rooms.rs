@@ -27,7 +27,7 @@ async fn send_join(client: &mut Client, number: usize, nick: &str) {
     client.send(join).await.unwrap();
 }
 
-/// Waits for the subject, which ends a join. Returns its sender.
+/// Waits for the room subject, which is the last stanza of a join. Returns its sender.
 async fn joined_room(client: &mut Client) -> String {
     let is_over = |it: &Element| it.child("subject", "jabber:client").is_some();
     let subject = client.until(is_over).await.unwrap();
@@ -118,7 +118,8 @@ async fn rooms_survive_a_graceful_shutdown_of_their_node() {
     talk(&mut alice, &mut bob, "afterwards").await;
 }
 
-/// One node resends the departure of the old session, and another the join of the new one, in any order.
+/// After the failover, one node resends the old session's leave presence, and another the new
+/// session's join. They can reach the room in either order.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_logs_in_again_while_its_rooms_are_down_stays_in_them() {
     let mut cluster = nodes(3).await;

@@ -29,7 +29,7 @@ async fn messages_and_iq_requests_are_routed_between_all_nodes() {
             assert_eq!(body(&clients[to].hear().await.unwrap()), text);
         }
     }
-    // The home answers for an account without sessions, on whichever node it runs.
+    // The server answers for an account without sessions, whichever node owns the account.
     let version = "<query xmlns='jabber:iq:last'/>";
     for (from, client) in clients.iter_mut().enumerate() {
         let request = format!("<iq type='get' id='v{from}' to='user9@localhost'>{version}</iq>");

@@ -75,14 +75,15 @@ async fn nodes_join_and_restart_while_dns_is_negative_stale_late_and_wrong() {
         NameServer::start(ip(53)).await.unwrap(),
     );
 
-    // Negative: no name exists yet.
+    // Phase 1, negative DNS answers: no name exists yet.
     let mut nodes = try_join_all((0..3).map(|ordinal| start(ordinal, &redis, &dns)))
         .await
         .unwrap();
     check(&nodes, 0, 1).await;
     assert!(dns.queries() > 0, "the nodes use another name server");
 
-    // Stale and late: a rolling restart, after which the old addresses are silent.
+    // Phase 2, stale and slow DNS answers: a rolling restart, after which the old addresses do not
+    // respond.
     dns.set("pods.test", &[ip(1), ip(2), ip(3)]);
     for ordinal in 0..3 {
         dns.set(&format!("pod-{ordinal}.test"), &[ip(ordinal + 1)]);
@@ -99,7 +100,8 @@ async fn nodes_join_and_restart_while_dns_is_negative_stale_late_and_wrong() {
     }
     check(&nodes, 1, 2).await;
 
-    // Wrong: all nodes crash, and each name now leads to another node. One node has also lost its disk.
+    // Phase 3, wrong DNS answers: all nodes crash, and each name then resolves to a different node.
+    // One node also loses its disk.
     drop(silent);
     for (ordinal, node) in (0..).zip(&mut nodes) {
         node.kill().unwrap();
@@ -120,7 +122,8 @@ async fn another_deployment_with_the_same_store_neither_joins_nor_displaces_a_no
     );
     let first = start_as("pod", "pods", 100, &redis, &dns).await.unwrap();
 
-    // As in another namespace, where the same names mean other pods.
+    // Start a second node with the same DNS names, as a deployment in another Kubernetes namespace
+    // would.
     let twin = start_as("pod", "pods", 101, &redis, &dns)
         .await
         .unwrap_err()

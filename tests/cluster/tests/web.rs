@@ -48,7 +48,8 @@ async fn bosh_session_accepts_requests_on_any_node_xep_0124() {
 
 /// Logs in as `romeo@localhost/page` with the requests 1 to 4, and returns the `sid` attribute.
 async fn log_in(node: &Server) -> String {
-    // With the declaration that XML libraries write, and the trailing slash that users add.
+    // Include the XML declaration that libraries write, and the trailing slash that users add to
+    // the URL.
     let first = format!("<?xml version='1.0'?>\n<body {BODY} rid='1' to='localhost' wait='10'/>\n");
     let https = "X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\n";
     let begun = http::request(node.http, ("POST", "/http-bind/"), https, first.as_bytes());

@@ -190,7 +190,7 @@ impl ActorEvent {
         }
     }
 
-    /// Whether it is a stream error of this condition.
+    /// Whether this event is a stream error with this condition.
     pub(crate) fn is_stream_error(&self, condition: &str) -> bool {
         let namespace = "urn:ietf:params:xml:ns:xmpp-streams";
         match self {

@@ -104,7 +104,7 @@ pub enum Action {
     RequestRoster,
     /// `and romeo are friends`: each is subscribed to the other's presence.
     Befriend(String),
-    /// `opens a stream`: and receives the header and the features.
+    /// `opens a stream`: sends a stream header, and receives the server's header and features.
     OpenStream,
     /// `starts tls` in an open stream.
     StartTls,

@@ -19,7 +19,7 @@ pub struct ScriptError {
 struct Paragraph {
     line: usize,
     head: String,
-    /// Without the indentation that all lines share.
+    /// The indented lines, without the indentation that they all share.
     body: Option<String>,
 }
 
@@ -239,7 +239,8 @@ fn read_line_with_name(rest: &str) -> Result<Action, String> {
     Err(no_step())
 }
 
-/// `a certificate of juliet and romeo`, `a forged certificate of juliet`, `an expired certificate of juliet`.
+/// Parses `a certificate of juliet and romeo`, `a forged certificate of juliet` or
+/// `an expired certificate of juliet`.
 fn read_certificate(text: &str) -> Option<Certificate> {
     let (validity, owners) = text.split_once(" certificate of ")?;
     let validity = match validity {
@@ -252,7 +253,7 @@ fn read_certificate(text: &str) -> Option<Certificate> {
     Some(Certificate { validity, owners })
 }
 
-/// `juliet@localhost` or `juliet@localhost/balcony`.
+/// Parses an actor's JID, such as `juliet@localhost` or `juliet@localhost/balcony`.
 fn read_role(jid: &str) -> Result<ActorRole, String> {
     let Some((local, rest)) = jid.split_once("@localhost") else {
         return Err(format!("{jid:?} is not an address at localhost"));

@@ -24,7 +24,8 @@ exec \"$@\"";
 /// log, which must be checkpointed before it is reused.
 const FILLER_BYTES: usize = 4 << 20;
 
-/// Message size in bytes. The message log's write probe is larger, so the log stays down while messages fail.
+/// Message size in bytes. It is smaller than the test write with which the message log checks the
+/// disk, so the log stays unhealthy while messages cannot be stored.
 const MESSAGE_BYTES: usize = 12_000;
 
 /// A server on a small disk.
@@ -138,7 +139,7 @@ async fn a_full_disk_fails_only_writes_and_the_server_recovers() {
     let mut romeo = disk.available("romeo").await;
     let mut juliet = disk.available("juliet").await;
 
-    // The store may reclaim some space, so keep writing until its readiness gate closes.
+    // The store may reclaim some space, so keep writing until it reports that it is not ready.
     let (mut kept, up) = (Vec::new(), "rookery_ready{gate=\"store\"}");
     let fill = async {
         for number in 1.. {

@@ -104,7 +104,8 @@ async fn leave_while_binding(server: &Server, user: &str) {
     client.abort();
 }
 
-/// Every message that was accepted is settled, and none is lost.
+/// Asserts that the metrics count every accepted message as stored, delivered or bounced, and none
+/// as lost.
 async fn assert_accounted_for(server: &Server) {
     server
         .until_metric("rookery_messages_in_flight", 0.0)
@@ -125,7 +126,8 @@ async fn assert_accounted_for(server: &Server) {
         if accepted >= 12.0 && (accepted - settled).abs() < 0.5 {
             return;
         }
-        // Messages that wait for the store are counted only once a second.
+        // Retry, because the metric of messages that wait for the store is updated only once a
+        // second.
         assert!(Instant::now() < deadline, "{accepted} {settled}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

@@ -110,7 +110,7 @@ async fn failed_logins_lock_out_only_that_client_behind_a_load_balancer() {
 async fn a_trusted_proxy_without_a_proxy_header_is_refused() {
     let server = server().await;
     assert!(!log_in(&server, server.c2s, Server::PASSWORD).await);
-    // It is logged and counted after the connection is closed.
+    // The server logs and counts the refusal only after it has closed the connection.
     let refused = "rookery_connections_rejected_total{listener=\"c2s\",reason=\"proxy_header\"}";
     server.until_metric(refused, 1.0).await.unwrap();
     let log = server.log();

@@ -37,7 +37,7 @@ async fn a_read_only_disk_bounces_messages_and_shows_in_metrics() {
     romeo.tell("mercutio@localhost", "1").await.unwrap();
     romeo.tell("juliet@localhost", "1").await.unwrap();
     assert_eq!(number(&juliet.hear().await.unwrap()), 1);
-    // The reply follows the message, which is durable by then.
+    // The ping is answered only after the earlier message to this account is durable.
     romeo.ping("mercutio@localhost").await.unwrap();
 
     disk.set_read_only(true).unwrap();
@@ -58,7 +58,7 @@ async fn a_read_only_disk_bounces_messages_and_shows_in_metrics() {
         .send(format!("<r xmlns='{SM}'/>"))
         .await
         .unwrap();
-    // The first `<a/>` may not cover it yet.
+    // The first `<a/>` may not acknowledge the bounced message yet.
     let is_acked = |it: &Element| it.is("a", SM) && count(it) == 1;
     managed.client.until(is_acked).await.unwrap();
 

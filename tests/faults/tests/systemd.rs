@@ -35,7 +35,8 @@ async fn systemd_receives_ready_watchdog_and_stopping() {
     }
     server.signal("TERM").unwrap();
     while notification(&socket).await != "STOPPING=1" {}
-    // The server would block on a full socket that is no longer read.
+    // Close the notification socket. If it stayed open and unread, it could fill up and block the
+    // server.
     drop(socket);
     assert!(server.exited().await.unwrap().success());
 }

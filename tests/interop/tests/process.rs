@@ -34,7 +34,8 @@ impl ChildProcess {
             .stderr(writer);
         let started = command.spawn();
         let name = command.get_program().to_string_lossy().into_owned();
-        // The command holds the writing end, which has to be closed for the output to end.
+        // Drop the command's copy of the pipe's write end. Otherwise the reader would never see the
+        // end of the output.
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let mut child = started.unwrap_or_else(|error| match error.kind() {
             ErrorKind::NotFound => panic!("{name} is not installed: `.ci/setup test` installs it"),

@@ -107,7 +107,8 @@ async fn sends_a_file_to_a_friend_xep_0363() {
     let mut romeo = profanity(&fixture, &fixture.authority());
     romeo.write("/connect romeo\r");
     romeo.until("logged in successfully");
-    // Uploads need service discovery to finish. These responses arrive after those to its automatic queries.
+    // Wait for Profanity's automatic service discovery, which uploads need. The responses to these
+    // manual queries arrive after it has finished.
     romeo.write("/disco items\r");
     romeo.until("pubsub.localhost");
     romeo.write("/disco info localhost\r");

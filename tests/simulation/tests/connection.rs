@@ -75,7 +75,7 @@ pub(crate) struct Connection {
     held: Vec<ToClient>,
     session: Option<ConnectedSession>,
     is_bound: bool,
-    /// The credit of the latest batch.
+    /// The flow-control credit that the client's latest batch of stanzas counts against.
     credit: Option<Arc<SenderCredit>>,
     /// Whether the session was notified that the connection is closed.
     is_closed: bool,
@@ -257,7 +257,7 @@ impl Connection {
     fn resumed(&mut self, answer: Result<Box<ResumedSession>, ResumeRefusal>) {
         let has_waited = self.asked != Some(Instant::now());
         match answer {
-            // The claim is dropped, so the session waits for a client again.
+            // This connection has closed meanwhile. Dropping the answer detaches the session again.
             Ok(_) if self.is_closed => {}
             Ok(resumed) => {
                 self.context.record(Hazard::Resumed);
@@ -337,7 +337,7 @@ where
     M: actix::Message<Result = ()> + Send + 'static,
     SessionActor: Handler<M>,
 {
-    // A fresh clone of an address always has a place in the mailbox.
+    // A new clone of an actix address can always queue one message, even if the mailbox is full.
     if session.clone().try_send(message).is_err() {
         // The session has ended, so it no longer needs the message.
     }

@@ -48,7 +48,7 @@ pub(crate) enum Hazard {
     HomeRestarted,
     PushSent,
     QueuedForDetachedClient,
-    // Several nodes.
+    // The following hazards need several nodes.
     HomeMoved,
     HomeRebuilt,
     HomeFencedAtStart,
@@ -69,7 +69,7 @@ pub(crate) enum Hazard {
     AllNodesRestarted,
     SessionRestored,
     SlowNameResolution,
-    // Services.
+    // The following hazards concern rooms and other services.
     ServiceHomeRecalled,
     RoomMessageRead,
     NotificationRead,

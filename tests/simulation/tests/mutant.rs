@@ -3,7 +3,7 @@
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mutant {
-    // In the message log.
+    // Mutants in the message log:
     /// The log acknowledges an append before it is durable.
     AnswerBeforeDurable,
     /// The log drops confirmations.
@@ -20,7 +20,7 @@ pub(crate) enum Mutant {
     AppendBackwards,
     /// Owed rows are read in reverse order.
     ReadBackwards,
-    // Between a session and the home of its account.
+    // Mutants between a session and the home of its account:
     /// A stanza is acknowledged to its sender before it is settled.
     CountTooEarly,
     /// A message is dropped before it reaches its recipient.
@@ -41,7 +41,7 @@ pub(crate) enum Mutant {
     ForgetUndelivered,
     /// An answered request also gets an error when the responder's session ends.
     ForgetAnswer,
-    // Between a home and a session.
+    // Mutants between a home and a session:
     /// A session receives a batch in reverse order.
     NewestFirst,
     /// A carbon copy is duplicated.
@@ -58,7 +58,7 @@ pub(crate) enum Mutant {
     AnswerTwice,
     /// The queue of a client is unbounded.
     UnboundedQueue,
-    // Between nodes.
+    // Mutants between nodes:
     /// The log accepts appends from a former home.
     ForgetEpochs,
     /// Sessions register with a new home without their state.
@@ -81,7 +81,7 @@ pub(crate) enum Mutant {
     ForgetUnsettled,
     /// Some room messages are lost.
     LoseRoomMessage,
-    // Between a session and its connection.
+    // Mutants between a session and its connection:
     /// The `h` value in `<resumed/>` is too low by one.
     CountTooFew,
     /// After resumption, the client receives an acknowledged stanza again.

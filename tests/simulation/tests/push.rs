@@ -58,7 +58,8 @@ impl UndeliveredMessageHandler for PushObserver {
             self.context.record(Hazard::PushSent);
             self.context.checker().pushed(account.jid, number);
         }
-        // Return a no-op order: without one, the home reports these messages again.
+        // Return an action that has no effect. Without any action, the home would report these
+        // messages again.
         vec![FeatureAction::UnsubscribeFromPushes("calls")]
     }
 

@@ -54,8 +54,8 @@ impl SceneRunner<'_> {
         Ok(())
     }
 
-    /// Reads until all accounts have answered the ping. Any undeliverable marker has bounced by then, because
-    /// the ping was sent after it.
+    /// Reads until all accounts have answered the barrier's ping. By then, any undeliverable marker
+    /// message has bounced, because it was sent before the ping.
     async fn await_pings(
         &mut self,
         name: &str,
@@ -116,7 +116,7 @@ pub(super) fn addressed_services(stanzas: &[u8]) -> Vec<String> {
         let bare = stanza.attribute("to")?.split('/').next()?;
         let (local, domain) = bare.split_once('@').unwrap_or(("", bare));
         let is_service = matches!(domain.strip_suffix(HOST)?, "conference." | "pubsub.");
-        // Other names may be invalid, or need escaping.
+        // Skip localparts with other characters, which may be invalid or need escaping.
         let is_plain = local
             .chars()
             .all(|it| it.is_ascii_alphanumeric() || it == '-');
@@ -131,7 +131,8 @@ fn is_of_round(element: &Element, mark: &str) -> bool {
     id.starts_with(mark) && element.attribute("type") != Some("get")
 }
 
-/// Drops leftovers of other rounds, and keeps all other elements for the scene.
+/// Drops marker messages and ping responses from other barrier rounds, and keeps all other elements
+/// for the scene.
 fn disposition(element: &Element) -> Disposition {
     let id = element.attribute("id").unwrap_or_default();
     if id.starts_with(ID_PREFIX) {
@@ -141,7 +142,8 @@ fn disposition(element: &Element) -> Disposition {
     }
 }
 
-/// Counts a marker that `jid` received: for `jid` itself, or for the original recipient if it bounced.
+/// Counts a marker message that `jid` received. A bounced marker counts for its original recipient,
+/// who will never get it.
 fn count_message(message: &Element, jid: &str, messages: &mut BTreeMap<String, usize>) {
     let arrives = match message.attribute("type") {
         Some("error") => message.attribute("from").unwrap_or_default(),

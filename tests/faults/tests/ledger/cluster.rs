@@ -146,7 +146,8 @@ async fn survives(fault: NodeFault, node: usize) {
     let names = |index| [sender_name(index), recipient_name(index)];
     let options = Options {
         accounts: (0..pairs).flat_map(names).collect(),
-        // Clients of a frozen node stay offline for long. Beyond the default limit, messages would only be archived.
+        // Raise the offline message limit: clients of a frozen node stay offline for long, and
+        // messages beyond the limit would only be archived.
         extra: "[auth]\niterations = 4096\n[router]\noffline_messages = 100000\n".to_owned(),
         program: older_binary(),
         ..Options::default()

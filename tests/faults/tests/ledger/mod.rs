@@ -168,7 +168,8 @@ impl<'a> Round<'a> {
             servers: vec![server],
             next: Cell::new(0),
             excluded: Cell::new(None),
-            // A development certificate does not survive a power loss.
+            // Read the CA again in each round, because the development certificate does not survive
+            // a power loss.
             trust: server.trust(&[]).unwrap(),
             progress: EventCounter::after(pairs * (5 + rng.below(10))),
             refused: EventCounter::after(pairs),
@@ -277,7 +278,8 @@ async fn messages_and_streams_survive_a_graceful_restart() {
         ..LedgerPlan::default()
     };
     let (resumed, failed) = assert_complete(&play(plan).await);
-    // A client that was still enabling stream management has no stream to resume.
+    // Allow a few failed resumptions: a client that was cut off while enabling stream management
+    // has no stream to resume.
     assert!(failed <= resumed / 20, "{failed} streams were not resumed");
 }
 

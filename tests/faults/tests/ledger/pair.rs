@@ -41,8 +41,8 @@ pub(super) struct PairLedger {
 pub(super) struct SenderWindow {
     /// The server's latest `h` count.
     pub(super) acknowledged: u64,
-    /// Messages covered by the `h` of `<resumed/>`. Their bounces may still follow it, so they count as
-    /// acknowledged only from the next `<a/>`.
+    /// Messages that the `h` of `<resumed/>` covers. They can still bounce after `<resumed/>`, so
+    /// they count as acknowledged only at the next `<a/>`.
     settled: Vec<u64>,
     /// Number and size of each message that `h` does not cover yet, in send order.
     pub(super) waiting: VecDeque<(u64, usize)>,
@@ -103,7 +103,8 @@ impl PairLedger {
         self.acknowledged.extend(window.settled.drain(..));
     }
 
-    /// Records a bounce, which releases the message from the guarantee. It must precede the acknowledgement.
+    /// Records a bounce, after which the message need not be delivered. The bounce must arrive
+    /// before the message is acknowledged.
     pub(super) fn refuse(&mut self, error: &Element) {
         let number = error.attribute("id").unwrap().parse().unwrap();
         if self.acknowledged.contains(&number) {

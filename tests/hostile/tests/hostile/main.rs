@@ -75,7 +75,8 @@ async fn theme(servers: &TestServers, number: usize, rows: &[Row]) -> Vec<String
         for ((_, row), played) in group.iter().zip(join_all(play).await) {
             failures.extend(played.err().map(|it| row.failure(&it)));
         }
-        // Plain rows use only the first server.
+        // Check all servers after rows that call a function (acts). Other rows use only the first
+        // server.
         let at_hand = match group[0].1.stage {
             ConnectionStage::Act => canaries.len(),
             _ => 1,

@@ -110,7 +110,8 @@ async fn answered(client: &mut Client, outcome: &ExpectedOutcome) -> Result<(), 
             answer.is("failure", SASL) && is_among(named(&answer, SASL), condition)
         }
         ExpectedOutcome::Stanza(condition) => {
-            // In the namespace of its stream.
+            // The `<error/>` has the namespace of its stanza, which differs between clients and
+            // components.
             let error = answer.child("error", answer.namespace());
             answer.attribute("type") == Some("error")
                 && is_among(error.and_then(|error| named(error, STANZAS)), condition)

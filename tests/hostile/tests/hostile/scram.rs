@@ -71,7 +71,7 @@ impl ScramAttempt {
         Ok(verdict(&answer))
     }
 
-    /// RFC 5802 §3: `client-final-message`.
+    /// Builds the `client-final-message` (RFC 5802 §3).
     fn last(&self, bare: &str, challenge: &str) -> Result<String, Box<dyn Error>> {
         let value = |name| {
             let mut parts = challenge.split(',');

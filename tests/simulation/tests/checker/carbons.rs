@@ -46,7 +46,8 @@ impl Checker {
     pub(super) fn excuse_copies(&mut self, stream: StreamId, all: bool) {
         for ((_, number), copied) in &mut self.copied {
             let message = self.messages.get(number);
-            // After the sender's node has crashed, its credit no longer shows whether a copy is in flight.
+            // After the sender's node has crashed, the checker cannot tell whether a message is
+            // still in flight, and assumes that it is.
             let is_in_flight = |it: &super::TrackedMessage| it.credit.is_none() || !it.is_settled();
             if all || message.is_some_and(is_in_flight) {
                 copied.expected.remove(&stream);
@@ -54,7 +55,8 @@ impl Checker {
         }
     }
 
-    /// Stops expecting copies of unsettled messages after a home has moved. They are only in the archive.
+    /// Stops expecting carbon copies of an account's in-flight messages after its home has moved.
+    /// Those copies are only in the archive.
     pub(super) fn excuse_copies_of(&mut self, account: &BareJid) {
         let messages = &self.messages;
         let is_settled = |number: &u64| {
@@ -94,7 +96,8 @@ impl Checker {
         let is_second = copied.made.contains(&to);
         copied.made.push(to);
         let has_it = copied.direct.contains(&to);
-        // After a crash a home may hand over a copy again, and the session must drop it: see `copy`.
+        // After a crash, a home may deliver a carbon copy of a message that the session already
+        // has. The session must drop it, which `copy` checks.
         self.require(!has_it || self.has_member_crashed, || {
             format!("{to:?} of {account} has message {number}, and is handed a copy")
         });
@@ -140,7 +143,8 @@ impl Checker {
             }
             let made: BTreeSet<_> = copied.made.into_iter().collect();
             let missing: Vec<_> = copied.expected.difference(&made).collect();
-            // If no addressee took the message, another session gets the original later instead of a copy.
+            // If none of the addressed sessions got the message, one other session gets the
+            // original later instead of a carbon copy.
             let is_left = copied.is_received && copied.direct.is_empty();
             self.require(missing.len() <= usize::from(is_left), || {
                 format!("{account} has not copied message {number} to {missing:?}")
@@ -161,7 +165,8 @@ impl Checker {
                     .iter()
                     .any(|way| seen.copies.contains(&(*number, *way)));
                 let message = self.messages.get(number);
-                // Exception: a crash may lose a copy. The session drops one that is older than a message that it has.
+                // Exception: a crash may lose a carbon copy, because the session drops a copy that
+                // is older than a message it already has.
                 if !has_read && !self.has_member_crashed && message.is_some_and(|it| it.is_owed) {
                     missed.push((*stream, *number));
                 }

@@ -27,7 +27,8 @@ impl Checker {
             }
             // A bounced message is exempt from the order check.
             let sent = self.messages.get(&number);
-            // Exception: a message whose refusal was lost in a crash is resent, and may then follow later ones.
+            // Exception: if a crash lost a message's error reply, the message is resent, and may
+            // then arrive after later ones.
             let is_resent = |sent: &TrackedMessage| sent.is_refused && self.has_member_crashed;
             let Some(sent) = sent.filter(|sent| !sent.is_bounced && !is_resent(sent)) else {
                 continue;

@@ -34,7 +34,8 @@ impl Checker {
         rows.collect()
     }
 
-    /// Records that a node has opened a log, which fences its former homes.
+    /// Records that a node has opened an entity's message log, which locks out the entity's earlier
+    /// homes.
     pub(crate) fn opens(&mut self, node: usize, key: &BareJid) {
         self.owners.insert(key.clone(), node);
     }
@@ -47,7 +48,8 @@ impl Checker {
         });
     }
 
-    /// Records an append with an unknown outcome. Senders may lack their copies, and the messages may arrive late.
+    /// Records an append with an unknown outcome. The sender's archive may lack these messages, and
+    /// they may reach the recipient late.
     pub(crate) fn not_appended(&mut self, rows: &[PendingRow], is_timeout: bool) {
         self.log_event(|| format!("   it is uncertain whether the log has {rows:?}"));
         for row in rows {
@@ -113,8 +115,8 @@ impl Checker {
         hazards
     }
 
-    /// Records the sessions that a row was addressed to, as soon as the log has it: its node may crash before it
-    /// learns of that.
+    /// Records the sessions that a row was addressed to as soon as the row is written, because the
+    /// node may crash before the write returns.
     pub(crate) fn written(&mut self, pending: &PendingRow, row: StoredMessageId) {
         if let Some(to) = &pending.to {
             let bound = to.iter().filter(|(_, is_bound)| *is_bound);

@@ -63,13 +63,14 @@ pub(crate) struct TrackedMessage {
     /// Whether it must be stored until a client has it.
     pub(crate) is_owed: bool,
     pub(crate) at: Instant,
-    /// Credit that is released when the message is settled.
+    /// The sender's flow-control credit, which is released once the message is stored, delivered or
+    /// bounced.
     pub(crate) credit: Option<Arc<SenderCredit>>,
-    /// Whether `<a h/>` has acknowledged it.
+    /// Whether the server has acknowledged the message with `<a h/>`.
     pub(crate) is_counted: bool,
     /// Whether an error was delivered to the sender's session, even if the client never read it.
     is_bounced: bool,
-    /// Whether a home has refused it. The error may have been lost in a crash.
+    /// Whether the server has rejected the message. The error reply may have been lost in a crash.
     is_refused: bool,
     /// Whether the log failed to store the sender's copy.
     is_uncopied: bool,
@@ -85,7 +86,8 @@ pub(crate) struct TrackedRequest {
     is_read: bool,
     /// The session that it was delivered to.
     handed: Option<StreamId>,
-    /// Whether a client has it and no answer was seen. The answer may have been lost with the connection.
+    /// Whether the request reached a client and no answer was seen. The answer may have been lost
+    /// with the connection.
     is_left_to_client: bool,
     /// Whether it was pending when all nodes of a cluster stopped, or when a shutdown timed out.
     hit_full_stop: bool,
@@ -102,7 +104,7 @@ pub(crate) struct Checker {
     ended: BTreeMap<StreamId, BareJid>,
     /// The node that opened each log last.
     owners: BTreeMap<BareJid, usize>,
-    /// The requests whose sessions have accepted an answer.
+    /// The IQ requests whose answer was delivered to the requester's session.
     handed_answers: BTreeSet<(StreamId, u64)>,
     seen: BTreeMap<StreamId, ReceiveRecord>,
     copied: BTreeMap<(BareJid, u64), CarbonRecipients>,
@@ -122,7 +124,8 @@ pub(crate) struct Checker {
     ever_unpersisted: BTreeSet<(BareJid, StoredMessageId)>,
     /// The rows that the client at each full JID has confirmed.
     client_has: BTreeSet<(Jid, StoredMessageId)>,
-    /// Messages that have triggered a push notification, and those for which that is no longer known.
+    /// Messages that have triggered a push notification, and (next field) those that may have
+    /// triggered one.
     pushed: BTreeSet<(BareJid, u64)>,
     perhaps_pushed: BTreeSet<(BareJid, u64)>,
     /// When the home of each account last started on another node.
@@ -178,7 +181,8 @@ impl TrackedMessage {
         }
     }
 
-    /// Whether the server has released the message's credit.
+    /// Whether the server has stored, delivered or bounced the message, and so released the
+    /// sender's credit.
     fn is_settled(&self) -> bool {
         let credit = self.credit.as_ref();
         credit.is_none_or(|credit| credit.in_flight().stanzas == 0)
@@ -234,7 +238,8 @@ impl Checker {
         self.trace(from.bytes().map(u64::from).sum());
     }
 
-    /// Inspects a stanza that leaves a node. An error marks the message that it answers as refused.
+    /// Inspects a stanza that leaves a node. If it is an error reply, marks the original message as
+    /// rejected.
     pub(crate) fn may_be_refusal(&mut self, stanza: &Stanza) {
         if !stanza.is_error() {
             return;
@@ -339,7 +344,8 @@ impl Checker {
                 hazards.push(Hazard::NewMessageDuringReplay);
             }
             self.row_handed((&account, to), (number, row, is_delayed), disk);
-            // The home may have routed it to the full JID before handling the session's presence, which needs no write.
+            // The home may have routed this message to the full JID before it handled the session's
+            // presence, which does not wait for the store.
             let is_early = stanza.to.as_ref().is_some_and(Jid::is_full)
                 && self
                     .sessions
@@ -356,7 +362,8 @@ impl Checker {
         hazards
     }
 
-    /// Records a delivery to a session whose home does not yet know of its end. It still counts as the first addressee.
+    /// Records a delivery to a session that has ended without its home knowing yet. That session
+    /// still counts as the message's first addressee.
     fn handed_to_ended(&mut self, to: StreamId, delivery: &SessionDelivery) -> Vec<Hazard> {
         if let (Some(account), Some(row)) = (self.ended.get(&to), delivery.custody.row()) {
             self.addressees
@@ -390,7 +397,8 @@ impl Checker {
         self.require(disk.has(account, row), || {
             format!("message {number} is delivered as {row}, which is not in the log")
         });
-        // In a cluster, a client on another node may have confirmed it first.
+        // In a cluster, a client on another node may have confirmed the message before this
+        // delivery.
         let has_moved = self.moved.contains_key(account);
         let is_its = self.is_addressee(account, row, to);
         let may_be =

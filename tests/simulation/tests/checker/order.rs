@@ -1,4 +1,4 @@
-//! Checks of P3: the order in which each client receives stanzas.
+//! Checks the order in which each client receives stanzas (guarantee P3 in the parent module).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -139,14 +139,16 @@ impl Checker {
             // reading it.
             let may_repeat = match row {
                 None => self.has_member_crashed || is_delayed,
-                // Exception: see `row_handed`.
+                // Exception: a message may be repeated if the store failed to save its
+                // confirmation. See `row_handed`.
                 Some(row) => self.ever_unpersisted.contains(&(at.clone(), row)),
             };
             return self.require(may_repeat, || {
                 format!("{stream:?} gets message {number} twice")
             });
         }
-        // Exception: a message whose refusal was lost in a crash is resent, and may then follow later ones.
+        // Exception: if a crash lost a message's error reply, the message is resent, and may then
+        // arrive after later ones.
         if self.has_member_crashed && self.messages[&number].is_refused {
             return;
         }

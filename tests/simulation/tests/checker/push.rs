@@ -1,4 +1,4 @@
-//! Checks that owed messages trigger push notifications (XEP-0357).
+//! Checks that undelivered (owed) messages trigger push notifications (XEP-0357).
 
 use rookery_stanza::{BareJid, StoredMessageId};
 use tokio::time::Instant;
@@ -31,7 +31,8 @@ impl Checker {
         is_again
     }
 
-    /// Forgets the pushes of the accounts whose homes are gone, as those homes have.
+    /// Forgets which pushes were sent for accounts whose homes are gone, because the server has
+    /// lost that record too.
     pub(super) fn forget_pushes(&mut self, is_gone: impl Fn(&BareJid) -> bool) {
         self.pushed.retain(|(account, _)| !is_gone(account));
         let rows = self.numbers.iter();
@@ -57,7 +58,8 @@ impl Checker {
             // A crashed home may have skipped the push because a client was connected.
             let may_be = self.has_member_crashed && self.moved.contains_key(&account);
             let (message, row) = ((account.clone(), info.number), (account, row));
-            // An unpersisted row needs no push: a client has it, and only its confirmation failed.
+            // A message whose confirmation could not be stored needs no push, because a client
+            // already has it.
             let is_pushed = may_be
                 || self.unpersisted.contains(&row)
                 || self.pushed.contains(&message)

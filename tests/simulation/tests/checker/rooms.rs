@@ -14,7 +14,8 @@ const USER: &str = "http://jabber.org/protocol/muc#user";
 #[derive(Debug)]
 pub(super) struct TrackedOccupant {
     jid: Jid,
-    /// While the room has confirmed the join: the number of the last room message sent before that.
+    /// The number of the last room message sent before the room confirmed the join. `None` while
+    /// the stream is not in the room.
     inside_since: Option<u64>,
     was_removed: bool,
     received: BTreeSet<StoredMessageId>,
@@ -66,7 +67,8 @@ impl Checker {
             let last = self.room_messages.keys().next_back().copied().unwrap_or(0);
             let occupant = self.occupancy.get_mut(&(room, stream))?;
             if codes.any(|code| code == "110") {
-                // With full queues, the room may have removed the occupant meanwhile, and the notice been refused.
+                // If queues were full, the room may have removed the occupant meanwhile, and the
+                // presence that says so may have been rejected.
                 occupant.was_removed |= kind == PresenceType::Unavailable;
                 let since = occupant.inside_since.filter(|_| !self.has_failed);
                 occupant.inside_since =
@@ -123,8 +125,8 @@ impl Checker {
                 if !self.has_failed {
                     violations.push(format!("{stream:?} has to rejoin {room}"));
                 }
-                // Exception: a moving room waits only 5 seconds for its fan-out, so the removal of an earlier stream
-                // may arrive late.
+                // Exception: a room that moves waits only 5 seconds for its outgoing stanzas. The
+                // removal of an earlier stream with the same JID may therefore arrive late.
                 if self.has_hung && occupant.was_removed {
                     known.insert(&occupant.jid);
                 }

@@ -13,7 +13,8 @@ use crate::node::{COMPONENT, PUBSUB, ROOMS};
 #[derive(Debug, Default)]
 pub(super) struct ServiceTraffic {
     outgoing: BTreeMap<u64, OutgoingMessage>,
-    /// The last message of each stream that arrived at the component (true) and at the remote domain.
+    /// The last message of each stream that arrived at the component (key `true`) or at the remote
+    /// domain (key `false`).
     arrived: BTreeMap<(StreamId, bool), u64>,
     publications: BTreeMap<u64, Publication>,
     /// For each subscriber: the last item published before it subscribed, and the items that it has read.
@@ -116,7 +117,8 @@ impl Checker {
 
     /// Records that a saved session has been restored.
     pub(super) fn is_restored(&mut self, stream: StreamId) {
-        // Exception: it counted as offline while the other nodes served.
+        // Exception: a saved session counts as offline while other nodes serve, so it misses the
+        // pubsub items published meanwhile.
         let last = self.traffic.publications.keys().next_back().copied();
         let subscriber = self.traffic.subscribers.get_mut(&stream);
         if let Some((since, _)) = subscriber.filter(|_| self.is_clustered) {

@@ -31,7 +31,8 @@ pub(super) struct TrackedSession {
     is_in_transit: bool,
     /// Whether it is saved on disk during a restart of all nodes.
     is_saved: bool,
-    /// Carbon copies made during a move are only in the archive.
+    /// Progress of the session's move to another node. Carbon copies made during a move are only
+    /// archived, not delivered.
     moving: MoveProgress,
     carbons: bool,
     is_bound: bool,
@@ -39,9 +40,10 @@ pub(super) struct TrackedSession {
     may_end: bool,
     /// Whether its client has lost its connection.
     is_away: bool,
-    /// Whether it takes messages for the bare JID: by its last presence, and by its home's last broadcast.
+    /// Whether the session receives messages for the bare JID, according to its last presence and
+    /// to the last presence that its home broadcast.
     takes: (bool, Option<bool>),
-    /// The last message sent before that broadcast.
+    /// The number of the last message sent before the home last broadcast the session's presence.
     pub(super) broadcast_after: u64,
 }
 
@@ -224,7 +226,8 @@ impl Checker {
 
     /// Records that all nodes have stopped. They will start one after the other.
     pub(crate) fn stopped_fully(&mut self) {
-        // Exception: a session cannot be reached until its node is back, and another one may answer before that.
+        // Exception: a session is unreachable until its node is back, so another node may answer a
+        // pending request in its place.
         let handed = self.requests.values_mut().filter(|it| it.handed.is_some());
         handed.for_each(|asked| asked.hit_full_stop |= self.is_clustered);
         self.sessions.values_mut().for_each(|it| it.is_saved = true);

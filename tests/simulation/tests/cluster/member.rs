@@ -64,7 +64,8 @@ impl Member {
         })
     }
 
-    /// Starts to follow the log. The node handles the events of an entry some time after its table has the entry.
+    /// Starts to apply the consensus log to this node's routing table. The events of each entry
+    /// reach the node after a random delay.
     pub(super) fn start(self: &Arc<Self>, scope: &TaskScope) -> mpsc::Receiver<AppliedRaftEntry> {
         let (applied, mut unhandled) = mpsc::channel(4096);
         let (delayed, events) = mpsc::channel(4096);

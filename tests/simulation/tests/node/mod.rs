@@ -95,7 +95,7 @@ pub(crate) struct Node {
     /// The interface through which other nodes reach the node's sessions.
     local_sessions: Arc<dyn LocalSessions>,
     saved: SessionSaver,
-    /// Held until the saved sessions are restored.
+    /// A lock that is held until the node has restored its saved sessions.
     expected: Cell<Option<OwnedRwLockWriteGuard<()>>>,
     metrics: Metrics,
     scope: TaskScope,

@@ -222,7 +222,7 @@ impl ClusterEventHandler for InstrumentedHandler {
             if context.has(Mutant::ForgetUnsettled) {
                 unsettled.clear();
             }
-            // Busy homes learn of the crash late.
+            // Delay the crash notification at random, to simulate busy homes.
             let late = context.with_node_rng("fell", self.homes.node, |rng| rng.below(200));
             sleep(Duration::from_millis(late as u64)).await;
             self.handler.node_down(node, unsettled).await;

@@ -150,7 +150,8 @@ impl SessionDeliverySink for InstrumentedPort {
             let stream = StreamId(self.session.id.0);
             context.checker().answer_handed(stream, number);
         }
-        // An empty queue accepts a batch of any size.
+        // Check the queue limit only if the queue was not empty, because an empty queue accepts a
+        // batch of any size.
         if before > 0 && handed.is_ok() {
             let bytes = self.port.queued();
             context

@@ -3,7 +3,8 @@
 use super::{CHAT, ROOMS, run_scenario};
 use crate::setup::Setup;
 
-/// The join and the departure of an ended session were resent after its successor's join, and removed the successor.
+/// Regression: an ended session's room join and leave were resent after a new session with the same
+/// JID had joined, and removed the new session.
 #[test]
 fn two_sessions_with_one_jid_join_a_room_on_a_frozen_node() {
     run_scenario(ROOMS, async |sim| {
@@ -20,7 +21,8 @@ fn two_sessions_with_one_jid_join_a_room_on_a_frozen_node() {
     });
 }
 
-/// A carbon waited for a read of the log. The offline recipient ended, so that read delivered the message itself.
+/// Regression: a carbon copy waited for a read of the message log. The original's recipient logged
+/// out meanwhile, so that read delivered the original too.
 #[test]
 fn the_offline_recipient_ends_while_a_carbon_waits() {
     run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {

@@ -43,7 +43,8 @@ fn run_scenario_from(first: u64, setup: Setup, script: impl AsyncFn(&mut Simulat
     assert_eq!(violations.collect::<Vec<_>>(), [""; 0]);
 }
 
-/// Seeds 5988 and 7118: unwritten stanzas from before `<enable/>` arrived after later ones.
+/// Seeds 5988 and 7118: stanzas that were queued before `<enable/>` and not yet written arrived
+/// after later ones.
 #[test]
 fn a_connection_is_lost_while_stream_management_begins() {
     run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
@@ -249,7 +250,8 @@ fn a_client_logs_in_again_on_another_node_and_joins() {
     });
 }
 
-/// Seed 3434: offline messages went to a session that was ending, and so reached the other one after newer messages.
+/// Seed 3434: offline messages went to a session that was ending, and so reached the account's
+/// other session after newer messages.
 #[test]
 fn a_session_ends_while_its_offline_messages_are_read() {
     run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
@@ -304,7 +306,8 @@ fn a_room_crashes_between_a_message_and_the_join_of_its_sender() {
     });
 }
 
-/// A former home crashed before it had settled a message. The message was resent after a later one that had waited.
+/// An account's former home crashed while a message was still in flight. That message was resent
+/// after a later one.
 #[test]
 fn a_former_home_crashes_with_an_unsettled_message() {
     run_scenario(CHAT, async |sim| {
@@ -338,7 +341,8 @@ fn a_client_logs_in_again_elsewhere_while_a_room_is_down() {
     });
 }
 
-/// Seed 34680621490951: a home moved to a node and away again while that node waited for the answer to a recall.
+/// Seed 34680621490951: a home moved to a node and away again while that node waited for the former
+/// home to return its unprocessed stanzas.
 #[test]
 fn failed_logins_move_a_home_back_and_forth() {
     run_scenario_from(700, CHAT, async |sim| {

@@ -163,7 +163,8 @@ fn a_message_is_confirmed_before_the_next_home_has_read_the_log() {
     });
 }
 
-/// Two tasks waited for the same confirmations. Each took the other for a pending write, and they never stopped.
+/// Two tasks waited for the same delivery confirmations to be stored. Each mistook the other for a
+/// pending write, so both waited forever.
 #[test]
 fn stanzas_arrive_while_a_moving_session_waits_for_its_confirmations() {
     run_scenario(CHAT, async |sim| {

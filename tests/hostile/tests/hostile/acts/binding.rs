@@ -23,7 +23,8 @@ fn exporter(client: &Client) -> Result<[u8; 32], Box<dyn Error>> {
     client.exporter().ok_or_else(|| "no TLS".into())
 }
 
-/// RFC 5929 §4: the certificate is signed with SHA-256.
+/// Computes `tls-server-end-point` (RFC 5929 §4) with SHA-256, the hash of the certificate's
+/// signature.
 fn end_point(client: &Client) -> Result<Vec<u8>, Box<dyn Error>> {
     let certificate = client.certificate().ok_or("no certificate")?;
     Ok(Sha256::digest(certificate).to_vec())

@@ -33,14 +33,15 @@ async fn with_component(
     Ok((TestServers::dedicated(&settings, accounts).await?, address))
 }
 
-/// The per-address connection rate limits guesses of the component secret.
+/// The limit on connections per IP address also limits attempts to guess the component secret.
 pub(super) async fn secrets_are_guessed_only_so_often(
     _servers: &TestServers,
     source: IpAddr,
 ) -> ActResult {
     let limit = format!("connections_per_address_and_minute = {ATTEMPTS}\n");
     let (server, address) = with_component(&limit, &[]).await?;
-    // On a slow machine, the rate limit refills during the loop.
+    // Try more often than the limit allows, because on a slow machine the allowance refills during
+    // the loop.
     let mut refused = false;
     for _ in 0..3 * ATTEMPTS {
         // The kernel accepts the connection, and the server closes it without sending anything.

@@ -16,7 +16,8 @@ const CONNECTIONS: usize = 5;
 const PER_MINUTE: usize = 20;
 /// The minimum value of `logins_in_progress`.
 const LOGINS: usize = 16;
-/// How long to wait when no response is expected. A busy server only makes silence more likely.
+/// How long to wait when no response is expected. It can be short, because a slow server cannot
+/// make such a check fail.
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 /// Whether a new connection is refused immediately with `resource-constraint`.
@@ -148,7 +149,8 @@ pub(super) async fn logins_beyond_the_queue_of_hashers_are_put_off(
     check(name == "success", condition)
 }
 
-/// After a burst of two seconds' allowance, the sender is throttled. Nothing is lost, and others are not slowed.
+/// A sender is throttled after a burst of twice the per-second limit. Nothing is lost, and other
+/// clients are not slowed.
 pub(super) async fn who_sends_faster_than_allowed_is_slowed(
     _servers: &TestServers,
     source: IpAddr,
