@@ -8,8 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use rookery_auth::{
-    HostAuthConfig, SaslContext, SaslEntropy, SaslExchange, SaslMechanism, SaslOffer, SaslOutcome,
-    SaslSuccess, SaslprepMode, ScramKeyLookup, ScramSalts, TlsAuthDetails, derive, saslprep,
+    HostAuthConfig, SaslContext, SaslEntropy, SaslExchange, SaslMechanism, SaslOffer,
+    SaslStepOutcome, SaslSuccess, SaslprepMode, ScramKeyLookupResult, ScramSalts, TlsAuthDetails,
+    derive, saslprep,
 };
 use rookery_stanza::BareJid;
 use rookery_storage::ScramHash;
@@ -59,7 +60,10 @@ pub fn login(bytes: &[u8]) -> Option<BareJid> {
         harness.sent.push(message);
         if harness.drive(outcome) {
             let late = harness.exchange.receive(&harness.context, b"");
-            assert!(matches!(late, SaslOutcome::Failure(_)), "finished twice");
+            assert!(
+                matches!(late, SaslStepOutcome::Failure(_)),
+                "finished twice"
+            );
             break;
         }
     }
@@ -100,13 +104,13 @@ fn context(tls_flags: u8) -> SaslContext {
 
 impl SaslHarness {
     /// Answers the exchange's requests from a store with one account. Returns true when the exchange has ended.
-    fn drive(&mut self, outcome: SaslOutcome) -> bool {
+    fn drive(&mut self, outcome: SaslStepOutcome) -> bool {
         match outcome {
-            SaslOutcome::Challenge(challenge) => {
+            SaslStepOutcome::Challenge(challenge) => {
                 self.challenges.push(challenge);
                 false
             }
-            SaslOutcome::FindKeys(wanted) => {
+            SaslStepOutcome::FindKeys(wanted) => {
                 let account = wanted.claim.account();
                 let known = account.is_some_and(|one| one.local() == Some(USER));
                 let salts = ScramSalts {
@@ -121,7 +125,7 @@ impl SaslHarness {
                 let keys = credentials.keys(hash).clone();
                 let outcome = self.exchange.on_keys_found(
                     &self.context,
-                    ScramKeyLookup {
+                    ScramKeyLookupResult {
                         keys,
                         hash,
                         account_exists: known,
@@ -129,16 +133,16 @@ impl SaslHarness {
                 );
                 self.drive(outcome)
             }
-            SaslOutcome::Verify(check) => {
+            SaslStepOutcome::Verify(check) => {
                 let outcome = self.exchange.on_password_verified(check.run());
                 self.drive(outcome)
             }
             // The first three belong to mechanisms and tasks that are not offered here.
-            SaslOutcome::FindTokens(_)
-            | SaslOutcome::Task { .. }
-            | SaslOutcome::TaskData(_)
-            | SaslOutcome::Failure(_) => true,
-            SaslOutcome::Success(success) => {
+            SaslStepOutcome::FindTokens(_)
+            | SaslStepOutcome::Task { .. }
+            | SaslStepOutcome::TaskData(_)
+            | SaslStepOutcome::Failure(_) => true,
+            SaslStepOutcome::Success(success) => {
                 self.check_success(&success);
                 self.account = Some(success.account);
                 true

@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use rookery_auth::scram::{ScramChannelBindingInputs, ScramServerFirst};
+use rookery_auth::scram::{ScramAwaitingKeys, ScramChannelBindingInputs};
 use rookery_storage::{ScramHash, ScramKeys};
 
 const FIRST: &[u8] = b"n,,n=user,r=fyko+d2lbbFgONRv9qkxdawL";
@@ -32,7 +32,7 @@ pub(crate) fn scram() -> Box<dyn FnMut()> {
         tls: None,
     };
     Box::new(move || {
-        let server = ScramServerFirst::new(ScramHash::Sha1, &channel, black_box(FIRST)).unwrap();
+        let server = ScramAwaitingKeys::new(ScramHash::Sha1, &channel, black_box(FIRST)).unwrap();
         let (server, challenge) = server.answer(keys(), true, NONCE, None);
         black_box(challenge);
         assert_eq!(server.finish(black_box(LAST)).unwrap(), ANSWER);

@@ -15,7 +15,7 @@ use rookery_storage::{
 use tokio::sync::watch;
 
 use crate::account::{
-    Account, AccountStoreOperation, DIRECTED, MessageLogSummary, PAGE_ROWS, StepsAwaitingStore,
+    Account, AccountStoreOperation, ActionsAwaitingStore, DIRECTED, MessageLogSummary, PAGE_ROWS,
     StoreJobResults, UnconfirmedMessageSummary,
 };
 use crate::tombstones::PendingRetraction;
@@ -31,7 +31,7 @@ pub struct AccountStoreJob {
     roster: Option<RosterUpdate>,
     append: Vec<NewMessageRow>,
     retractions: Vec<PendingRetraction>,
-    read: Option<UnconfirmedPageRequest>,
+    read: Option<UnconfirmedMessagesRequest>,
     summarizes_log: bool,
     awaits_confirmations: bool,
     data: Vec<AccountRecordUpdate>,
@@ -39,7 +39,7 @@ pub struct AccountStoreJob {
 }
 
 /// A request to read a page of stored messages that no client has confirmed.
-struct UnconfirmedPageRequest {
+struct UnconfirmedMessagesRequest {
     /// The page starts after the message with this id.
     after: Option<StoredMessageId>,
 }
@@ -65,7 +65,7 @@ impl AccountStoreJob {
     }
 
     /// Collects the store writes that the account's handled inputs (`steps`) have requested into one job.
-    pub fn of(account: &mut Account, steps: &mut StepsAwaitingStore) -> Self {
+    pub fn of(account: &mut Account, steps: &mut ActionsAwaitingStore) -> Self {
         let mut job = Self::new(account.jid().clone(), account.epoch());
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
             job.add(&mut write.change, &mut account.writer);
@@ -89,7 +89,7 @@ impl AccountStoreJob {
                     .extend(PendingRetraction::in_append(append));
             }
             AccountStoreOperation::Read(after) => {
-                self.read = Some(UnconfirmedPageRequest { after: *after });
+                self.read = Some(UnconfirmedMessagesRequest { after: *after });
             }
             AccountStoreOperation::AwaitConfirmations => self.awaits_confirmations = true,
             AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
@@ -164,7 +164,7 @@ impl AccountStoreJob {
             let survey = MessageLogSummary::read(log, &self.account).await;
             answers.log_summary = Some(survey.map(Box::new));
         }
-        if let Some(UnconfirmedPageRequest { after }) = self.read {
+        if let Some(UnconfirmedMessagesRequest { after }) = self.read {
             answers.page = Some(log.read_owed(&self.account, after, PAGE_ROWS).await);
         }
         answers

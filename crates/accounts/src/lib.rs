@@ -17,12 +17,12 @@ mod labels;
 mod tombstones;
 
 pub use account::{
-    Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEffects, AccountEnv,
-    AccountHome, AccountInput, AccountInputBatch, AccountNextAction, AccountPanic, AccountWrite,
-    CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob, InputOrigin, InputQueue,
-    IqResult, QueuedInput, ResourceBindRequest, StepsAwaitingStore, StoreJobFollowUp,
-    StoreJobResults, UnconfirmedMessageIds, UnconfirmedMessageSummary, decode_legacy_sessions,
-    messages, removal_notice, stamp_resent_message,
+    Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEffects, AccountHome,
+    AccountInput, AccountInputBatch, AccountNextAction, AccountPanic, AccountWrite,
+    ActionsAwaitingStore, CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob,
+    InputOrigin, InputQueue, IqResult, QueuedInput, ResourceBindRequest, SharedAccountContext,
+    StoreJobFollowUp, StoreJobResults, UnconfirmedMessageIds, UnconfirmedMessageSummary,
+    decode_legacy_sessions, messages, removal_notice, stamp_resent_message,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
 pub use decide::{StanzaDestination, destination_of};

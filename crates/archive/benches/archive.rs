@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};
-use rookery_archive::{ConversationSide, MessageHandling};
+use rookery_archive::{ConversationSide, MessageClassification};
 use rookery_stanza::payload::archive::MamResult;
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::payload::delay::DelayedDelivery;
@@ -32,10 +32,12 @@ fn messages(criterion: &mut Criterion) {
     let (message, unknown) = (stanza(MESSAGE), stanza(UNKNOWN));
     let account = romeo();
     criterion.bench_function("judge a chat message", |bencher| {
-        bencher.iter(|| MessageHandling::of(black_box(&message), ConversationSide::Recipient));
+        bencher
+            .iter(|| MessageClassification::of(black_box(&message), ConversationSide::Recipient));
     });
     criterion.bench_function("judge a message of unknown payloads", |bencher| {
-        bencher.iter(|| MessageHandling::of(black_box(&unknown), ConversationSide::Recipient));
+        bencher
+            .iter(|| MessageClassification::of(black_box(&unknown), ConversationSide::Recipient));
     });
     criterion.bench_function(
         "look for forged stanza ids where there are none",

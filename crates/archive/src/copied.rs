@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use rookery_stanza::{Jid, Stanza};
 
-use crate::classification::{CarbonEligibility, ConversationSide, MessageHandling};
+use crate::classification::{CarbonEligibility, ConversationSide, MessageClassification};
 
 /// An account's most recent carbon-copied messages.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl CarbonCopiedMessageHashes {
     pub fn should_copy(
         &mut self,
         message: &Stanza,
-        treatment: MessageHandling,
+        treatment: MessageClassification,
         side: ConversationSide,
     ) -> bool {
         let contact = match side {
@@ -98,7 +98,7 @@ mod tests {
 
     fn copied(memory: &mut CarbonCopiedMessageHashes, xml: &str, side: ConversationSide) -> bool {
         let stanza = Stanza::parse_trusted(Bytes::from(xml.to_owned())).unwrap();
-        let treatment = MessageHandling::of(&stanza, side);
+        let treatment = MessageClassification::of(&stanza, side);
         memory.should_copy(&stanza, treatment, side)
     }
 

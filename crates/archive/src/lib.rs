@@ -15,6 +15,6 @@ pub mod query;
 pub mod tombstone;
 
 pub use classification::{
-    CarbonEligibility, ConversationSide, MessageContentKind, MessageHandling, PushUrgency,
+    CarbonEligibility, ConversationSide, MessageClassification, MessageContentKind, PushUrgency,
 };
 pub use query::ArchiveQuery;

@@ -77,12 +77,12 @@ pub struct HostAuthConfig {
     pub fast: bool,
     /// The strongest SCRAM mechanism to offer. Many clients try only the strongest, so lower this while imported
     /// accounts have keys only for a weaker one, until their clients have upgraded them (XEP-0480).
-    pub strongest_scram: StrongestScram,
+    pub strongest_scram: MaxScramMechanism,
 }
 
 /// A mechanism of SCRAM, without regard to channel binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum StrongestScram {
+pub enum MaxScramMechanism {
     /// RFC 5802.
     #[serde(rename = "SCRAM-SHA-1")]
     Sha1,
@@ -203,14 +203,14 @@ impl Default for HostAuthConfig {
             anonymous: false,
             anonymous_federation: false,
             fast: true,
-            strongest_scram: StrongestScram::Sha512,
+            strongest_scram: MaxScramMechanism::Sha512,
         }
     }
 }
 
-// === impl StrongestScram ===
+// === impl MaxScramMechanism ===
 
-impl StrongestScram {
+impl MaxScramMechanism {
     /// Whether SCRAM with this hash may be offered: it is no stronger than the configured maximum.
     pub(crate) fn allows(self, hash: ScramHash) -> bool {
         match self {

@@ -1,7 +1,7 @@
 //! State machine of one SASL exchange (RFC 4422 §3). It uses no I/O, clock or randomness.
 //!
-//! Each message of the client yields a [`SaslOutcome`]. Two outcomes ask the caller for work before the exchange can
-//! continue: answer [`SaslOutcome::FindKeys`] with [`SaslExchange::on_keys_found`], and [`SaslOutcome::Verify`] with
+//! Each message of the client yields a [`SaslStepOutcome`]. Two outcomes ask the caller for work before the exchange can
+//! continue: answer [`SaslStepOutcome::FindKeys`] with [`SaslExchange::on_keys_found`], and [`SaslStepOutcome::Verify`] with
 //! [`SaslExchange::on_password_verified`].
 
 use std::fmt;
@@ -25,7 +25,7 @@ use crate::offer::{ChannelBinding, SaslOffer, TlsAuthDetails};
 use crate::password;
 use crate::plain;
 use crate::saslprep::SaslprepMode;
-use crate::scram::{ScramChannelBindingInputs, ScramError, ScramServerFinal, ScramServerFirst};
+use crate::scram::{ScramAwaitingKeys, ScramAwaitingProof, ScramChannelBindingInputs, ScramError};
 
 /// The host, offered SASL mechanisms and TLS details that all authentication attempts on one stream share.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ enum SaslExchangeState {
     Proof(
         ClaimedIdentity,
         Option<ChannelBinding>,
-        Box<ScramServerFinal>,
+        Box<ScramAwaitingProof>,
     ),
     /// The exchange has ended.
     Finished,
@@ -74,14 +74,14 @@ enum SaslExchangeState {
 /// client has sent so far.
 #[derive(Debug)]
 enum MechanismAwaitingKeys {
-    Scram(Box<ScramServerFirst>),
+    Scram(Box<ScramAwaitingKeys>),
     Plain(plain::PlaintextPassword),
     External,
 }
 
 /// Result of one step of an exchange.
 #[derive(Debug)]
-pub enum SaslOutcome {
+pub enum SaslStepOutcome {
     /// Send this SASL challenge to the client and wait for its response.
     Challenge(Vec<u8>),
     /// The caller must load the account's SCRAM keys, and then call
@@ -119,7 +119,7 @@ pub struct ScramKeyRequest {
 /// An account's SCRAM keys as loaded for a login. An account that does not exist gets fake keys, so that the client
 /// cannot tell it from a real one.
 #[derive(Debug)]
-pub struct ScramKeyLookup {
+pub struct ScramKeyLookupResult {
     /// The account's SCRAM keys, or decoy keys.
     pub keys: ScramKeys,
     /// The hash that the keys were derived with.
@@ -184,15 +184,15 @@ impl SaslExchange {
     /// (RFC 4422 §3).
     ///
     /// ANONYMOUS needs no challenge: an absent message counts as an empty one (XEP-0175 §"Protocol Flow").
-    pub fn start_without_response(&mut self, context: &SaslContext) -> SaslOutcome {
+    pub fn start_without_response(&mut self, context: &SaslContext) -> SaslStepOutcome {
         match self.mechanism {
             SaslMechanism::Anonymous => self.receive(context, &[]),
-            _ => SaslOutcome::Challenge(Vec::new()),
+            _ => SaslStepOutcome::Challenge(Vec::new()),
         }
     }
 
     /// Processes the client's next SASL message: its initial response, or its response to a challenge.
-    pub fn receive(&mut self, context: &SaslContext, message: &[u8]) -> SaslOutcome {
+    pub fn receive(&mut self, context: &SaslContext, message: &[u8]) -> SaslStepOutcome {
         let outcome = match std::mem::replace(&mut self.state, SaslExchangeState::Finished) {
             SaslExchangeState::AwaitingFirstMessage => self.handle_first_message(context, message),
             SaslExchangeState::Proof(claim, binding, scram) => match scram.finish(message) {
@@ -204,26 +204,30 @@ impl SaslExchange {
             | SaslExchangeState::Verifying(_)
             | SaslExchangeState::Finished => Err(SaslCondition::MalformedRequest.into()),
         };
-        outcome.unwrap_or_else(SaslOutcome::Failure)
+        outcome.unwrap_or_else(SaslStepOutcome::Failure)
     }
 
-    /// Continues the exchange with the keys that [`SaslOutcome::FindKeys`] requested.
-    pub fn on_keys_found(&mut self, context: &SaslContext, found: ScramKeyLookup) -> SaslOutcome {
+    /// Continues the exchange with the keys that [`SaslStepOutcome::FindKeys`] requested.
+    pub fn on_keys_found(
+        &mut self,
+        context: &SaslContext,
+        found: ScramKeyLookupResult,
+    ) -> SaslStepOutcome {
         let SaslExchangeState::AwaitingKeys(claim, pending) =
             std::mem::replace(&mut self.state, SaslExchangeState::Finished)
         else {
-            return SaslOutcome::Failure(SaslCondition::MalformedRequest.into());
+            return SaslStepOutcome::Failure(SaslCondition::MalformedRequest.into());
         };
         match pending {
             MechanismAwaitingKeys::Scram(scram) => self.challenge(context, claim, *scram, found),
             MechanismAwaitingKeys::Plain(plain::PlaintextPassword(password)) => {
                 self.state = SaslExchangeState::Verifying(claim);
-                let ScramKeyLookup {
+                let ScramKeyLookupResult {
                     keys,
                     hash,
                     account_exists: known,
                 } = found;
-                SaslOutcome::Verify(PasswordCheck {
+                SaslStepOutcome::Verify(PasswordCheck {
                     password,
                     keys,
                     hash,
@@ -236,19 +240,19 @@ impl SaslExchange {
         }
     }
 
-    /// Checks the client's proof against the FAST tokens that [`SaslOutcome::FindTokens`] requested. On success, also
+    /// Checks the client's proof against the FAST tokens that [`SaslStepOutcome::FindTokens`] requested. On success, also
     /// returns which token matched.
     ///
     /// Always checks every token, so that timing does not reveal which one matched.
     pub(crate) fn on_tokens_found(
         &mut self,
         tokens: &[FastTokenCandidate],
-    ) -> (SaslOutcome, Option<FastTokenSlot>) {
+    ) -> (SaslStepOutcome, Option<FastTokenSlot>) {
         let SaslExchangeState::AwaitingTokens(claim, proof) =
             std::mem::replace(&mut self.state, SaslExchangeState::Finished)
         else {
             return (
-                SaslOutcome::Failure(SaslCondition::MalformedRequest.into()),
+                SaslStepOutcome::Failure(SaslCondition::MalformedRequest.into()),
                 None,
             );
         };
@@ -261,20 +265,20 @@ impl SaslExchange {
         }
         let Some((slot, answer)) = found else {
             return (
-                SaslOutcome::Failure(SaslCondition::NotAuthorized.into()),
+                SaslStepOutcome::Failure(SaslCondition::NotAuthorized.into()),
                 None,
             );
         };
         let binding = self.mechanism.token_binding().flatten();
         let success = self.success(&claim, Some(answer), binding);
-        (success.unwrap_or_else(SaslOutcome::Failure), Some(slot))
+        (success.unwrap_or_else(SaslStepOutcome::Failure), Some(slot))
     }
 
-    /// Continues the exchange with the result of the password check that [`SaslOutcome::Verify`] requested.
-    pub fn on_password_verified(&mut self, right: bool) -> SaslOutcome {
+    /// Continues the exchange with the result of the password check that [`SaslStepOutcome::Verify`] requested.
+    pub fn on_password_verified(&mut self, right: bool) -> SaslStepOutcome {
         match std::mem::replace(&mut self.state, SaslExchangeState::Finished) {
             SaslExchangeState::Verifying(claim) => self.success_or_not_authorized(&claim, right),
-            _ => SaslOutcome::Failure(SaslCondition::MalformedRequest.into()),
+            _ => SaslStepOutcome::Failure(SaslCondition::MalformedRequest.into()),
         }
     }
 
@@ -283,7 +287,7 @@ impl SaslExchange {
         &mut self,
         context: &SaslContext,
         message: &[u8],
-    ) -> Result<SaslOutcome, SaslFailure> {
+    ) -> Result<SaslStepOutcome, SaslFailure> {
         if let Some(binding) = self.mechanism.token_binding() {
             return self.handle_token_message(context, binding, message);
         }
@@ -325,7 +329,7 @@ impl SaslExchange {
         context: &SaslContext,
         binding: TokenChannelBinding,
         message: &[u8],
-    ) -> Result<SaslOutcome, SaslFailure> {
+    ) -> Result<SaslStepOutcome, SaslFailure> {
         let data = |binding| context.tls.as_ref()?.binding(binding);
         let data = match binding {
             None => &[],
@@ -334,7 +338,7 @@ impl SaslExchange {
         let message = hashed_token::SaslHtInitialResponse::parse(message, data)?;
         let claim = ClaimedIdentity::user(&message.authcid, &context.host);
         self.state = SaslExchangeState::AwaitingTokens(claim.clone(), message.proof);
-        Ok(SaslOutcome::FindTokens(claim))
+        Ok(SaslStepOutcome::FindTokens(claim))
     }
 
     /// Handles SCRAM's `client-first-message` (RFC 5802 §5).
@@ -343,13 +347,13 @@ impl SaslExchange {
         context: &SaslContext,
         hash: ScramHash,
         message: &[u8],
-    ) -> Result<SaslOutcome, SaslFailure> {
+    ) -> Result<SaslStepOutcome, SaslFailure> {
         let channel = ScramChannelBindingInputs {
             plus: self.mechanism.is_plus(),
             plus_offered: context.offer.mechanisms().iter().any(|one| one.is_plus()),
             tls: context.tls.as_ref(),
         };
-        let scram = ScramServerFirst::new(hash, &channel, message)?;
+        let scram = ScramAwaitingKeys::new(hash, &channel, message)?;
         let claim = ClaimedIdentity::user(scram.username(), &context.host);
         claim.authorize(scram.authzid())?;
         Ok(self.request_keys(
@@ -364,9 +368,9 @@ impl SaslExchange {
         &mut self,
         context: &SaslContext,
         claim: ClaimedIdentity,
-        scram: ScramServerFirst,
-        found: ScramKeyLookup,
-    ) -> SaslOutcome {
+        scram: ScramAwaitingKeys,
+        found: ScramKeyLookupResult,
+    ) -> SaslStepOutcome {
         let binding = scram.binding();
         let nonce = STANDARD.encode(self.entropy.0);
         let downgrade_hash = self
@@ -380,7 +384,7 @@ impl SaslExchange {
             downgrade_hash.as_deref(),
         );
         self.state = SaslExchangeState::Proof(claim, binding, Box::new(scram));
-        SaslOutcome::Challenge(message)
+        SaslStepOutcome::Challenge(message)
     }
 
     fn request_keys(
@@ -388,18 +392,18 @@ impl SaslExchange {
         claim: ClaimedIdentity,
         hash: Option<ScramHash>,
         pending: MechanismAwaitingKeys,
-    ) -> SaslOutcome {
+    ) -> SaslStepOutcome {
         self.state = SaslExchangeState::AwaitingKeys(claim.clone(), pending);
-        SaslOutcome::FindKeys(ScramKeyRequest { claim, hash })
+        SaslStepOutcome::FindKeys(ScramKeyRequest { claim, hash })
     }
 
-    fn success_or_not_authorized(&self, claim: &ClaimedIdentity, right: bool) -> SaslOutcome {
+    fn success_or_not_authorized(&self, claim: &ClaimedIdentity, right: bool) -> SaslStepOutcome {
         let verdict = if right {
             self.success(claim, None, None)
         } else {
             Err(SaslCondition::NotAuthorized.into())
         };
-        verdict.unwrap_or_else(SaslOutcome::Failure)
+        verdict.unwrap_or_else(SaslStepOutcome::Failure)
     }
 
     fn success(
@@ -407,13 +411,13 @@ impl SaslExchange {
         claim: &ClaimedIdentity,
         data: Option<Vec<u8>>,
         channel_binding: Option<ChannelBinding>,
-    ) -> Result<SaslOutcome, SaslFailure> {
+    ) -> Result<SaslStepOutcome, SaslFailure> {
         let account = claim
             .account()
             .cloned()
             .ok_or(SaslCondition::NotAuthorized)?;
         let mechanism = self.mechanism;
-        Ok(SaslOutcome::Success(SaslSuccess {
+        Ok(SaslStepOutcome::Success(SaslSuccess {
             account,
             data,
             mechanism,

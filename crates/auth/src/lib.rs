@@ -39,14 +39,14 @@ mod tests;
 mod upgrade;
 
 pub use accounts::{AccountError, AccountManager, AccountReferenceLocations, NewAccount};
-pub use authenticator::{Authenticator, AuthenticatorDependencies, LoginStep};
+pub use authenticator::{Authenticator, AuthenticatorDependencies, LoginStepResult};
 pub use clients::{ClientRegistry, KnownClient, RevokeClientAccessResult};
 pub use config::{
-    AuthConfig, AuthConfigError, ClientRecordsConfig, FastConfig, HostAuthConfig, StrongestScram,
+    AuthConfig, AuthConfigError, ClientRecordsConfig, FastConfig, HostAuthConfig, MaxScramMechanism,
 };
 pub use exchange::{
-    PasswordCheck, SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslOutcome, SaslSuccess,
-    ScramKeyLookup, ScramKeyRequest,
+    PasswordCheck, SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslStepOutcome,
+    SaslSuccess, ScramKeyLookupResult, ScramKeyRequest,
 };
 pub use hashing::{PasswordHashingError, PasswordHashingPool};
 pub use identity::ClaimedIdentity;

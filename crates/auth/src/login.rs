@@ -6,7 +6,7 @@ use rookery_storage::ScramHash;
 use rookery_stream::{Sasl2Options, SaslCondition};
 use rookery_xml::Element;
 
-use crate::exchange::{SaslContext, SaslExchange, SaslOutcome, SaslSuccess};
+use crate::exchange::{SaslContext, SaslExchange, SaslStepOutcome, SaslSuccess};
 use crate::mechanism::SaslMechanism;
 use crate::metrics::{LoginTransport, SaslProfile};
 use crate::offer::SaslOffer;
@@ -193,14 +193,14 @@ impl SaslLogin {
     /// (RFC 6120 §6.4.3).
     pub(crate) fn with_exchange(
         &mut self,
-        step: impl FnOnce(&mut SaslExchange, &SaslContext) -> SaslOutcome,
-    ) -> SaslOutcome {
+        step: impl FnOnce(&mut SaslExchange, &SaslContext) -> SaslStepOutcome,
+    ) -> SaslStepOutcome {
         let SaslLoginState {
             context, exchange, ..
         } = &mut *self.0;
         match exchange {
             Some(exchange) => step(exchange, context),
-            None => SaslOutcome::Failure(SaslCondition::MalformedRequest.into()),
+            None => SaslStepOutcome::Failure(SaslCondition::MalformedRequest.into()),
         }
     }
 }

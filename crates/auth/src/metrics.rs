@@ -56,7 +56,7 @@ label! {
 
 label! {
     /// Lifecycle events of FAST tokens (XEP-0484).
-    pub(crate) enum TokenEvent("event") {
+    pub(crate) enum FastTokenEvent("event") {
         /// A token was issued.
         Issued = "issued",
         /// A client logged out and invalidated its tokens.
@@ -93,7 +93,7 @@ pub(crate) struct AuthMetrics {
     /// Logins by transport, profile, mechanism and result.
     pub(crate) logins: CounterFamily4<LoginTransport, SaslProfile, MechanismLabel, LoginResult>,
     /// Token lifecycle events.
-    pub(crate) tokens: CounterFamily<TokenEvent>,
+    pub(crate) tokens: CounterFamily<FastTokenEvent>,
     /// Number of passwords queued for hashing.
     pub(crate) queue: Gauge,
     /// Number of IP addresses that the failed-login limiter tracks.

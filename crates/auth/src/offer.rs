@@ -201,7 +201,7 @@ fn at_host<'a>(accounts: &'a [BareJid], host: &str) -> impl Iterator<Item = &'a 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::StrongestScram;
+    use crate::config::MaxScramMechanism;
 
     fn tls() -> TlsAuthCapabilities {
         let facts = TlsAuthDetails {
@@ -275,7 +275,7 @@ mod tests {
         let policy = HostAuthConfig {
             plain: false,
             anonymous: true,
-            strongest_scram: StrongestScram::Sha256,
+            strongest_scram: MaxScramMechanism::Sha256,
             ..HostAuthConfig::default()
         };
         let offer = SaslOffer::new("localhost", &policy, Some(&tls()));

@@ -8,7 +8,7 @@ use rookery_xml::Element;
 use crate::authenticator::{Authenticator, LoginFailure};
 use crate::clients::tokens::FastTokenRejection;
 use crate::clients::{FastLoginError, NonTokenLogin};
-use crate::exchange::{SaslOutcome, SaslSuccess};
+use crate::exchange::{SaslStepOutcome, SaslSuccess};
 use crate::identity::ClaimedIdentity;
 use crate::login::{PendingScramUpgrades, SaslLogin};
 use crate::mechanism::SaslMechanism;
@@ -22,7 +22,7 @@ impl Authenticator {
         &self,
         login: &mut SaslLogin,
         claim: &ClaimedIdentity,
-    ) -> Result<SaslOutcome, LoginFailure> {
+    ) -> Result<SaslStepOutcome, LoginFailure> {
         let malformed = || LoginFailure::from(SaslCondition::MalformedRequest);
         let (Some(mechanism), Some(wishes)) = (login.mechanism(), login.sasl2_options().cloned())
         else {
@@ -48,7 +48,7 @@ impl Authenticator {
         });
         // Every invalid FAST token gets the same error, whether or not the account exists. A revoked or replaced token
         // is deleted, so it looks like an unknown one (XEP-0484 §"Server responsibilities").
-        let (SaslOutcome::Success(mut success), Some(slot)) = (outcome, slot) else {
+        let (SaslStepOutcome::Success(mut success), Some(slot)) = (outcome, slot) else {
             return Err(SaslCondition::CredentialsExpired.into());
         };
         let wanted = requested_token_mechanism(login);
@@ -63,20 +63,20 @@ impl Authenticator {
                 LoginFailure::temporary(LoginResult::StoreError)
             }
         })?;
-        Ok(SaslOutcome::Success(success))
+        Ok(SaslStepOutcome::Success(success))
     }
 
     /// Completes a successful SASL2 login: starts any upgrade tasks, or else grants the client id, resource and token.
     pub(crate) async fn complete_sasl2_login(
         &self,
         login: &mut SaslLogin,
-        outcome: Result<SaslOutcome, LoginFailure>,
-    ) -> Result<SaslOutcome, LoginFailure> {
-        let Ok(SaslOutcome::Success(success)) = outcome else {
+        outcome: Result<SaslStepOutcome, LoginFailure>,
+    ) -> Result<SaslStepOutcome, LoginFailure> {
+        let Ok(SaslStepOutcome::Success(success)) = outcome else {
             return outcome;
         };
         if login.sasl2_options().is_none() {
-            return Ok(SaslOutcome::Success(success));
+            return Ok(SaslStepOutcome::Success(success));
         }
         check_from(login, &success.account)?;
         let later = requested_upgrades(login, success.mechanism);
@@ -92,9 +92,9 @@ impl Authenticator {
         login: &mut SaslLogin,
         mut success: SaslSuccess,
         mut later: Vec<ScramHash>,
-    ) -> Result<SaslOutcome, LoginFailure> {
+    ) -> Result<SaslStepOutcome, LoginFailure> {
         let Some(hash) = later.pop() else {
-            return Ok(SaslOutcome::Success(success));
+            return Ok(SaslStepOutcome::Success(success));
         };
         let salts = ScramSalts::random().map_err(|_| LoginFailure::internal())?;
         let data = success.data.take();
@@ -105,7 +105,7 @@ impl Authenticator {
             is_started: false,
         });
         let task = upgrade::name(hash);
-        Ok(SaslOutcome::Task { data, task })
+        Ok(SaslStepOutcome::Task { data, task })
     }
 
     /// Stores the SCRAM keys from an upgrade task and continues the login (XEP-0480 §"Performing the upgrade").
@@ -115,7 +115,7 @@ impl Authenticator {
         login: &mut SaslLogin,
         tasks: PendingScramUpgrades,
         keys: ScramKeys,
-    ) -> Result<SaslOutcome, LoginFailure> {
+    ) -> Result<SaslStepOutcome, LoginFailure> {
         let (store, account) = (&self.inner.store, &tasks.success.account);
         let failed = |_: StoreError| LoginFailure::temporary(LoginResult::StoreError);
         let before = store.credentials(account).await.map_err(failed)?;
@@ -142,9 +142,9 @@ impl Authenticator {
         &self,
         login: &mut SaslLogin,
         mut success: SaslSuccess,
-    ) -> Result<SaslOutcome, LoginFailure> {
+    ) -> Result<SaslStepOutcome, LoginFailure> {
         let Some(wishes) = login.sasl2_options() else {
-            return Ok(SaslOutcome::Success(success));
+            return Ok(SaslStepOutcome::Success(success));
         };
         let token = requested_token_mechanism(login);
         let arrival = NonTokenLogin {
@@ -155,7 +155,7 @@ impl Authenticator {
             token: token.as_deref(),
         };
         success.grants = self.inner.clients.record_login(arrival).await;
-        Ok(SaslOutcome::Success(success))
+        Ok(SaslStepOutcome::Success(success))
     }
 }
 
@@ -194,7 +194,10 @@ fn requested_upgrades(login: &SaslLogin, mechanism: SaslMechanism) -> Vec<ScramH
 }
 
 /// Handles `<next/>`, with which the client starts the requested task.
-pub(crate) fn begin_task(login: &mut SaslLogin, task: &str) -> Result<SaslOutcome, LoginFailure> {
+pub(crate) fn begin_task(
+    login: &mut SaslLogin,
+    task: &str,
+) -> Result<SaslStepOutcome, LoginFailure> {
     let tasks = login.take_tasks();
     let is_it = |tasks: &PendingScramUpgrades| {
         upgrade::name(tasks.current.hash()) == task && !tasks.is_started
@@ -205,7 +208,7 @@ pub(crate) fn begin_task(login: &mut SaslLogin, task: &str) -> Result<SaslOutcom
     tasks.is_started = true;
     let payload = tasks.current.salt_element();
     login.set_tasks(tasks);
-    Ok(SaslOutcome::TaskData(payload))
+    Ok(SaslStepOutcome::TaskData(payload))
 }
 
 /// Handles `<task-data/>`, with which the client completes the task.

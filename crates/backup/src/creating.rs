@@ -5,7 +5,8 @@ use std::io::Write;
 use futures_util::TryStreamExt;
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::backup::{
-    AccountBackup, ExportAccounts, ExportMessageLogs, MessageLogExportPage, UploadBackupStore,
+    AccountBackup, AccountExportStore, MessageLogExportPage, MessageLogExportStore,
+    UploadBackupStore,
 };
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{ScramCredentials, StoreError};
@@ -25,9 +26,9 @@ const MAX_ATTEMPTS: usize = 8;
 #[derive(Clone, Copy)]
 pub struct BackupSource<'a> {
     /// Exports the accounts and their records.
-    pub accounts: &'a dyn ExportAccounts,
+    pub accounts: &'a dyn AccountExportStore,
     /// Exports the accounts' message logs.
-    pub logs: &'a dyn ExportMessageLogs,
+    pub logs: &'a dyn MessageLogExportStore,
     /// Exports the accounts' uploaded files; `None` to leave uploads out of the backup.
     pub files: Option<&'a dyn UploadBackupStore>,
 }

@@ -6,7 +6,7 @@ use std::iter;
 use futures_util::{StreamExt, stream};
 use rookery_stanza::BareJid;
 use rookery_storage::backup::{
-    ImportAccounts, ImportMessageLogs, UploadBackupStore, UploadedFileBackup,
+    AccountImportStore, MessageLogImportStore, UploadBackupStore, UploadedFileBackup,
 };
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
 use rookery_storage::{AccountStore, EntityCreateOutcome, StoreError};
@@ -24,9 +24,9 @@ pub struct RestoreTarget<'a> {
     /// Used to find and erase message logs left by earlier accounts of the same name.
     pub logs: &'a dyn MessageLog,
     /// Imports accounts.
-    pub put_accounts: &'a dyn ImportAccounts,
+    pub put_accounts: &'a dyn AccountImportStore,
     /// Imports the accounts' message logs.
-    pub put_logs: &'a dyn ImportMessageLogs,
+    pub put_logs: &'a dyn MessageLogImportStore,
     /// Imports uploads. If `None`, they are skipped and counted.
     pub files: Option<&'a dyn UploadBackupStore>,
 }

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid, StoredMessageId};
-use rookery_storage::backup::{ExportAccounts, ExportMessageLogs, MessageLogExportPage};
+use rookery_storage::backup::{AccountExportStore, MessageLogExportPage, MessageLogExportStore};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{
     MemoryMessageLog, MessageLog, MessageStoragePurpose, StanzaDedupId,
@@ -211,7 +211,7 @@ enum ExportEvent {
 }
 
 #[async_trait::async_trait]
-impl ExportMessageLogs for DisturbedExport<'_> {
+impl MessageLogExportStore for DisturbedExport<'_> {
     async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError> {
         self.server.log.last_row_id(account).await
     }

@@ -21,12 +21,12 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Counts connections against the limits. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct ConnectionAdmission {
-    shared: Arc<ConnectionAdmissionState>,
+pub(crate) struct ClientConnectionLimiter {
+    shared: Arc<ClientConnectionLimiterState>,
 }
 
 #[derive(Debug)]
-struct ConnectionAdmissionState {
+struct ClientConnectionLimiterState {
     limits: ReloadableSettings<ClientConnectionLimits>,
     connections: AtomicUsize,
     short_of_memory: AtomicBool,
@@ -46,20 +46,20 @@ struct SubnetConnectionCounts {
 /// Counts one connection against the limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ClientConnectionSlot {
-    shared: Arc<ConnectionAdmissionState>,
+    shared: Arc<ClientConnectionLimiterState>,
     // The network whose count includes this connection, if any.
     network: Option<ClientNetwork>,
     // The connection's slot in the limit on concurrent logins, held until the client has authenticated.
     login_permit: Option<ConcurrentLoginSlot>,
 }
 
-// === impl ConnectionAdmission ===
+// === impl ClientConnectionLimiter ===
 
-impl ConnectionAdmission {
+impl ClientConnectionLimiter {
     pub(crate) fn new(limits: ReloadableSettings<ClientConnectionLimits>) -> Self {
         let opened = limits.get().new_connections_per_address_and_minute;
         Self {
-            shared: Arc::new(ConnectionAdmissionState {
+            shared: Arc::new(ClientConnectionLimiterState {
                 limits,
                 connections: AtomicUsize::new(0),
                 short_of_memory: AtomicBool::new(false),
@@ -132,9 +132,9 @@ impl ConnectionAdmission {
     }
 }
 
-// === impl ConnectionAdmissionState ===
+// === impl ClientConnectionLimiterState ===
 
-impl ConnectionAdmissionState {
+impl ClientConnectionLimiterState {
     /// Adds a connection to its network's count, unless the network has reached a limit.
     fn add_to_network(
         &self,
@@ -200,10 +200,10 @@ mod tests {
     use super::*;
     use crate::login_limit::ConcurrentLoginLimit;
 
-    fn admission(change: impl FnOnce(&mut ClientConnectionLimits)) -> ConnectionAdmission {
+    fn admission(change: impl FnOnce(&mut ClientConnectionLimits)) -> ClientConnectionLimiter {
         let mut limits = ClientConnectionLimits::default();
         change(&mut limits);
-        ConnectionAdmission::new(ReloadableSettings::new(limits))
+        ClientConnectionLimiter::new(ReloadableSettings::new(limits))
     }
 
     fn login_permit() -> ConcurrentLoginSlot {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     fn admit(
-        admission: &ConnectionAdmission,
+        admission: &ClientConnectionLimiter,
         address: &str,
     ) -> Result<ClientConnectionSlot, ConnectionRejectReason> {
         admission.admit(address.parse().unwrap(), login_permit(), Instant::now())
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn changed_limits_apply_to_the_next_connection() {
         let limits = ReloadableSettings::new(ClientConnectionLimits::default());
-        let admission = ConnectionAdmission::new(limits.clone());
+        let admission = ClientConnectionLimiter::new(limits.clone());
         let _first = admit(&admission, "192.0.2.1").unwrap();
         limits.set(ClientConnectionLimits {
             connections: 1,

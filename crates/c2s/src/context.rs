@@ -10,7 +10,7 @@ use rookery_stanza::{Condition, StanzaType};
 use rookery_stream::StartTlsPolicy;
 use rookery_tls::ClientTlsAcceptor;
 
-use crate::admission::ConnectionAdmission;
+use crate::admission::ClientConnectionLimiter;
 use crate::config::ClientConnectionLimits;
 use crate::handshakes::HandshakeScheduler;
 use crate::login_limit::ConcurrentLoginLimit;
@@ -22,7 +22,7 @@ use crate::service::C2sStreamFeatureProvider;
 pub(crate) struct ClientConnectionContext {
     /// The worker threads (actix arbiters). `homes` maps each account to an index in this list.
     pub(crate) arbiters: Vec<ArbiterHandle>,
-    pub(crate) admission: ConnectionAdmission,
+    pub(crate) admission: ClientConnectionLimiter,
     pub(crate) login_limit: ConcurrentLoginLimit,
     pub(crate) authenticator: Authenticator,
     pub(crate) clock: Clock,

@@ -36,7 +36,7 @@ use rookery_telemetry::MetricRegistry;
 use rookery_tls::CertificateStore;
 use tokio::net::TcpListener;
 
-use admission::ConnectionAdmission;
+use admission::ClientConnectionLimiter;
 use handshakes::HandshakeScheduler;
 use login_limit::ConcurrentLoginLimit;
 use service::C2sStreamFeatureProvider;
@@ -198,7 +198,7 @@ pub fn listen(
     let context = Arc::new(context::ClientConnectionContext {
         handshakes: HandshakeScheduler::new(&services.arbiters, &services.registry),
         arbiters: services.arbiters,
-        admission: ConnectionAdmission::new(limits.clone()),
+        admission: ClientConnectionLimiter::new(limits.clone()),
         login_limit,
         authenticator,
         clock: services.clock,

@@ -11,7 +11,7 @@ use rookery_storage::ClusterBootstrapStore;
 use tokio::time::timeout;
 
 use crate::config::BootstrapMode;
-use crate::directory::{PeerDirectory, PeerStatuses};
+use crate::directory::{PeerDiscovery, PeerStatuses};
 use crate::error::ClusterError;
 use crate::identity::{ClusterSecret, NodeIdentity};
 use crate::member::ProposeError;
@@ -41,7 +41,7 @@ pub async fn cluster_of(claims: &dyn ClusterBootstrapStore) -> Option<String> {
 /// An identity is obsolete if the node has left its cluster, was removed while offline, or its cluster was replaced.
 pub(crate) async fn load_valid_identity(
     settings: &ClusterNodeSettings,
-    others: &PeerDirectory,
+    others: &PeerDiscovery,
 ) -> Result<Option<NodeIdentity>, ClusterError> {
     let directory = &settings.directory;
     let Some(identity) = NodeIdentity::read(directory)? else {
@@ -86,7 +86,7 @@ pub(crate) async fn load_valid_identity(
 /// Returns this node's stored cluster identity. A new node gets one by founding a cluster or from the leader.
 pub(crate) async fn identify(
     settings: &ClusterNodeSettings,
-    others: &PeerDirectory,
+    others: &PeerDiscovery,
     known: Option<NodeIdentity>,
 ) -> Result<NodeIdentity, ClusterError> {
     // Discard an unfinished attempt to join a cluster that the operator has declared lost in `cluster.replaces`.
@@ -125,7 +125,7 @@ pub(crate) async fn identify(
 /// Creates the identity of a new node. It joins the cluster of its peers, if they have one.
 async fn create_identity(
     settings: &ClusterNodeSettings,
-    others: &PeerDirectory,
+    others: &PeerDiscovery,
 ) -> Result<NodeIdentity, ClusterError> {
     let mut retry = StartupRetry::new(&settings.wait, "a peer that belongs to a cluster");
     loop {
@@ -233,7 +233,7 @@ async fn claim(
 /// Requests a member id and the cluster secret from the leader.
 async fn request_admission(
     settings: &ClusterNodeSettings,
-    others: &PeerDirectory,
+    others: &PeerDiscovery,
     identity: &NodeIdentity,
 ) -> Result<(u64, ClusterSecret), ClusterError> {
     let command = RoutingCommand::Admit {

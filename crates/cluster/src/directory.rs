@@ -29,7 +29,7 @@ const SHORT_LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Discovers other nodes and queries their status.
 #[derive(Clone, Debug)]
-pub(crate) struct PeerDirectory {
+pub(crate) struct PeerDiscovery {
     peer_names: Vec<String>,
     own_address: String,
     resolver: PeerAddressResolver,
@@ -51,9 +51,9 @@ enum StatusRequestFailure {
     TlsMismatch(String),
 }
 
-// === impl PeerDirectory ===
+// === impl PeerDiscovery ===
 
-impl PeerDirectory {
+impl PeerDiscovery {
     /// Creates a directory of the peers in `names` (each `host:port`) for the node that advertises `own`.
     pub(crate) fn new(names: &[String], own: &str, resolver: PeerAddressResolver) -> Self {
         Self {
@@ -370,8 +370,8 @@ mod tests {
     }
 
     /// The directory of a node at `localhost:2`, with an empty store.
-    fn directory(names: &[String]) -> PeerDirectory {
-        PeerDirectory::new(names, "localhost:2", PeerAddressResolver::for_tests())
+    fn directory(names: &[String]) -> PeerDiscovery {
+        PeerDiscovery::new(names, "localhost:2", PeerAddressResolver::for_tests())
     }
 
     fn statuses(answers: Vec<StatusResponse>) -> PeerStatuses {

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use rookery_wire::RpcCaller;
+use rookery_wire::RpcCallerIdentity;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "identity.toml";
@@ -82,8 +82,8 @@ impl NodeIdentity {
     }
 
     /// The RPC metadata that identifies this node before its process is registered with the cluster.
-    pub(crate) fn caller(&self, address: &str) -> RpcCaller {
-        RpcCaller {
+    pub(crate) fn caller(&self, address: &str) -> RpcCallerIdentity {
+        RpcCallerIdentity {
             cluster: self.cluster.clone(),
             member: self.member,
             run_id: 0,

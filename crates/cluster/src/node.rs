@@ -22,7 +22,7 @@ use crate::addresses::PeerAddressResolver;
 use crate::addresses::announcements::OwnNodeAddresses;
 use crate::admission::{identify, load_valid_identity};
 use crate::config::BootstrapMode;
-use crate::directory::PeerDirectory;
+use crate::directory::PeerDiscovery;
 use crate::error::ClusterError;
 use crate::forwarding::{ForwardingService, PeerForwarder, PeerQueueLimits};
 use crate::identity::{ClusterSecret, NodeIdentity};
@@ -84,11 +84,11 @@ async fn discover_peers(
     settings: &ClusterNodeSettings,
     listener: &TcpListener,
     scope: &TaskScope,
-) -> Result<PeerDirectory, ClusterError> {
+) -> Result<PeerDiscovery, ClusterError> {
     let dialer = PeerDialer::new(settings.tls.clone());
     let resolver = PeerAddressResolver::start(Arc::clone(&settings.claims), dialer, scope);
     let resolver = resolver.map_err(|_| ClusterError::stopping())?;
-    let others = PeerDirectory::new(&settings.peers, &settings.address, resolver.clone());
+    let others = PeerDiscovery::new(&settings.peers, &settings.address, resolver.clone());
     // The cluster evicts a member when a new node joins with the same advertised address. So a new
     // node first checks that no running node uses its address.
     if NodeIdentity::read(&settings.directory)?.is_none_or(|identity| identity.member == 0) {
@@ -115,7 +115,7 @@ struct PersistentRaftState {
 /// Opens the node's directory. A node without an identity founds a cluster or is admitted to one.
 async fn open(
     settings: &ClusterNodeSettings,
-    others: &PeerDirectory,
+    others: &PeerDiscovery,
     table: &Arc<ClusterRoutingTable>,
     applied: mpsc::Sender<AppliedRaftEntry>,
 ) -> Result<PersistentRaftState, ClusterError> {

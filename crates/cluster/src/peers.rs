@@ -23,7 +23,7 @@ use rookery_wire::sessions::sessions_client::SessionsClient;
 use rookery_wire::sessions::{
     GiveRequest, GiveResponse, RebalanceRequest, RelayRequest, TakeRequest,
 };
-use rookery_wire::{RpcCaller, RpcTargetInterceptor};
+use rookery_wire::{RpcCallerIdentity, RpcTargetInterceptor};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -51,7 +51,7 @@ pub(crate) type RaftRpcClient = RaftClient<InterceptedService<Channel, RpcTarget
 /// One channel to each member, connected when it is needed.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerChannels {
-    caller: RpcCaller,
+    caller: RpcCallerIdentity,
     pub(crate) resolver: PeerAddressResolver,
     pub(crate) calls: PeerRpcMetrics,
     /// The channel to each member, with its address.
@@ -76,7 +76,7 @@ impl Stream for SendableBatchStream {
 
 impl PeerChannels {
     pub(crate) fn new(
-        caller: RpcCaller,
+        caller: RpcCallerIdentity,
         resolver: PeerAddressResolver,
         registry: &MetricRegistry,
     ) -> Self {
@@ -106,7 +106,7 @@ impl PeerChannels {
         &self,
         member: MemberId,
         known: &str,
-    ) -> SessionsClient<InterceptedService<Channel, RpcCaller>> {
+    ) -> SessionsClient<InterceptedService<Channel, RpcCallerIdentity>> {
         SessionsClient::with_interceptor(self.channel(member.0, known), self.caller.clone())
     }
 

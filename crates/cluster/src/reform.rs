@@ -16,7 +16,7 @@ use rookery_storage::{ClusterBootstrapStore, StoreError};
 use tokio::time::{sleep, timeout};
 
 use crate::admission::{CLUSTER_CLAIM_KEY, STORE_TIMEOUT, founder_identity};
-use crate::directory::{PeerDirectory, PeerStatuses};
+use crate::directory::{PeerDiscovery, PeerStatuses};
 use crate::error::ClusterError;
 use crate::identity::{NodeIdentity, NodeIdentityError, io_error};
 use crate::node::ClusterNodeSettings;
@@ -119,7 +119,7 @@ pub(crate) async fn without_replaced_clusters(
 /// founds that cluster.
 pub(crate) async fn leave_if_replaced(
     settings: &ClusterNodeSettings,
-    others: &PeerDirectory,
+    others: &PeerDiscovery,
     identity: NodeIdentity,
 ) -> Result<Option<NodeIdentity>, ClusterError> {
     let (directory, cluster) = (&settings.directory, identity.cluster.clone());

@@ -14,7 +14,7 @@ use rookery_routing::{MemberId, NodeProcessId, RoutingCommand, RoutingCommandRes
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::admission::random;
-use crate::directory::{PeerDirectory, PeerStatuses};
+use crate::directory::{PeerDiscovery, PeerStatuses};
 use crate::error::ClusterError;
 use crate::member::RaftMember;
 use crate::node::{ClusterNodeSettings, VERSIONS};
@@ -39,7 +39,7 @@ struct RegisteredNodeProcess {
 pub(crate) struct NodeProcessRegistration<'a> {
     pub(crate) member: &'a Arc<RaftMember>,
     pub(crate) settings: &'a ClusterNodeSettings,
-    pub(crate) others: &'a PeerDirectory,
+    pub(crate) others: &'a PeerDiscovery,
 }
 
 // === impl NodeProcessRegistration ===

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    DomainService, RejectedStanza, ServiceHandlingNode, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
 };
 use rookery_stanza::{Jid, StanzaType};
 use rookery_telemetry::MetricRegistry;
@@ -276,9 +276,9 @@ impl DomainService for ComponentRegistry {
         self.names().map(str::to_owned).collect()
     }
 
-    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
+    fn placement(&self, to: &Jid) -> ServicePlacement {
         let is_here = self.with_outbox(to.domain(), |link| link.is_connected_here());
-        ServiceHandlingNode::Connection {
+        ServicePlacement::Connection {
             is_here: is_here.unwrap_or(false),
         }
     }

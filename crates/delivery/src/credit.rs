@@ -9,7 +9,7 @@ use std::time::Instant;
 use futures_util::task::AtomicWaker;
 use rookery_telemetry::TraceSpan;
 
-use crate::settlement::AcknowledgeableStanzas;
+use crate::settlement::CompletedStanzaNumbers;
 
 /// Counts the stanzas, and their bytes, that one connection has in flight inside the server.
 ///
@@ -40,7 +40,7 @@ pub struct StanzaAndByteCount {
 pub struct FlowControlPermit {
     held: Arc<CreditGuard>,
     /// Observers to notify when the last clone of this permit is dropped.
-    observers: Option<Arc<PermitObserverList>>,
+    observers: Option<Arc<PermitAttachmentList>>,
 }
 
 /// Counts the stanzas in flight to one home (the actor of an account, room or domain). After the
@@ -56,13 +56,13 @@ pub struct WeakInFlightCounter(Weak<()>);
 
 /// An entry in the linked list of things to notify or release when a flow-control permit is dropped.
 #[derive(Debug)]
-struct PermitObserverList {
-    observer: PermitObserver,
+struct PermitAttachmentList {
+    observer: PermitAttachment,
     next: Option<Arc<Self>>,
 }
 
 #[derive(Debug)]
-enum PermitObserver {
+enum PermitAttachment {
     /// Reports the stanzas' sequence numbers as processed, to the session or node-to-node queue
     /// that assigned them.
     Numbered(StanzaCompletionGuard),
@@ -77,7 +77,7 @@ enum PermitObserver {
 /// When dropped, reports that the stanzas with these sequence numbers are delivered, stored or bounced.
 #[derive(Debug)]
 struct StanzaCompletionGuard {
-    settlements: Arc<AcknowledgeableStanzas>,
+    settlements: Arc<CompletedStanzaNumbers>,
     numbers: Range<u64>,
     is_awaited: bool,
 }
@@ -152,11 +152,11 @@ impl FlowControlPermit {
     /// Whether a session waits for this permit to be released, in order to acknowledge the stanzas to its client.
     pub fn is_awaited(&self) -> bool {
         let mut observers = self.observers.as_deref();
-        while let Some(PermitObserverList { observer, next }) = observers {
+        while let Some(PermitAttachmentList { observer, next }) = observers {
             let is_awaited = match observer {
-                PermitObserver::Numbered(numbered) => numbered.is_awaited,
-                PermitObserver::InFlight { .. } | PermitObserver::Traced(_) => false,
-                PermitObserver::Merged(permits) => permits.iter().any(Self::is_awaited),
+                PermitAttachment::Numbered(numbered) => numbered.is_awaited,
+                PermitAttachment::InFlight { .. } | PermitAttachment::Traced(_) => false,
+                PermitAttachment::Merged(permits) => permits.iter().any(Self::is_awaited),
             };
             if is_awaited {
                 return true;
@@ -169,8 +169,8 @@ impl FlowControlPermit {
     /// The span of the stanzas, if they are traced.
     pub fn span(&self) -> Option<&TraceSpan> {
         let mut observers = self.observers.as_deref();
-        while let Some(PermitObserverList { observer, next }) = observers {
-            if let PermitObserver::Traced(span) = observer {
+        while let Some(PermitAttachmentList { observer, next }) = observers {
+            if let PermitAttachment::Traced(span) = observer {
                 return Some(span);
             }
             observers = next.as_deref();
@@ -182,7 +182,7 @@ impl FlowControlPermit {
     #[must_use]
     pub fn traced(self, span: Option<TraceSpan>) -> Self {
         match span {
-            Some(span) => self.observed_by(PermitObserver::Traced(span)),
+            Some(span) => self.observed_by(PermitAttachment::Traced(span)),
             None => self,
         }
     }
@@ -200,7 +200,7 @@ impl FlowControlPermit {
     #[must_use]
     pub fn report_when_settled(
         self,
-        settlements: &Arc<AcknowledgeableStanzas>,
+        settlements: &Arc<CompletedStanzaNumbers>,
         numbers: Range<u64>,
     ) -> Self {
         self.numbered(settlements, numbers, true)
@@ -212,7 +212,7 @@ impl FlowControlPermit {
     #[must_use]
     pub fn for_peer_message(
         self,
-        settlements: &Arc<AcknowledgeableStanzas>,
+        settlements: &Arc<CompletedStanzaNumbers>,
         number: u64,
         is_awaited: bool,
     ) -> Self {
@@ -222,7 +222,7 @@ impl FlowControlPermit {
     /// Adds the stanzas to an in-flight counter until the permit is dropped.
     #[must_use]
     pub fn counted_on(self, way: &InFlightCounter) -> Self {
-        self.observed_by(PermitObserver::InFlight {
+        self.observed_by(PermitAttachment::InFlight {
             _counted: way.clone(),
         })
     }
@@ -232,8 +232,8 @@ impl FlowControlPermit {
     #[must_use]
     pub fn leave_route(self) -> Self {
         match self.observers.as_deref() {
-            Some(PermitObserverList {
-                observer: PermitObserver::InFlight { .. },
+            Some(PermitAttachmentList {
+                observer: PermitAttachment::InFlight { .. },
                 next,
             }) => Self {
                 observers: next.clone(),
@@ -249,28 +249,28 @@ impl FlowControlPermit {
         if permits.is_empty() {
             return Some(last);
         }
-        Some(last.observed_by(PermitObserver::Merged(permits)))
+        Some(last.observed_by(PermitAttachment::Merged(permits)))
     }
 
     fn numbered(
         self,
-        settlements: &Arc<AcknowledgeableStanzas>,
+        settlements: &Arc<CompletedStanzaNumbers>,
         numbers: Range<u64>,
         is_awaited: bool,
     ) -> Self {
         let settlements = Arc::clone(settlements);
-        self.observed_by(PermitObserver::Numbered(StanzaCompletionGuard {
+        self.observed_by(PermitAttachment::Numbered(StanzaCompletionGuard {
             settlements,
             numbers,
             is_awaited,
         }))
     }
 
-    fn observed_by(self, observer: PermitObserver) -> Self {
+    fn observed_by(self, observer: PermitAttachment) -> Self {
         let next = self.observers;
         Self {
             held: self.held,
-            observers: Some(Arc::new(PermitObserverList { observer, next })),
+            observers: Some(Arc::new(PermitAttachmentList { observer, next })),
         }
     }
 }
@@ -330,7 +330,7 @@ mod tests {
     }
 
     /// The starts of the ranges that were settled since the last call.
-    fn settled(settlements: &AcknowledgeableStanzas) -> Option<Vec<u64>> {
+    fn settled(settlements: &CompletedStanzaNumbers) -> Option<Vec<u64>> {
         let ranges = settlements.next().now_or_never()?;
         Some(ranges.into_iter().map(|range| range.start).collect())
     }
@@ -366,7 +366,7 @@ mod tests {
     #[test]
     fn a_peer_message_permit_is_awaited_only_if_it_was_on_the_sending_node() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let settlements = AcknowledgeableStanzas::new();
+        let settlements = CompletedStanzaNumbers::new();
         for is_awaited in [false, true] {
             let permit = take(&credit, load(0, 0)).for_peer_message(&settlements, 7, is_awaited);
             assert_eq!(permit.is_awaited(), is_awaited);
@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn a_returned_permit_leaves_its_route_but_stays_unsettled() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let (settlements, way) = (AcknowledgeableStanzas::new(), InFlightCounter::default());
+        let (settlements, way) = (CompletedStanzaNumbers::new(), InFlightCounter::default());
         let permit = take(&credit, load(1, 1)).report_when_settled(&settlements, 7..8);
         let permit = permit.counted_on(&way);
         assert!(!way.is_drained() && permit.is_awaited());
@@ -395,7 +395,7 @@ mod tests {
     #[test]
     fn sequence_numbers_are_settled_when_the_last_clone_is_dropped() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let settlements = AcknowledgeableStanzas::new();
+        let settlements = CompletedStanzaNumbers::new();
         drop(take(&credit, load(3, 300)).report_when_settled(&settlements, 1..4));
         let permit = take(&credit, load(3, 300)).report_when_settled(&settlements, 4..7);
         let copy = permit.clone();

@@ -39,8 +39,8 @@ pub use metrics::{
 };
 pub use notice::FederationBlockNotice;
 pub use peer_message::{
-    ClientStanza, ClusterEventHandler, ClusterNodes, HomeToSessionMessage, InputSource, NodeId,
-    PeerEnvelope, PeerMessage, ReturnedPeerMessages, SessionRegistration, SessionToHomeMessage,
+    ClientStanza, ClusterEventHandler, ClusterNodes, HomeToSessionMessage, NodeId, PeerEnvelope,
+    PeerMessage, ReturnedPeerMessages, SessionRegistration, SessionToHomeMessage, StanzaSourceNode,
     UnprocessedPeerMessageRef,
 };
 pub use remote_occupants::RemoteRoomDeduplicator;
@@ -48,14 +48,14 @@ pub use room_positions::LastRoomMessageIds;
 pub use routed::{RoutedPayload, RoutedStanzas};
 pub use service::{
     BindStatus, ComponentRouteRegistrar, DomainService, DomainServices, RejectedStanza,
-    ServiceHandlingNode, ServiceStanza, ServiceStanzaSink, UnreachableReason,
+    ServicePlacement, ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 pub use session::{
     BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionDeliverySink,
     SessionId, SessionKey, StanzaRecoveryMode,
 };
 pub use session_transfer::{
-    ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession, SessionMoveError,
-    SessionMoveReason, SessionRestorePeers, SessionTransfer,
+    ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession, RestartClusterView,
+    SessionMoveError, SessionMoveReason, SessionTransfer,
 };
-pub use settlement::AcknowledgeableStanzas;
+pub use settlement::CompletedStanzaNumbers;

@@ -29,7 +29,7 @@ pub struct NodeId(pub u64);
 /// The node and peer message that a stanza came from, so that it can be sent back if the recipient's home is not on
 /// this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum InputSource {
+pub enum StanzaSourceNode {
     /// The input originated on this node, and has no sequence number.
     #[default]
     Here,
@@ -44,7 +44,7 @@ pub enum InputSource {
     },
 }
 
-impl InputSource {
+impl StanzaSourceNode {
     /// The node that sent the input; `None` if the input has no sequence number, because it
     /// originated on this node.
     pub fn node(self) -> Option<NodeId> {

@@ -16,7 +16,7 @@ use rookery_stanza::{
 
 use crate::credit::FlowControlPermit;
 use crate::notice::FederationBlockNotice;
-use crate::peer_message::InputSource;
+use crate::peer_message::StanzaSourceNode;
 use crate::routed::RoutedStanzas;
 use crate::session::SessionId;
 
@@ -32,12 +32,12 @@ pub struct ServiceStanza {
     /// presence, the id identifies the available session that sent it.
     pub ingress: Option<StanzaDedupId>,
     /// The node and peer message that the stanza came from, so that it can be sent back if its recipient's home moves.
-    pub source: InputSource,
+    pub source: StanzaSourceNode,
 }
 
 /// Which node of a cluster handles the stanzas for an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ServiceHandlingNode {
+pub enum ServicePlacement {
     /// The sender's own node handles the stanza.
     AnyNode,
     /// The node that the routing table names as the home of this address.
@@ -103,9 +103,9 @@ pub trait DomainService: Send + Sync + fmt::Debug {
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>>;
 
     /// Which node handles the stanzas for an address of these domains.
-    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
+    fn placement(&self, to: &Jid) -> ServicePlacement {
         let _ = to;
-        ServiceHandlingNode::AnyNode
+        ServicePlacement::AnyNode
     }
 
     /// Whether the service hosts rooms, which send their messages in the order of their stanza ids.
@@ -225,7 +225,7 @@ impl ServiceStanza {
             stanza,
             permit,
             ingress,
-            source: InputSource::Here,
+            source: StanzaSourceNode::Here,
         }
     }
 
@@ -378,9 +378,9 @@ impl DomainServices {
     }
 
     /// Which node handles the stanzas for an address.
-    pub fn placement(&self, to: &Jid) -> ServiceHandlingNode {
+    pub fn placement(&self, to: &Jid) -> ServicePlacement {
         let service = self.of(to.domain());
-        service.map_or(ServiceHandlingNode::AnyNode, |it| it.placement(to))
+        service.map_or(ServicePlacement::AnyNode, |it| it.placement(to))
     }
 
     /// Closes all services at node shutdown: see [`DomainService::close`].

@@ -84,7 +84,7 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
 }
 
 /// The view of the cluster that a node needs to save or restore its sessions.
-pub trait SessionRestorePeers: SessionTransfer {
+pub trait RestartClusterView: SessionTransfer {
     /// Whether another member is starting or has stopped cleanly, and so may be about to restore saved sessions.
     fn is_any_returning(&self) -> bool;
 

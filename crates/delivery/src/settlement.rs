@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 ///
 /// The collection is bounded, because the client's credit limits its stanzas in flight.
 #[derive(Debug, Default)]
-pub struct AcknowledgeableStanzas {
+pub struct CompletedStanzaNumbers {
     settled: Mutex<Vec<Range<u64>>>,
     waker: AtomicWaker,
 }
 
-// === impl AcknowledgeableStanzas ===
+// === impl CompletedStanzaNumbers ===
 
-impl AcknowledgeableStanzas {
+impl CompletedStanzaNumbers {
     /// Creates an empty collector.
     pub fn new() -> Arc<Self> {
         Arc::default()

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rookery_pubsub::{PubsubItem, PubsubNodeChange, PubsubRequestProcessor, all_items};
 use rookery_stanza::{BareJid, StanzaError};
-use rookery_storage::records::{AccountRecords, to_stanza_error};
+use rookery_storage::records::{QuotaLimitedRecordStore, to_stanza_error};
 use rookery_xml::Element;
 
 use crate::vcard::NAMESPACE as VCARD;
@@ -37,7 +37,7 @@ fn info(metadata: &Element) -> Option<&Element> {
 
 /// Builds a vCard `<PHOTO/>` from the avatar, if there is one.
 pub(crate) async fn photo(
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<Option<Element>, StanzaError> {
     let newest = async |node| {

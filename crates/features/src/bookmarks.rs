@@ -8,7 +8,7 @@ use rookery_pubsub::{
     PubsubItem, PubsubNodeChange, PubsubNodeMap, PubsubRequestProcessor, all_items,
 };
 use rookery_stanza::{BareJid, Jid, StanzaError};
-use rookery_storage::records::{AccountRecords, to_stanza_error};
+use rookery_storage::records::{QuotaLimitedRecordStore, to_stanza_error};
 use rookery_xml::Element;
 
 /// The name of the XEP-0402 PEP node, which is also the payload namespace.
@@ -127,7 +127,7 @@ fn to_legacy(item: &PubsubItem) -> Option<Element> {
 /// Fills the XEP-0048 element with the bookmarks from the node.
 pub(crate) async fn storage(
     mut storage: Element,
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<Element, StanzaError> {
     let items = all_items(records, account, NODE).await;
@@ -154,7 +154,7 @@ pub(crate) fn node(
 pub(crate) async fn replace(
     change: PubsubNodeChange,
     wanted: Vec<Bookmark>,
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<PubsubNodeChange, StanzaError> {
     let items = all_items(records, account, NODE).await;

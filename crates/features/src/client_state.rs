@@ -11,11 +11,11 @@ use rookery_xml::Element;
 
 /// Announces that clients may report being active or inactive (§4.1).
 #[derive(Debug)]
-pub struct ClientStateIndication;
+pub struct CsiFeature;
 
-// === impl ClientStateIndication ===
+// === impl CsiFeature ===
 
-impl Feature for ClientStateIndication {
+impl Feature for CsiFeature {
     fn spec(&self) -> FeatureSpec {
         FeatureSpec {
             name: "client_state",
@@ -36,9 +36,9 @@ impl Feature for ClientStateIndication {
     }
 }
 
-// === impl ClientStateIndication ===
+// === impl CsiFeature ===
 
-impl StreamFeature for ClientStateIndication {
+impl StreamFeature for CsiFeature {
     fn advertise(
         &self,
         stage: StreamFeatureStage,

@@ -62,7 +62,7 @@ use rookery_telemetry::MetricRegistry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 
 use self::blocking::BlockingFeature;
 use self::extended_addressing::ExtendedAddressingFeature;
@@ -211,7 +211,7 @@ pub fn catalog(
     parts: &FeatureDependencies,
 ) -> Vec<Box<dyn Feature>> {
     let config = settings.snapshot();
-    let records = AccountRecords::new(parts.store.clone(), config.bytes_per_account);
+    let records = QuotaLimitedRecordStore::new(parts.store.clone(), config.bytes_per_account);
     let eventing = personal_eventing::PepFeature::new(settings, &records);
     let reports = reports::AbuseReportsFeature::new(settings, parts);
     let mut features: Vec<Box<dyn Feature>> = vec![
@@ -225,7 +225,7 @@ pub fn catalog(
         Box::new(session_request::LegacySessionFeature),
         Box::new(instant_messaging::InstantMessagingFeature),
         Box::new(carbons::CarbonsFeature),
-        Box::new(client_state::ClientStateIndication),
+        Box::new(client_state::CsiFeature),
         Box::new(reports.clone()),
         Box::new(BlockingFeature::new(settings, &records, reports, parts)),
         Box::new(PrivacyListsFeature::new(settings, &records)),

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::personal_eventing::{PepFeature, PepSideEffects};
 use crate::{FeaturesConfigError, bookmarks};
-use rookery_storage::records::{AccountRecords, StoredElement, to_stanza_error};
+use rookery_storage::records::{QuotaLimitedRecordStore, StoredElement, to_stanza_error};
 
 const NAMESPACE: &str = "jabber:iq:private";
 
@@ -43,7 +43,7 @@ pub struct PrivateStorageConfig {
 #[derive(Debug)]
 pub struct PrivateStorageFeature {
     settings: ReloadableSettings<crate::FeaturesConfig>,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
     eventing: PepFeature,
 }
 
@@ -81,7 +81,7 @@ impl PrivateStorageConfig {
 impl PrivateStorageFeature {
     pub(crate) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
         eventing: &PepFeature,
     ) -> Self {
         Self {
@@ -183,7 +183,7 @@ impl PrivateStorageFeature {
 /// Reads the legacy XEP-0048 bookmarks from private XML storage. If the account has a XEP-0402 bookmarks node, that
 /// node supersedes the room bookmarks returned here.
 pub(crate) async fn bookmarks(
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<Element, StanzaError> {
     let name = "{storage:bookmarks}storage";

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::personal_eventing::{PepFeature, PepSideEffects};
 use crate::vcard_avatar::{self, PhotoHash};
 use crate::{FeaturesConfigError, avatar_conversion, user_search, vcard4};
-use rookery_storage::records::{AccountRecords, StoredElement, to_stanza_error};
+use rookery_storage::records::{QuotaLimitedRecordStore, StoredElement, to_stanza_error};
 
 /// The XEP-0054 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "vcard-temp";
@@ -42,7 +42,7 @@ pub struct VCardConfig {
 #[derive(Debug)]
 pub struct VCardFeature {
     settings: ReloadableSettings<crate::FeaturesConfig>,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
     eventing: PepFeature,
 }
 
@@ -75,7 +75,7 @@ impl VCardConfig {
 impl VCardFeature {
     pub(crate) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
         eventing: &PepFeature,
     ) -> Self {
         Self {
@@ -177,7 +177,7 @@ impl VCardFeature {
 
 /// The vCard of an account, if it has one.
 pub(crate) async fn read(
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<Option<Element>, StanzaError> {
     let found = records.read(account, KIND, None).await?;
@@ -192,7 +192,7 @@ pub(crate) async fn read(
 /// inside the old vCard is kept.
 pub(crate) async fn replace_from_vcard4(
     newer: Option<&Element>,
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<AccountRecordWrite, StanzaError> {
     let mut vcard = newer.map(vcard4::to_temp);

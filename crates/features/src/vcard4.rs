@@ -4,7 +4,7 @@
 
 use rookery_pubsub::{AccessModel, NODES, PUBSUB, PubsubNodeMap};
 use rookery_stanza::{BareJid, Condition, StanzaError};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 use rookery_storage::{AccountDataStore, StoreError};
 use rookery_xml::Element;
 
@@ -94,7 +94,7 @@ pub(crate) async fn is_public(
 
 /// Builds the vCard4 items reply for an account that has only a vcard-temp.
 pub(crate) async fn items(
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<Option<Element>, StanzaError> {
     let vcard = vcard::read(records, account).await?;

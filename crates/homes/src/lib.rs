@@ -10,7 +10,7 @@
 //! The owner runs each home on a [`HomeScheduler`]: opening, open with pending writes, leaving.
 //!
 //! The account shards use these state machines directly. For all other keys [`ServiceRouter`] runs the sender's side,
-//! and for rooms and pubsub services [`RoomOrPubsubActors`] runs the owner's side.
+//! and for rooms and pubsub services [`ServiceActors`] runs the owner's side.
 
 mod outbox;
 mod returns;
@@ -24,7 +24,7 @@ pub use scheduler::{
     FinishedStoreJob, HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction,
 };
 pub use service_homes::{
-    LoadedRoomOrPubsub, RoomOrPubsubActorDeps, RoomOrPubsubActors, RoomOrPubsubCloseProgress,
-    RoomOrPubsubIdleState, RoomOrPubsubOutput, RoomOrPubsubStateMachine, StoreFuture,
+    ServiceActorDeps, ServiceActors, ServiceCloseProgress, ServiceIdleState, ServiceOutput,
+    ServiceStateMachine, StoreFuture, StoredServiceState,
 };
 pub use service_router::{ServiceRouter, ServiceRouterCallbacks, ServiceRouterDeps};

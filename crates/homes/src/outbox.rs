@@ -23,7 +23,7 @@ struct OutboxMoveState<T> {
     recall: MessageRecallState,
     /// Stanzas to resend, because the home's former node returned them unprocessed or never acknowledged them. They
     /// are in the order in which they came back.
-    returned: Vec<(OriginalSendOrder, T)>,
+    returned: Vec<(ResendOrderKey, T)>,
     /// New stanzas that are held back until the recipient has moved to its new node, each with its
     /// size in bytes.
     held: VecDeque<(usize, T)>,
@@ -39,7 +39,7 @@ enum MessageRecallState {
 
 /// The position of an item in the original send order, by which returned items are sorted for resending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct OriginalSendOrder {
+struct ResendOrderKey {
     number: u64,
     /// Whether the receiver sent the item back unprocessed. Such items sort after the unacknowledged ones of the same
     /// peer message, because a receiver processes items in order and returns only the rest.
@@ -136,7 +136,7 @@ impl<T> HomeOutbox<T> {
             moving.recall = MessageRecallState::Due;
         }
         let was_returned = true;
-        let position = OriginalSendOrder {
+        let position = ResendOrderKey {
             number,
             was_returned,
         };
@@ -147,7 +147,7 @@ impl<T> HomeOutbox<T> {
     /// recipient went down without acknowledging it.
     pub fn unsettled(&mut self, number: u64, item: T) {
         let was_returned = false;
-        let position = OriginalSendOrder {
+        let position = ResendOrderKey {
             number,
             was_returned,
         };

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_delivery::{
-    ClusterNodes, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage,
-    ReturnedPeerMessages, UnprocessedPeerMessageRef,
+    ClusterNodes, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, ReturnedPeerMessages,
+    StanzaSourceNode, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::BareJid;
 
@@ -41,10 +41,10 @@ impl PeerMessagesToReturn {
     pub fn return_item(
         &mut self,
         key: &BareJid,
-        source: InputSource,
+        source: StanzaSourceNode,
         permit: Option<FlowControlPermit>,
     ) {
-        let InputSource::Node { node, number, item } = source else {
+        let StanzaSourceNode::Node { node, number, item } = source else {
             return;
         };
         self.unrecalled.insert((node, key.clone()));
@@ -62,8 +62,8 @@ impl PeerMessagesToReturn {
 
     /// Queues the answer to a recall, a node's request for its unprocessed stanzas. The caller must have processed or
     /// sent back all earlier messages of that node.
-    pub fn answer_recall(&mut self, key: &BareJid, recall: InputSource) {
-        if let InputSource::Node { node, number, .. } = recall {
+    pub fn answer_recall(&mut self, key: &BareJid, recall: StanzaSourceNode) {
+        if let StanzaSourceNode::Node { node, number, .. } = recall {
             self.unrecalled.remove(&(node, key.clone()));
             let batch = self.batches.entry((node, key.clone())).or_default();
             batch.last_examined = batch.last_examined.max(number);

@@ -7,8 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_delivery::{RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    LoadedRoomOrPubsub, RoomOrPubsubIdleState, RoomOrPubsubOutput, RoomOrPubsubStateMachine,
-    StoreFuture,
+    ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture, StoredServiceState,
 };
 use rookery_pubsub::{
     EmptyOwnerRoster, NODES, NodeCreationPolicy, OWNER, PUBSUB, ParsedPubsubOwnerRequest,
@@ -18,7 +17,7 @@ use rookery_pubsub::{
 };
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns};
-use rookery_storage::records::{self, AccountRecords};
+use rookery_storage::records::{self, QuotaLimitedRecordStore};
 use rookery_storage::{AccountRecordWrite, FencedStoreWriter, StoreError, removal};
 use rookery_xml::Element;
 
@@ -31,7 +30,7 @@ const MAX_ADDRESSES: usize = 100_000;
 pub(crate) struct LoadedPubsubDomain {
     shared: Arc<PubsubSharedState>,
     handle: FencedStoreWriter,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
     nodes: PubsubNodeMap,
     /// Whether the domain has been created in the store.
     is_stored: bool,
@@ -202,7 +201,7 @@ impl LoadedPubsubDomain {
     }
 }
 
-impl RoomOrPubsubStateMachine for LoadedPubsubDomain {
+impl ServiceStateMachine for LoadedPubsubDomain {
     type Service = PubsubSharedState;
     type Event = Infallible;
     type Step = PubsubDomainAction;
@@ -214,7 +213,7 @@ impl RoomOrPubsubStateMachine for LoadedPubsubDomain {
 
     fn open(
         shared: Arc<PubsubSharedState>,
-        opened: LoadedRoomOrPubsub,
+        opened: StoredServiceState,
     ) -> StoreFuture<(Self, Vec<PubsubDomainAction>)> {
         let open = || {
             let stopped = || StoreError::Unavailable("the node is not running".to_owned());
@@ -265,7 +264,7 @@ impl RoomOrPubsubStateMachine for LoadedPubsubDomain {
 
     /// Reloads the domain after a cluster membership change, because another node may have owned and changed it in the
     /// meantime.
-    fn nodes_changed(&mut self, output: &mut RoomOrPubsubOutput<Self>) {
+    fn nodes_changed(&mut self, output: &mut ServiceOutput<Self>) {
         output.is_stale = true;
     }
 
@@ -313,7 +312,7 @@ impl RoomOrPubsubStateMachine for LoadedPubsubDomain {
         &mut self,
         step: PubsubDomainAction,
         cause: Option<&ServiceStanza>,
-        output: &mut RoomOrPubsubOutput<Self>,
+        output: &mut ServiceOutput<Self>,
     ) {
         if let (PubsubDomainAction::Answer(answer), Some(cause)) = (step, cause) {
             reply(&self.shared, cause, answer, output);
@@ -326,7 +325,7 @@ impl RoomOrPubsubStateMachine for LoadedPubsubDomain {
         shared: &PubsubSharedState,
         arrived: ServiceStanza,
         error: &StoreError,
-        output: &mut RoomOrPubsubOutput<Self>,
+        output: &mut ServiceOutput<Self>,
     ) -> Option<ServiceStanza> {
         reply(
             shared,
@@ -337,11 +336,11 @@ impl RoomOrPubsubStateMachine for LoadedPubsubDomain {
         None
     }
 
-    fn usage(&self) -> RoomOrPubsubIdleState {
+    fn usage(&self) -> ServiceIdleState {
         if self.is_stored {
-            RoomOrPubsubIdleState::InUse
+            ServiceIdleState::InUse
         } else {
-            RoomOrPubsubIdleState::Missing
+            ServiceIdleState::Missing
         }
     }
 }
@@ -359,7 +358,7 @@ fn reply(
     shared: &PubsubSharedState,
     cause: &ServiceStanza,
     answer: Result<(Option<Element>, Vec<PubsubNotification>), StanzaError>,
-    output: &mut RoomOrPubsubOutput<LoadedPubsubDomain>,
+    output: &mut ServiceOutput<LoadedPubsubDomain>,
 ) {
     let ServiceStanza { stanza, permit, .. } = cause;
     let (reply, notices) = match answer {

@@ -9,13 +9,13 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    DomainService, RejectedStanza, ServiceHandlingNode, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
 };
-use rookery_homes::{RoomOrPubsubActorDeps, RoomOrPubsubActors};
+use rookery_homes::{ServiceActorDeps, ServiceActors};
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_pubsub::PubsubConfig;
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 use rookery_telemetry::{Counter, MetricRegistry};
 
 use domain::LoadedPubsubDomain;
@@ -55,8 +55,8 @@ struct PubsubSharedState {
 }
 
 struct RunningPubsubService {
-    records: AccountRecords,
-    homes: Arc<RoomOrPubsubActors<LoadedPubsubDomain>>,
+    records: QuotaLimitedRecordStore,
+    homes: Arc<ServiceActors<LoadedPubsubDomain>>,
 }
 
 // === impl PubsubService ===
@@ -92,10 +92,13 @@ impl PubsubService {
     }
 
     /// Starts to accept stanzas.
-    pub fn open(&self, environment: RoomOrPubsubActorDeps) {
+    pub fn open(&self, environment: ServiceActorDeps) {
         self.shared.running.get_or_init(|| RunningPubsubService {
-            records: AccountRecords::new(Arc::clone(&environment.entities.store), MAX_BYTES),
-            homes: RoomOrPubsubActors::new(environment),
+            records: QuotaLimitedRecordStore::new(
+                Arc::clone(&environment.entities.store),
+                MAX_BYTES,
+            ),
+            homes: ServiceActors::new(environment),
         });
     }
 }
@@ -117,8 +120,8 @@ impl DomainService for PubsubService {
         running.homes.deliver(&self.shared, domain, outward)
     }
 
-    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
-        domain_of(to).map_or(ServiceHandlingNode::AnyNode, ServiceHandlingNode::Home)
+    fn placement(&self, to: &Jid) -> ServicePlacement {
+        domain_of(to).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
     }
 
     fn nodes_changed(&self) {

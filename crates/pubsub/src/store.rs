@@ -11,7 +11,7 @@
 use prost::Message;
 use rookery_stanza::BareJid;
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
-use rookery_storage::records::{AccountRecords, StoredElement};
+use rookery_storage::records::{QuotaLimitedRecordStore, StoredElement};
 use rookery_storage::{AccountRecordWrite, StoreError, removal};
 
 use crate::item::PubsubItem;
@@ -109,7 +109,7 @@ pub(crate) fn remove_item(node: &str, id: &str) -> AccountRecordWrite {
 
 /// Reads the index of a node; an empty one where there is none.
 pub(crate) async fn index(
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
     node: &str,
 ) -> Result<PubsubItemIndex, StoreError> {
@@ -127,7 +127,7 @@ pub(crate) async fn index(
 /// # Errors
 /// The store fails.
 pub async fn all_items(
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
     node: &str,
 ) -> Result<Vec<PubsubItem>, StoreError> {
@@ -138,7 +138,7 @@ pub async fn all_items(
 
 /// Reads items in the order of `ids`. Missing items are skipped.
 pub(crate) async fn items(
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
     node: &str,
     ids: &[&str],

@@ -26,11 +26,11 @@ pub struct RoomOwnership {
 /// The owners of all rooms, in copy-on-write partitions that snapshots share.
 #[derive(Debug)]
 pub(crate) struct RoomOwnershipTable {
-    parts: Box<[RwLock<Arc<RoomPartition>>]>,
+    parts: Box<[RwLock<Arc<RoomOwnershipPartition>>]>,
 }
 
 /// One partition of the rooms.
-pub(crate) type RoomPartition = HashMap<Box<str>, RoomOwnership>;
+pub(crate) type RoomOwnershipPartition = HashMap<Box<str>, RoomOwnership>;
 
 /// For each component domain, the component's streams in the order in which they connected.
 pub type ComponentRoutes = BTreeMap<Box<str>, Vec<SessionRef>>;
@@ -77,8 +77,8 @@ impl RoomOwnershipTable {
         swept
     }
 
-    pub(crate) fn freeze(&self) -> Vec<Arc<RoomPartition>> {
-        let freeze = |part: &RwLock<Arc<RoomPartition>>| Arc::clone(&part.read());
+    pub(crate) fn freeze(&self) -> Vec<Arc<RoomOwnershipPartition>> {
+        let freeze = |part: &RwLock<Arc<RoomOwnershipPartition>>| Arc::clone(&part.read());
         self.parts.iter().map(freeze).collect()
     }
 
@@ -86,7 +86,7 @@ impl RoomOwnershipTable {
         clippy::indexing_slicing,
         reason = "there are PARTS of them, and the remainder is below that"
     )]
-    fn part(&self, room: &BareJid) -> &RwLock<Arc<RoomPartition>> {
+    fn part(&self, room: &BareJid) -> &RwLock<Arc<RoomOwnershipPartition>> {
         let step = |sum: usize, byte: u8| sum.wrapping_mul(31).wrapping_add(usize::from(byte));
         &self.parts[room.as_str().bytes().fold(0, step) % PARTS]
     }

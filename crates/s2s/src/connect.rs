@@ -24,7 +24,7 @@ use crate::pair::DomainPair;
 use crate::read_buffer::AdaptiveReadBuffer;
 use crate::resolver::{ConnectTarget, ServerLookupError};
 use crate::socket::BufferedTlsSocket;
-use crate::stream::{DialbackClaim, S2sStream};
+use crate::stream::{DialbackRequest, S2sStream};
 use crate::targets::ConnectTargetQueue;
 
 /// Delay between connection attempts to a server's addresses (Happy Eyeballs, RFC 8305 §5).
@@ -120,7 +120,7 @@ fn log_progress(step: String) {
 /// `id` (XEP-0220 §2.1.2).
 pub(crate) async fn verify(
     connector: &S2sConnector,
-    claim: &DialbackClaim,
+    claim: &DialbackRequest,
     id: String,
 ) -> Result<DialbackVerdict, S2sConnectError> {
     let key = claim.key.clone();

@@ -34,7 +34,7 @@ pub(crate) struct DuplicateMessageFilter {
 
 /// The inbound stream on which stanzas arrived, and the time of their arrival.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ArrivalStreamAndTime {
+pub(crate) struct StanzaArrival {
     pub(crate) stream_number: u64,
     pub(crate) at: Instant,
 }
@@ -89,7 +89,7 @@ impl DuplicateMessageFilter {
         &self,
         stanzas: Vec<Stanza>,
         tracker: &InFlightCounter,
-        arrival: ArrivalStreamAndTime,
+        arrival: StanzaArrival,
     ) -> DeduplicatedStanzas {
         let now = arrival.at;
         let known = stanzas
@@ -164,7 +164,7 @@ impl RecentMessages {
         &mut self,
         message: u64,
         tracker: &InFlightCounter,
-        arrival: ArrivalStreamAndTime,
+        arrival: StanzaArrival,
     ) -> Result<u64, WeakInFlightCounter> {
         let (stream_number, now) = (arrival.stream_number, arrival.at);
         self.last_used = now;
@@ -221,7 +221,7 @@ mod tests {
         pairs.insert(DomainPair::new("capulet.example", "montague.example"));
         let left = |ids: &[&str], stream, now| {
             let stanzas = ids.iter().map(|id| message(id)).collect();
-            let arrival = ArrivalStreamAndTime {
+            let arrival = StanzaArrival {
                 stream_number: stream,
                 at: now,
             };
@@ -265,7 +265,7 @@ mod tests {
             InFlightCounter::default(),
         );
         let bring = |tracker: &InFlightCounter| {
-            let arrival = ArrivalStreamAndTime {
+            let arrival = StanzaArrival {
                 stream_number: repeats.new_stream_number(),
                 at: Instant::now(),
             };
@@ -285,7 +285,7 @@ mod tests {
                 DuplicateMessageFilter::default(),
                 ["1", "1", "2"].map(message).to_vec(),
             );
-            let arrival = ArrivalStreamAndTime {
+            let arrival = StanzaArrival {
                 stream_number: repeats.new_stream_number(),
                 at: Instant::now(),
             };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    DomainService, FederationBlockNotice, RejectedStanza, ServiceHandlingNode, ServiceStanza,
+    DomainService, FederationBlockNotice, RejectedStanza, ServicePlacement, ServiceStanza,
     UnreachableReason,
 };
 use rookery_lifecycle::{DrainSignal, DrainTrigger, ReloadableSettings};
@@ -174,8 +174,8 @@ impl DomainService for FederationService {
     }
 
     /// Chooses the cluster node that sends to a remote domain. One node sends all its stanzas, to keep their order.
-    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
-        BareJid::parse(to.domain()).map_or(ServiceHandlingNode::AnyNode, ServiceHandlingNode::Home)
+    fn placement(&self, to: &Jid) -> ServicePlacement {
+        BareJid::parse(to.domain()).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
     }
 
     fn reveals_unknown_account(&self, message: &Stanza) -> bool {

@@ -9,7 +9,7 @@ use crate::dialback::DialbackVerdict;
 use crate::opening::{self, OutboundNegotiation, OutboundNegotiationError, OutboundStreamPurpose};
 use crate::pair::DomainPair;
 use crate::policy::FederationPolicy;
-use crate::stream::{self, DialbackClaim, S2sStream};
+use crate::stream::{self, DialbackRequest, S2sStream};
 
 const CAPULET: &str = "capulet.example";
 const MONTAGUE: &str = "montague.example";
@@ -21,7 +21,7 @@ struct StreamPair {
     opening: OutboundNegotiation,
     stream: S2sStream,
     /// The dialback claims that montague.example has to verify.
-    claims: Vec<DialbackClaim>,
+    claims: Vec<DialbackRequest>,
     /// The outcome of the negotiation, as capulet.example sees it.
     outcome: Vec<opening::NegotiationEffect>,
     stanzas: usize,
@@ -148,7 +148,7 @@ fn certificate_authenticates_a_domain_xep0178_s3() {
 fn server_without_a_certificate_authenticates_by_dialback_xep0220_s2() {
     let mut streams = StreamPair::begin([false, false], true, STANZAS);
     assert!(streams.outcome.is_empty());
-    let DialbackClaim {
+    let DialbackRequest {
         local, remote, key, ..
     } = streams.claims[0].clone();
     assert_eq!([&*remote, &*local], [CAPULET, MONTAGUE]);

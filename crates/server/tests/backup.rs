@@ -10,7 +10,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use rookery_backup::{BackupReader, RestoreScope, RestoreTarget, restore};
-use rookery_storage::backup::{AccountBackup, ExportAccounts, ExportMessageLogs, MessageRowBackup};
+use rookery_storage::backup::{
+    AccountBackup, AccountExportStore, MessageLogExportStore, MessageRowBackup,
+};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
 use rookery_testkit::{Client, Options, Redis, Server};

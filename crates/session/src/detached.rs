@@ -9,8 +9,8 @@ use rookery_stanza::{Condition, StanzaType};
 
 use crate::actor::{RETRY_INTERVAL, SessionActor, SessionConnectionState};
 use crate::link::{
-    ConnectionClosed, ResumeRefusal, ResumedSession, SessionTakeoverRequest, SessionToConnection,
-    UnattachedResumedSession,
+    ConnectionClosed, ResumeRefusal, ResumedSession, SessionTakeoverRequest,
+    SessionToConnectionMessage, UnattachedResumedSession,
 };
 use crate::metrics::SessionLimitLabel;
 use crate::resumable_streams::DetachedSessionReservation;
@@ -328,18 +328,22 @@ impl SessionActor {
             ctx.cancel_future(detached.expiry);
         }
         // Close the old connection, which may still be open (XEP-0198 §5).
-        self.send_to_connection(SessionToConnection::Close(SessionCloseReason::Conflict));
+        self.send_to_connection(SessionToConnectionMessage::Close(
+            SessionCloseReason::Conflict,
+        ));
         self.connection_id = self.connection_id.next();
         self.is_connection_closed = false;
         self.attachment = SessionConnectionState::Connected(takeover.connection);
         self.budget.set_detached(false);
         tracing::debug!(session = key.id.0, jid = %key.jid, "session resumed on a new connection");
-        self.send_to_connection(SessionToConnection::Resumed(Ok(Box::new(ResumedSession {
-            claim: UnattachedResumedSession::new(ctx.address(), self.connection_id),
-            budget: Arc::clone(&self.budget),
-            jid: key.jid,
-            reply: reply.to_element(),
-        }))));
+        self.send_to_connection(SessionToConnectionMessage::Resumed(Ok(Box::new(
+            ResumedSession {
+                claim: UnattachedResumedSession::new(ctx.address(), self.connection_id),
+                budget: Arc::clone(&self.budget),
+                jid: key.jid,
+                reply: reply.to_element(),
+            },
+        ))));
     }
 
     /// Resends the unacknowledged stanzas (§5), which are already in the queue.

@@ -12,7 +12,7 @@ use rookery_stanza::StanzaType;
 use tokio::time::Instant;
 
 use crate::actor::{RETRY_INTERVAL, SessionActor, SessionConnectionState, total_bytes};
-use crate::link::SessionToConnection;
+use crate::link::SessionToConnectionMessage;
 use crate::metrics::SessionLimitLabel;
 use crate::stream_management::DetachedSessionEndReason;
 
@@ -40,10 +40,10 @@ struct SessionMailboxDrained;
 
 impl SessionActor {
     /// Asks the connection to close its stream, which then ends the session. A detached session ends at once.
-    pub(crate) fn end(&mut self, last: SessionToConnection, ctx: &mut SessionActixContext) {
+    pub(crate) fn end(&mut self, last: SessionToConnectionMessage, ctx: &mut SessionActixContext) {
         match self.attachment {
             SessionConnectionState::Connected(_) => {
-                if let SessionToConnection::Close(_) = last {
+                if let SessionToConnectionMessage::Close(_) = last {
                     self.send_final_ack();
                 }
                 self.send_to_connection(last);
@@ -106,7 +106,7 @@ impl SessionActor {
             (&self.attachment, &self.managed)
         {
             // Use an empty batch as a barrier: the connection handles it after all earlier ones.
-            let handled = connection.send(SessionToConnection::Deliver(Vec::new()));
+            let handled = connection.send(SessionToConnectionMessage::Deliver(Vec::new()));
             ctx.wait(wrap_future(handled.timeout(IN_FLIGHT_TIMEOUT).map(drop)));
         }
     }
@@ -176,9 +176,9 @@ fn needs_rerouting(delivery: &SessionDelivery) -> bool {
 
 impl DetachedSessionEndReason {
     /// The metric label for why a detached session ended, derived from its close request `last`.
-    fn of(last: &SessionToConnection) -> Self {
+    fn of(last: &SessionToConnectionMessage) -> Self {
         match last {
-            SessionToConnection::Close(SessionCloseReason::SystemShutdown) => Self::Stopped,
+            SessionToConnectionMessage::Close(SessionCloseReason::SystemShutdown) => Self::Stopped,
             _ => Self::Closed,
         }
     }

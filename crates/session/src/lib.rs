@@ -38,7 +38,7 @@ pub use context::SessionContext;
 pub use link::{
     ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
     NonStanzaInputWithIndex, NonzaOrRejectedStanza, ResumeRefusal, ResumedSession,
-    SessionBindRequest, SessionBindSuccess, SessionTakeoverRequest, SessionToConnection,
+    SessionBindRequest, SessionBindSuccess, SessionTakeoverRequest, SessionToConnectionMessage,
     UnattachedResumedSession,
 };
 pub use local_sessions::NodeSessions;

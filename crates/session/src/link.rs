@@ -44,7 +44,7 @@ pub struct SessionBindSuccess {
 /// A message from the session to its connection.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub enum SessionToConnection {
+pub enum SessionToConnectionMessage {
     /// The result of resource binding. Sent once per connection.
     Bound(Result<Box<SessionBindSuccess>, BindRefused>),
     /// The result of the client's request to resume. Sent once per connection.
@@ -156,7 +156,7 @@ pub struct ConnectionClosed {
 #[rtype(result = "()")]
 pub struct SessionTakeoverRequest {
     /// The new connection, which receives the result.
-    pub connection: Recipient<SessionToConnection>,
+    pub connection: Recipient<SessionToConnectionMessage>,
     /// The client's `<resume/>`.
     pub request: SmResumeRequest,
     /// Where the session was when the client asked to resume it: on this node, on another node or in the store.
@@ -225,7 +225,7 @@ impl SessionTakeoverRequest {
     fn send_refusal(self, why: ResumeRefusal) {
         if self
             .connection
-            .try_send(SessionToConnection::Resumed(Err(why)))
+            .try_send(SessionToConnectionMessage::Resumed(Err(why)))
             .is_err()
         {
             tracing::debug!("the connection that asked to resume has closed");

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use crate::actor::SessionActor;
 use crate::config::SessionConfig;
 use crate::stream_management::{
-    PreviousStream, ResumeRequester, ResumeResult, ResumedSessionOrigin, ResumptionId, SmFailure,
-    StreamManagementMetrics, may_resume,
+    ResumeLookupResult, ResumeRequester, ResumeResult, ResumedSessionOrigin, ResumptionId,
+    SmFailure, StreamManagementMetrics, may_resume,
 };
 
 /// Number of ended streams to remember. A client that tries to resume one learns how many of its stanzas were handled.
@@ -117,7 +117,7 @@ impl ResumableStreams {
         let known = self.index.lock();
         let stream = known.streams.get(id);
         let former = stream.map_or(
-            PreviousStream::Unknown,
+            ResumeLookupResult::Unknown,
             RegisteredStream::as_previous_stream,
         );
         let allowed = may_resume(asker, former);
@@ -316,11 +316,13 @@ impl Drop for MigratingStreamWaiter {
 // === impl RegisteredStream ===
 
 impl RegisteredStream {
-    fn as_previous_stream(&self) -> PreviousStream<'_> {
+    fn as_previous_stream(&self) -> ResumeLookupResult<'_> {
         let account = &self.account;
         match self.state {
-            RegisteredStreamState::Open(_) => PreviousStream::Resumable { account },
-            RegisteredStreamState::Ended(handled) => PreviousStream::Expired { account, handled },
+            RegisteredStreamState::Open(_) => ResumeLookupResult::Resumable { account },
+            RegisteredStreamState::Ended(handled) => {
+                ResumeLookupResult::Expired { account, handled }
+            }
         }
     }
 }

@@ -8,14 +8,14 @@ const MUC: &str = "http://jabber.org/protocol/muc";
 
 /// Tracks whether a client has both enabled push notifications and joined a room.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct PushAndRoomJoinFlags {
+pub(crate) struct RoomPushTracker {
     has_enabled_push: bool,
     has_joined_room: bool,
 }
 
-// === impl PushAndRoomJoinFlags ===
+// === impl RoomPushTracker ===
 
-impl PushAndRoomJoinFlags {
+impl RoomPushTracker {
     /// Inspects a stanza from the client. Returns true if the session now relies on push notifications for a room.
     pub(crate) fn observe(&mut self, stanza: &Stanza) -> bool {
         match stanza.kind {
@@ -43,7 +43,7 @@ mod tests {
         let presence = Stanza::presence(PresenceType::Available);
         let join = presence.clone().with_payload(Element::new("x", MUC));
         for (first, second) in [(&enable, &join), (&join, &enable)] {
-            let mut requests = PushAndRoomJoinFlags::default();
+            let mut requests = RoomPushTracker::default();
             let observed = [first, &presence, first, second].map(|it| requests.observe(it));
             assert_eq!(observed, [false, false, false, true]);
         }

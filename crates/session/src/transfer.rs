@@ -11,7 +11,7 @@ use rookery_storage::record::VersionedRecord;
 use tokio::sync::oneshot;
 
 use crate::actor::{RETRY_INTERVAL, SessionActor, SessionConnectionState};
-use crate::link::SessionToConnection;
+use crate::link::SessionToConnectionMessage;
 use crate::saved::SavedSession;
 use crate::stream_management::DetachedSessionEndReason;
 
@@ -356,7 +356,7 @@ impl SessionActor {
     ) {
         if matches!(self.attachment, SessionConnectionState::Connected(_)) {
             self.send_final_ack();
-            self.send_to_connection(SessionToConnection::Close(close));
+            self.send_to_connection(SessionToConnectionMessage::Close(close));
             if !self.detach(ctx) {
                 self.finish(Vec::new(), ctx);
             }

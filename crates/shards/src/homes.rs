@@ -9,7 +9,7 @@ use actix::{Actor, Addr, Context, Handler, MailboxError, Message};
 use actix_rt::ArbiterHandle;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use rookery_accounts::{AccountEnv, RouterConfig};
+use rookery_accounts::{RouterConfig, SharedAccountContext};
 use rookery_delivery::{
     AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, ClusterNodes,
     DomainServices, FlowControlPermit, InFlightCounter, LocalSessions, SessionCloseReason,
@@ -25,11 +25,11 @@ use rookery_storage::{AccountDataStore, StoreAndMessageLog};
 use rookery_telemetry::{Gauge, MetricRegistry};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot};
 
-use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics};
+use crate::metrics::{FullQueueLabel, QueueKindLabel, RouterMetrics};
 use crate::removal::RemovalNotifier;
 use crate::shard::{
-    AccountWorkerActor, AccountWorkerDeps, BindSession, CheckPendingPeerWork, CloseAccount,
-    CloseAllSessions, CountSessions, MessagesConfirmed, SessionConnected, SessionDetached,
+    AccountWorkerActor, AccountWorkerDeps, BindSession, CloseAccount, CloseAllSessions,
+    CountSessions, HasPendingClusterWork, MessagesConfirmed, SessionConnected, SessionDetached,
     SubmitStanzas, SuspendSession, UnbindSession,
 };
 
@@ -65,7 +65,7 @@ pub struct AccountRouterDeps {
 /// Passes stanzas and commands to the actors that run this node's accounts. Cheap to clone.
 #[derive(Clone)]
 pub struct AccountRouter {
-    pub(crate) shards: Arc<AccountWorkerDirectory>,
+    pub(crate) shards: Arc<AccountWorkerAddresses>,
     pub(crate) metrics: RouterMetrics,
     pub(crate) hosts: VirtualHosts,
     config: ReloadableSettings<RouterConfig>,
@@ -76,7 +76,7 @@ pub struct AccountRouter {
 /// The actix addresses of the shards: the actors that run the accounts, one on each worker thread.
 ///
 /// All senders share these addresses, because each clone of an actix address would raise the bound of its mailbox.
-pub(crate) struct AccountWorkerDirectory {
+pub(crate) struct AccountWorkerAddresses {
     addresses: OnceLock<Box<[Addr<AccountWorkerActor>]>>,
     /// Gauge of the actor messages that are queued in the shards' mailboxes.
     pub(crate) waiting: Gauge,
@@ -112,9 +112,9 @@ impl AccountRouter {
     ) -> Self {
         let metrics = RouterMetrics::new(&parts.registry, &parts.hosts);
         let service_router = service_router(&parts, &metrics);
-        let shards = Arc::new(AccountWorkerDirectory {
+        let shards = Arc::new(AccountWorkerAddresses {
             addresses: OnceLock::new(),
-            waiting: metrics.waiting.of(MeasuredQueue::Shard).clone(),
+            waiting: metrics.waiting.of(QueueKindLabel::Shard).clone(),
             services: parts.services,
             nodes: parts.nodes.clone(),
             service_router,
@@ -124,7 +124,7 @@ impl AccountRouter {
         });
         let AccountRouterDeps { hosts, clock, .. } = parts;
         let config = ReloadableSettings::new(parts.config);
-        let rules = Arc::new(AccountEnv {
+        let rules = Arc::new(SharedAccountContext {
             config: config.clone(),
             hosts: hosts.clone(),
             features: parts.features,
@@ -230,7 +230,7 @@ impl AccountRouter {
     /// Whether an account is about to move to another node, or stanzas are held back for another node.
     pub async fn waits_for_nodes(&self) -> bool {
         let shards = self.shards.all();
-        let waits = join_all(shards.iter().map(|shard| shard.send(CheckPendingPeerWork))).await;
+        let waits = join_all(shards.iter().map(|shard| shard.send(HasPendingClusterWork))).await;
         let services = self.shards.service_router.as_ref();
         waits.into_iter().any(|waits| waits.unwrap_or(false))
             || services.is_some_and(|it| it.is_moving())
@@ -271,7 +271,7 @@ fn service_router(
         nodes: parts.nodes.clone()?,
         scope: parts.scope.clone(),
         clock: parts.clock.clone(),
-        held: metrics.waiting.of(MeasuredQueue::Service).clone(),
+        held: metrics.waiting.of(QueueKindLabel::Service).clone(),
         rejected: metrics.rejected.of(FullQueueLabel::Service).clone(),
     }))
 }
@@ -379,9 +379,9 @@ impl fmt::Debug for AccountRouter {
     }
 }
 
-// === impl AccountWorkerDirectory ===
+// === impl AccountWorkerAddresses ===
 
-impl AccountWorkerDirectory {
+impl AccountWorkerAddresses {
     pub(crate) fn all(&self) -> &[Addr<AccountWorkerActor>] {
         self.addresses.get().map(AsRef::as_ref).unwrap_or_default()
     }
@@ -435,9 +435,9 @@ impl AccountWorkerDirectory {
     }
 }
 
-impl fmt::Debug for AccountWorkerDirectory {
+impl fmt::Debug for AccountWorkerAddresses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AccountWorkerDirectory")
+        f.debug_struct("AccountWorkerAddresses")
             .field("count", &self.all().len())
             .finish()
     }

@@ -44,7 +44,7 @@ label! {
 
 label! {
     /// The queue whose length is measured.
-    pub(crate) enum MeasuredQueue("actor") {
+    pub(crate) enum QueueKindLabel("actor") {
         /// Batches of stanzas in the mailboxes of the actors that run the accounts.
         Shard = "account_shard",
         /// Inputs of accounts that wait for the store; counted once a second.
@@ -118,7 +118,7 @@ pub(crate) struct RouterMetrics {
     pub(crate) sessions: MetricWithConfiguredLabel<Gauge, (SessionStateLabel,)>,
     pub(crate) users_online: MetricWithConfiguredLabel<Gauge, ()>,
     pub(crate) actors: GaugeFamily<StateMachineLabel>,
-    pub(crate) waiting: GaugeFamily<MeasuredQueue>,
+    pub(crate) waiting: GaugeFamily<QueueKindLabel>,
     /// The longest input queue of any account; sampled once a second.
     pub(crate) longest_queue: MaxGauge,
     /// The time to handle one actor message, including its follow-up work.

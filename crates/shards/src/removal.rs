@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_accounts::removal_notice;
 use rookery_delivery::{
-    AcknowledgeableStanzas, FlowControlPermit, RoutedPayload, RoutedStanzas, SenderCredit,
+    CompletedStanzaNumbers, FlowControlPermit, RoutedPayload, RoutedStanzas, SenderCredit,
     ServiceStanza, StanzaAndByteCount,
 };
 use rookery_extension::VirtualHosts;
@@ -20,7 +20,7 @@ use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::{AccountDataStore, StoreError, removal};
 use tokio::time::timeout;
 
-use crate::homes::AccountWorkerDirectory;
+use crate::homes::AccountWorkerAddresses;
 use crate::metrics::RouterMetrics;
 use crate::shard::ShardStanzaBatch;
 
@@ -36,7 +36,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends removal notices to the contacts of an account.
 pub(crate) struct RemovalNotifier {
-    pub(crate) shards: Arc<AccountWorkerDirectory>,
+    pub(crate) shards: Arc<AccountWorkerAddresses>,
     pub(crate) store: Arc<dyn AccountDataStore>,
     pub(crate) hosts: VirtualHosts,
     pub(crate) clock: Clock,
@@ -106,7 +106,7 @@ impl RemovalNotifier {
 
     /// Sends stanzas to their recipients' accounts, and waits until those have processed them.
     async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
-        let settlements = AcknowledgeableStanzas::new();
+        let settlements = CompletedStanzaNumbers::new();
         let load = StanzaAndByteCount {
             stanzas: 1,
             bytes: 0,

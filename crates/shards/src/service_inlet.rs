@@ -15,8 +15,8 @@ use rookery_homes::ServiceRouterCallbacks;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaType};
 use tokio::time::timeout;
 
-use crate::homes::{AccountRouter, AccountWorkerDirectory};
-use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics, RoutingOutcome};
+use crate::homes::{AccountRouter, AccountWorkerAddresses};
+use crate::metrics::{FullQueueLabel, QueueKindLabel, RouterMetrics, RoutingOutcome};
 use crate::shard::{FindSessionByJid, ShardStanzaBatch};
 use rookery_accounts::{StanzaDestination, destination_of};
 
@@ -26,9 +26,9 @@ const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// One batch of stanzas for each shard (the actor that runs one thread's accounts), by shard index.
 type StanzaBatchesByShard = Vec<Vec<RoutedStanzas>>;
 
-// === impl AccountWorkerDirectory ===
+// === impl AccountWorkerAddresses ===
 
-impl AccountWorkerDirectory {
+impl AccountWorkerAddresses {
     /// Passes a stanza to the service of its domain, on the node that owns its recipient.
     pub(crate) fn send_to_service(
         &self,
@@ -165,7 +165,7 @@ impl AccountRouter {
             if hop.is_empty() {
                 continue;
             }
-            let waiting = self.metrics.waiting.of(MeasuredQueue::Shard);
+            let waiting = self.metrics.waiting.of(QueueKindLabel::Shard);
             waiting.add(1);
             let hop = ShardStanzaBatch(hop);
             let messages = hop.messages();
@@ -207,7 +207,7 @@ impl AccountRouter {
         let mut refused = self.empty_batches();
         let offered = self.shards.all().iter().zip(hops).zip(&mut refused);
         for ((shard, hop), refused) in offered.filter(|((_, hop), _)| !hop.is_empty()) {
-            let waiting = self.metrics.waiting.of(MeasuredQueue::Shard);
+            let waiting = self.metrics.waiting.of(QueueKindLabel::Shard);
             waiting.add(1);
             let hop = ShardStanzaBatch(hop);
             let messages = hop.messages();

@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use rookery_stanza::BareJid;
 use rookery_storage::backup::{
-    AccountBackup, ExportAccounts, ExportMessageLogs, ImportAccounts, MessageLogExportPage,
-    RecordBackup,
+    AccountBackup, AccountExportStore, AccountImportStore, MessageLogExportPage,
+    MessageLogExportStore, RecordBackup,
 };
 use rookery_storage::message_log::StoredMessageId;
 use rookery_storage::record::VersionedRecord;
@@ -127,7 +127,7 @@ pub(crate) fn open_concurrent_reader(path: &Path) -> Result<Connection, Embedded
 }
 
 #[async_trait]
-impl ExportAccounts for EmbeddedBackupSource {
+impl AccountExportStore for EmbeddedBackupSource {
     async fn hosts(&self) -> Result<Vec<String>, StoreError> {
         self.read(|connection| {
             let sql = "SELECT DISTINCT host FROM accounts ORDER BY host";
@@ -166,7 +166,7 @@ impl ExportAccounts for EmbeddedBackupSource {
 }
 
 #[async_trait]
-impl ExportMessageLogs for EmbeddedBackupSource {
+impl MessageLogExportStore for EmbeddedBackupSource {
     async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError> {
         self.log.lock().last_row_id(account)
     }
@@ -241,7 +241,7 @@ fn read_terms(
 }
 
 #[async_trait]
-impl ImportAccounts for EmbeddedStore {
+impl AccountImportStore for EmbeddedStore {
     async fn import_account(&self, copy: AccountBackup) -> Result<EntityCreateOutcome, StoreError> {
         self.write(move |connection| put_account(connection, &copy))
             .await

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::backup::{ExportMessageLogs, MessageRowBackup};
+use rookery_storage::backup::{MessageLogExportStore, MessageRowBackup};
 use rookery_storage::message_log::{
     AppendOutcome, MessageLog, MessageRetention, MessageStoragePurpose, StanzaDedupId,
     StoredMessageId,

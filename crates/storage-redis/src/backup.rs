@@ -6,7 +6,9 @@ use async_trait::async_trait;
 use prost::Message;
 use redis::{Cmd, Pipeline, Value, cmd};
 use rookery_stanza::BareJid;
-use rookery_storage::backup::{AccountBackup, ExportAccounts, ImportAccounts, RecordBackup};
+use rookery_storage::backup::{
+    AccountBackup, AccountExportStore, AccountImportStore, RecordBackup,
+};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
     AccountRecord, AccountStore, EntityCreateOutcome, StoreError, StoredEntityKind,
@@ -43,7 +45,7 @@ struct ExportedSearchTermProto {
 }
 
 #[async_trait]
-impl ExportAccounts for RedisStore {
+impl AccountExportStore for RedisStore {
     async fn hosts(&self) -> Result<Vec<String>, StoreError> {
         let mut hosts = Vec::new();
         for host in self.listed_hosts().await? {
@@ -80,7 +82,7 @@ impl ExportAccounts for RedisStore {
 }
 
 #[async_trait]
-impl ImportAccounts for RedisStore {
+impl AccountImportStore for RedisStore {
     async fn import_account(&self, copy: AccountBackup) -> Result<EntityCreateOutcome, StoreError> {
         Box::pin(self.put(copy)).await
     }

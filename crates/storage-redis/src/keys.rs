@@ -1,4 +1,4 @@
-//! The names of all Redis keys (docs/adr/0023-keys-in-redis.md).
+//! The names of all Redis keys (docs/adr/0023-redis-keys-and-writes.md).
 //!
 //! An account's keys use its JID as hash tag, so they share a slot and one script can change them atomically. Lists
 //! that span many accounts are partitioned over slots of their own.

@@ -8,8 +8,8 @@ use rookery_storage::EntityCreateOutcome;
 use rookery_storage::ScramCredentials;
 use rookery_storage::StoreError;
 use rookery_storage::backup::{
-    AccountBackup, ExportAccounts, ExportMessageLogs, ImportAccounts, ImportMessageLogs,
-    MessageLogExportPage, MessageRowBackup,
+    AccountBackup, AccountExportStore, AccountImportStore, MessageLogExportPage,
+    MessageLogExportStore, MessageLogImportStore, MessageRowBackup,
 };
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, LastIdAndUndeliveredCount, MessageIdDigest,
@@ -33,9 +33,9 @@ pub struct BackupPorts<'a> {
     /// The message log that the server uses.
     pub log: &'a dyn MessageLog,
     /// The export traits.
-    pub export: (&'a dyn ExportAccounts, &'a dyn ExportMessageLogs),
+    pub export: (&'a dyn AccountExportStore, &'a dyn MessageLogExportStore),
     /// The import traits.
-    pub import: (&'a dyn ImportAccounts, &'a dyn ImportMessageLogs),
+    pub import: (&'a dyn AccountImportStore, &'a dyn MessageLogImportStore),
 }
 
 /// Generates one `#[tokio::test]` for each backup test case.

@@ -57,7 +57,7 @@ pub struct MessageLogExportPage {
 
 /// Reads accounts for a backup.
 #[async_trait]
-pub trait ExportAccounts: Send + Sync {
+pub trait AccountExportStore: Send + Sync {
     /// Lists the hosts that have stored accounts, sorted, including hosts that the server no longer serves.
     async fn hosts(&self) -> Result<Vec<String>, StoreError>;
 
@@ -75,7 +75,7 @@ pub trait ExportAccounts: Send + Sync {
 
 /// Reads message logs for a backup.
 #[async_trait]
-pub trait ExportMessageLogs: Send + Sync {
+pub trait MessageLogExportStore: Send + Sync {
     /// The id of the last message ever appended to the account's message log, even if that message has been removed.
     ///
     /// Call this before [`Self::export_page`]: only messages stored before this call are sure to be exported.
@@ -95,7 +95,7 @@ pub trait ExportMessageLogs: Send + Sync {
 
 /// Restores accounts from a backup.
 #[async_trait]
-pub trait ImportAccounts: Send + Sync {
+pub trait AccountImportStore: Send + Sync {
     /// Imports an account: atomically creates it with all its data.
     async fn import_account(
         &self,
@@ -105,7 +105,7 @@ pub trait ImportAccounts: Send + Sync {
 
 /// Restores message logs from a backup.
 #[async_trait]
-pub trait ImportMessageLogs: Send + Sync {
+pub trait MessageLogImportStore: Send + Sync {
     /// Imports messages with their original ids, in order. The account must not be in use: no running node may have
     /// its message log open.
     ///

@@ -15,7 +15,7 @@ use crate::{
 
 /// Reads and writes the records of accounts, and enforces the per-account quota.
 #[derive(Clone, Debug)]
-pub struct AccountRecords {
+pub struct QuotaLimitedRecordStore {
     store: Arc<dyn AccountDataStore>,
     bytes_per_account: u64,
 }
@@ -42,9 +42,9 @@ const STORED_XML_LIMITS: XmlLimits = XmlLimits {
     max_name_bytes: usize::MAX,
 };
 
-// === impl AccountRecords ===
+// === impl QuotaLimitedRecordStore ===
 
-impl AccountRecords {
+impl QuotaLimitedRecordStore {
     /// Wraps a store with a quota in bytes per account.
     pub fn new(store: Arc<dyn AccountDataStore>, bytes_per_account: u64) -> Self {
         Self {

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::balancer::Balancer;
-use crate::mover::HomeMover;
+use crate::mover::NodeDrainLoop;
 use crate::network::Network;
 use crate::redis::Redis;
 use crate::server::{Options, Server, free_address};
@@ -57,7 +57,7 @@ pub struct Cluster {
 #[derive(Debug)]
 pub(crate) struct OtherNodes {
     pub(crate) nodes: Vec<Server>,
-    _mover: Option<HomeMover>,
+    _mover: Option<NodeDrainLoop>,
     _redis: Redis,
     _balancers: [Balancer; 3],
 }
@@ -138,7 +138,7 @@ impl Cluster {
 
     /// Returns the first node as a server whose client addresses are load balancers in front of all
     /// nodes.
-    fn behind_one_address(mut self, mover: Option<HomeMover>) -> io::Result<Server> {
+    fn behind_one_address(mut self, mover: Option<NodeDrainLoop>) -> io::Result<Server> {
         let balance = |address: fn(&Server) -> SocketAddr| {
             Balancer::start(self.nodes.iter().map(address).collect())
         };
@@ -170,7 +170,7 @@ impl Server {
                 let mut mover = None;
                 if moves() {
                     cluster.grow().await?;
-                    mover = cluster.nodes.pop().map(HomeMover::start);
+                    mover = cluster.nodes.pop().map(NodeDrainLoop::start);
                 }
                 cluster.behind_one_address(mover)
             }

@@ -29,7 +29,7 @@ pub struct Disk {
 
 /// Which unsynced writes survive a simulated power loss.
 #[derive(Clone, Copy, Debug)]
-pub enum Survivors {
+pub enum SurvivingWrites {
     /// All unsynced writes are lost.
     None,
     /// A random subset of the unsynced sectors survives.
@@ -148,7 +148,7 @@ impl Disk {
     }
 
     /// Simulates a power loss: only the surviving data remains. The process must have been killed.
-    pub fn lose_power(&self, survivors: Survivors) -> io::Result<()> {
+    pub fn lose_power(&self, survivors: SurvivingWrites) -> io::Result<()> {
         let mut left = Vec::new();
         for name in names(&self.synced())? {
             let synced = fs::read(self.synced().join(&name))?;
@@ -194,9 +194,9 @@ fn names_of(directory: &Path) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
-// === impl Survivors ===
+// === impl SurvivingWrites ===
 
-impl Survivors {
+impl SurvivingWrites {
     /// The contents of a file after power loss, given its visible and its synced contents.
     fn of(self, seen: &[u8], synced: Vec<u8>) -> Vec<u8> {
         let Self::Any { mut seed } = self else {

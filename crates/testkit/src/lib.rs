@@ -22,7 +22,7 @@ mod wire;
 pub use authority::{Authority, Issued};
 pub use client::{Client, ClientError, Received};
 pub use cluster::{Cluster, moves, nodes};
-pub use disk::{Disk, Survivors};
+pub use disk::{Disk, SurvivingWrites};
 pub use name_server::NameServer;
 pub use network::Network;
 pub use redis::Redis;

@@ -13,15 +13,15 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 /// Drains a node and undrains it until this is dropped.
 #[derive(Debug)]
-pub(crate) struct HomeMover {
+pub(crate) struct NodeDrainLoop {
     node: Arc<Server>,
     ends: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-// === impl HomeMover ===
+// === impl NodeDrainLoop ===
 
-impl HomeMover {
+impl NodeDrainLoop {
     #[expect(clippy::disallowed_methods, reason = "it runs commands, which block")]
     pub(crate) fn start(node: Server) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
@@ -45,7 +45,7 @@ impl HomeMover {
     }
 }
 
-impl Drop for HomeMover {
+impl Drop for NodeDrainLoop {
     fn drop(&mut self) {
         self.ends.store(true, Ordering::Relaxed);
         // Kill the node instead of letting it finish a drain. The other nodes may be gone, and the

@@ -8,7 +8,7 @@ use rookery_lifecycle::Clock;
 use crate::certificate::{CertificateChainAndKey, CertificateFields};
 use crate::config::{HostTlsConfig, TlsConfig};
 use crate::error::CertificateError;
-use crate::source::{CertificateSource, pair_paths, to_ascii_host};
+use crate::source::{ConfiguredCertificate, pair_paths, to_ascii_host};
 
 /// A warning about a certificate, for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub fn uncovered_services(
 ) -> Result<Vec<CertificateWarning>, CertificateError> {
     let sources = load_sources(default, hosts)?;
     let finding = |domain: String| {
-        let covers = |source: &CertificateSource| source.pair.value.leaf.covers_host(&domain);
+        let covers = |source: &ConfiguredCertificate| source.pair.value.leaf.covers_host(&domain);
         if sources.iter().any(covers) {
             return None;
         }
@@ -72,13 +72,13 @@ pub fn uncovered_services(
 fn load_sources(
     default: &TlsConfig,
     hosts: &[(String, HostTlsConfig)],
-) -> Result<Vec<CertificateSource>, CertificateError> {
+) -> Result<Vec<ConfiguredCertificate>, CertificateError> {
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     let (mut sources, mut others) = (Vec::new(), Vec::new());
     for (host, config) in hosts {
         let (table, host) = (format!("host[{host}].tls"), to_ascii_host(host));
         match pair_paths(&table, config.certificate.as_ref(), config.key.as_ref())? {
-            Some(paths) => sources.push(CertificateSource::load(
+            Some(paths) => sources.push(ConfiguredCertificate::load(
                 table,
                 vec![host],
                 paths,
@@ -88,7 +88,7 @@ fn load_sources(
         }
     }
     if let Some(paths) = pair_paths("tls", default.certificate.as_ref(), default.key.as_ref())? {
-        sources.push(CertificateSource::load(
+        sources.push(ConfiguredCertificate::load(
             "tls".to_owned(),
             others,
             paths,

@@ -13,16 +13,16 @@ use crate::store::CertificateInfo;
 
 /// A configured certificate and the hosts that use it.
 #[derive(Debug)]
-pub(crate) struct CertificateSource {
+pub(crate) struct ConfiguredCertificate {
     pub(crate) table: String,
     /// The hosts that use the certificate, in lower-case ASCII.
     pub(crate) hosts: Vec<String>,
     pub(crate) pair: ReloadableFileValue<Arc<CertificateChainAndKey>>,
 }
 
-// === impl CertificateSource ===
+// === impl ConfiguredCertificate ===
 
-impl CertificateSource {
+impl ConfiguredCertificate {
     pub(crate) fn load(
         table: String,
         hosts: Vec<String>,

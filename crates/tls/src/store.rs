@@ -20,7 +20,7 @@ use crate::error::CertificateError;
 use crate::files::ReloadableFileValue;
 use crate::metrics::{CertificateMetrics, CertificateReloadResult};
 use crate::nodes::{self, NodeTls};
-use crate::source::{CertificateSource, pair_paths, to_ascii_host};
+use crate::source::{ConfiguredCertificate, pair_paths, to_ascii_host};
 
 /// Holds the certificates that the configuration names, and reloads them.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ struct CertificateFiles {
     /// The `[tls]` and `[host.tls]` settings that name the certificate files.
     configured: (TlsConfig, Vec<(String, HostTlsConfig)>),
     /// The configured certificates; never empty. The last one is the fallback for a missing or unknown SNI name.
-    sources: Vec<CertificateSource>,
+    sources: Vec<ConfiguredCertificate>,
     client_trust: Option<ReloadableFileValue<SharedClientCertVerifier>>,
     nodes: Option<NodeTls>,
     /// The configuration sections, such as `tls`, whose certificate files were invalid at the last reload.
@@ -232,7 +232,7 @@ impl CertificateStore {
             .lock()
             .sources
             .iter()
-            .map(CertificateSource::info)
+            .map(ConfiguredCertificate::info)
             .collect()
     }
 
@@ -284,7 +284,11 @@ impl CertificateStore {
     }
 
     fn update_expiry_metrics(&self, files: &CertificateFiles) {
-        let infos: Vec<_> = files.sources.iter().map(CertificateSource::info).collect();
+        let infos: Vec<_> = files
+            .sources
+            .iter()
+            .map(ConfiguredCertificate::info)
+            .collect();
         let own = infos.iter().map(|info| (&*info.table, info.not_after));
         let nodes = files.nodes.iter();
         let nodes = nodes.map(|nodes| (nodes::TABLE, nodes.not_after()));
@@ -355,13 +359,18 @@ impl CertificateFiles {
             let host = to_ascii_host(host);
             match pair_paths(&table, config.certificate.as_ref(), config.key.as_ref())? {
                 Some(paths) => {
-                    sources.push(CertificateSource::load(table, vec![host], paths, provider)?);
+                    sources.push(ConfiguredCertificate::load(
+                        table,
+                        vec![host],
+                        paths,
+                        provider,
+                    )?);
                 }
                 None => others.push(host),
             }
         }
         match pair_paths("tls", default.certificate.as_ref(), default.key.as_ref())? {
-            Some(paths) => sources.push(CertificateSource::load(
+            Some(paths) => sources.push(ConfiguredCertificate::load(
                 "tls".to_owned(),
                 others,
                 paths,
@@ -394,12 +403,12 @@ impl CertificateFiles {
             table: "tls".to_owned(),
         })?;
         let mut names = CertificateNameIndex::default();
-        for CertificateSource { hosts, pair, .. } in &self.sources {
+        for ConfiguredCertificate { hosts, pair, .. } in &self.sources {
             for host in hosts {
                 names.exact.insert(host.clone(), Arc::clone(&pair.value));
             }
         }
-        for CertificateSource { pair, .. } in &self.sources {
+        for ConfiguredCertificate { pair, .. } in &self.sources {
             for name in &pair.value.leaf.names {
                 let (map, name) = match name.strip_prefix("*.") {
                     Some(parent) => (&mut names.wildcard, parent),

@@ -44,7 +44,7 @@ pub struct AdminApi {
 
 /// User ids of the peer on the local socket and of the server.
 #[derive(Clone, Copy, Debug)]
-struct PeerAndServerUids {
+struct AdminSocketUids {
     id: Option<u32>,
     owner: u32,
 }
@@ -88,7 +88,7 @@ impl AdminApi {
 
     /// Authenticates the caller.
     fn authenticate(&self, request: &HttpRequest) -> Result<AdminCaller, HttpResponse> {
-        if let Some(user) = request.conn_data::<PeerAndServerUids>() {
+        if let Some(user) = request.conn_data::<AdminSocketUids>() {
             if user.id.is_some_and(|id| id == user.owner || id == 0) {
                 return Ok(AdminCaller::local());
             }
@@ -159,7 +159,7 @@ impl AdminApi {
 pub(crate) fn record_local_user(connection: &dyn Any, owner: u32, data: &mut Extensions) {
     if let Some(stream) = connection.downcast_ref::<UnixStream>() {
         let id = stream.peer_cred().map(|peer| peer.uid()).ok();
-        data.insert(PeerAndServerUids { id, owner });
+        data.insert(AdminSocketUids { id, owner });
     }
 }
 

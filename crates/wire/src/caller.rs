@@ -18,7 +18,7 @@ const TARGET_KEY: &str = "rookery-for";
 
 /// Identifies the node that makes an RPC. As a gRPC client interceptor, it adds its fields to every call's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RpcCaller {
+pub struct RpcCallerIdentity {
     /// The cluster that the caller belongs to.
     pub cluster: String,
     /// The caller's member id; 0 until the caller is admitted.
@@ -34,7 +34,7 @@ pub struct RpcCaller {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RpcTargetInterceptor {
     /// The calling node.
-    pub caller: RpcCaller,
+    pub caller: RpcCallerIdentity,
     /// The target member id; 0 for any node.
     pub member: u64,
 }
@@ -75,9 +75,9 @@ pub enum RpcCallerError {
     Version(u32),
 }
 
-// === impl RpcCaller ===
+// === impl RpcCallerIdentity ===
 
-impl RpcCaller {
+impl RpcCallerIdentity {
     /// Reads the caller from a call's metadata.
     ///
     /// # Errors
@@ -104,7 +104,7 @@ impl RpcCaller {
     }
 }
 
-impl Interceptor for RpcCaller {
+impl Interceptor for RpcCallerIdentity {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
         for (name, text) in [(CLUSTER, &self.cluster), (ADDRESS, &self.address)] {
@@ -165,7 +165,7 @@ impl Interceptor for RpcTargetInterceptor {
 
 impl Interceptor for SameClusterInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let caller = RpcCaller::of(request.metadata())?;
+        let caller = RpcCallerIdentity::of(request.metadata())?;
         if caller.cluster != self.cluster {
             let (ours, theirs) = (self.cluster.clone(), caller.cluster);
             return Err(RpcCallerError::Cluster { ours, theirs }.into());
@@ -193,8 +193,8 @@ mod tests {
 
     use super::*;
 
-    fn caller(cluster: &str) -> RpcCaller {
-        RpcCaller {
+    fn caller(cluster: &str) -> RpcCallerIdentity {
+        RpcCallerIdentity {
             cluster: cluster.to_owned(),
             member: 7,
             run_id: 9,

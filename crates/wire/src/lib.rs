@@ -10,7 +10,7 @@ pub mod caller;
 mod tests;
 
 pub use caller::{
-    RpcCaller, RpcCallerError, RpcTargetInterceptor, SameClusterInterceptor, VERSION,
+    RpcCallerError, RpcCallerIdentity, RpcTargetInterceptor, SameClusterInterceptor, VERSION,
 };
 
 /// Code generated from `proto/rookery/cluster/v1`: `raft.proto` (the replicated log), `forwarding.proto` (peer

@@ -3,7 +3,7 @@
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 
-use rookery_testkit::{Disk, Options, Server, Survivors};
+use rookery_testkit::{Disk, Options, Server, SurvivingWrites};
 
 use crate::workload::{self, ConfirmedLog};
 
@@ -24,8 +24,8 @@ async fn confirmed_writes_survive_power_loss() {
     for round in 0..ROUNDS {
         confirmed.work(&mut server, 5 + round * 37 % 150).await;
         let survivors = match round % 2 {
-            0 => Survivors::None,
-            _ => Survivors::Any {
+            0 => SurvivingWrites::None,
+            _ => SurvivingWrites::Any {
                 seed: RandomState::new().hash_one(round) | 1,
             },
         };

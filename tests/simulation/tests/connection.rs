@@ -18,7 +18,7 @@ use rookery_session::stream_management::{
 use rookery_session::{
     ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
     NonStanzaInputWithIndex, NonzaOrRejectedStanza, ResumeRefusal, ResumedSession, SessionActor,
-    SessionContext, SessionLocation, SessionTakeoverRequest, SessionToConnection,
+    SessionContext, SessionLocation, SessionTakeoverRequest, SessionToConnectionMessage,
 };
 use rookery_stanza::{BareJid, Condition, Stanza, ns};
 use rookery_xml::Element;
@@ -122,7 +122,7 @@ impl Connection {
     }
 
     /// Starts the connection's actor and returns its address.
-    pub(crate) fn address(connection: &Rc<RefCell<Self>>) -> Recipient<SessionToConnection> {
+    pub(crate) fn address(connection: &Rc<RefCell<Self>>) -> Recipient<SessionToConnectionMessage> {
         SimulatedSocket(Rc::clone(connection)).start().recipient()
     }
 
@@ -353,32 +353,33 @@ impl Actor for SimulatedSocket {
     }
 }
 
-impl Handler<SessionToConnection> for SimulatedSocket {
+impl Handler<SessionToConnectionMessage> for SimulatedSocket {
     type Result = ();
 
-    fn handle(&mut self, message: SessionToConnection, _: &mut Self::Context) {
+    fn handle(&mut self, message: SessionToConnectionMessage, _: &mut Self::Context) {
         let mut guard = self.0.borrow_mut();
         let connection = &mut *guard;
         match message {
-            SessionToConnection::Bound(Ok(_)) => connection.release(ToClient::Bound),
-            SessionToConnection::Bound(Err(_)) => {
+            SessionToConnectionMessage::Bound(Ok(_)) => connection.release(ToClient::Bound),
+            SessionToConnectionMessage::Bound(Err(_)) => {
                 connection.session = None;
                 connection.to_client.push_back(ToClient::End);
             }
-            SessionToConnection::Resumed(Err(ResumeRefusal::Moved(request))) => {
+            SessionToConnectionMessage::Resumed(Err(ResumeRefusal::Moved(request))) => {
                 drop(guard);
                 find_session(&self.0, *request);
             }
-            SessionToConnection::Resumed(answer) => connection.resumed(answer),
-            SessionToConnection::Deliver(batch) if connection.is_closed => {
+            SessionToConnectionMessage::Resumed(answer) => connection.resumed(answer),
+            SessionToConnectionMessage::Deliver(batch) if connection.is_closed => {
                 connection.give_back(batch, true);
             }
-            SessionToConnection::Deliver(batch) => {
+            SessionToConnectionMessage::Deliver(batch) => {
                 connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, false)));
             }
-            SessionToConnection::DeliverRetained(_) | SessionToConnection::Reply(_)
+            SessionToConnectionMessage::DeliverRetained(_)
+            | SessionToConnectionMessage::Reply(_)
                 if connection.is_closed => {}
-            SessionToConnection::DeliverRetained(mut batch) => {
+            SessionToConnectionMessage::DeliverRetained(mut batch) => {
                 let is_again = connection.resumed.take() == Some(Instant::now());
                 if is_again {
                     connection
@@ -390,18 +391,18 @@ impl Handler<SessionToConnection> for SimulatedSocket {
                 }
                 connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, true)));
             }
-            SessionToConnection::Reply(bytes) => {
+            SessionToConnectionMessage::Reply(bytes) => {
                 connection.send([ToClient::Nonza(bytes)].into_iter());
             }
-            SessionToConnection::Close(SessionCloseReason::Moved) => {
+            SessionToConnectionMessage::Close(SessionCloseReason::Moved) => {
                 connection.detach_session(false);
                 connection.to_client.push_back(ToClient::Lost);
             }
-            SessionToConnection::Close(_) | SessionToConnection::Fail(_) => {
+            SessionToConnectionMessage::Close(_) | SessionToConnectionMessage::Fail(_) => {
                 connection.detach_session(false);
                 connection.to_client.push_back(ToClient::End);
             }
-            SessionToConnection::Abandon => {
+            SessionToConnectionMessage::Abandon => {
                 connection.context.record(Hazard::SilentClient);
                 connection.detach_session(false);
                 connection.to_client = [ToClient::Lost].into();

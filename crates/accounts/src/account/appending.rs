@@ -9,7 +9,7 @@
 //! reply must not overtake; or the node is in a cluster, where another node may take over and redo the work.
 
 use bytes::Bytes;
-use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
+use rookery_archive::{ConversationSide, MessageClassification, PushUrgency};
 use rookery_delivery::{ExceededLimit, SessionId, SessionKey, StanzaRecoveryMode};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StoredMessageId};
@@ -17,7 +17,7 @@ use rookery_storage::message_log::{
     MessageIdDigest, MessageStoragePurpose, MessageToStore, StanzaDedupId,
 };
 
-use super::carbons::CarbonSource;
+use super::carbons::MessageToCarbonCopy;
 use super::effect::{
     AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation, AccountWrite,
 };
@@ -164,8 +164,8 @@ impl Account {
         stanza: &Stanza,
         side: ConversationSide,
         cx: &AccountContext<'_>,
-    ) -> MessageHandling {
-        let treatment = MessageHandling::of(stanza, side);
+    ) -> MessageClassification {
+        let treatment = MessageClassification::of(stanza, side);
         if treatment.archived && !self.archives(stanza, side, cx) {
             return treatment.without_archive();
         }
@@ -222,7 +222,7 @@ impl Account {
             }
             _ => {
                 self.send_carbons(
-                    CarbonSource {
+                    MessageToCarbonCopy {
                         message: &stanza,
                         custody: StanzaRecoveryMode::Copy(None),
                     },
@@ -390,7 +390,13 @@ impl Account {
                 if self.wants_carbons() {
                     let message = &own(self);
                     let (side, out) = (ConversationSide::Sender, step.next_effects());
-                    self.send_carbons(CarbonSource { message, custody }, treatment, side, &[], out);
+                    self.send_carbons(
+                        MessageToCarbonCopy { message, custody },
+                        treatment,
+                        side,
+                        &[],
+                        out,
+                    );
                 }
                 if let ActionAfterLogAppend::Forward(_) = plan {
                     step.next_effects().forward(stanza, ingress);
@@ -414,7 +420,7 @@ impl Account {
                     gets_it.extend(self.next_offline_recipient());
                 }
                 let (message, out) = (&own, step.next_effects());
-                let source = CarbonSource { message, custody };
+                let source = MessageToCarbonCopy { message, custody };
                 self.send_received_carbons(source, treatment, &gets_it, cx, out);
                 // Also send a push notification if the offline storage was full and the message was only archived.
                 let may_call = purpose.is_owed() || treatment.push != PushUrgency::No;

@@ -4,7 +4,7 @@
 //! archive.
 
 use rookery_archive::copied::CarbonCopiedMessageHashes;
-use rookery_archive::{CarbonEligibility, ConversationSide, MessageHandling};
+use rookery_archive::{CarbonEligibility, ConversationSide, MessageClassification};
 use rookery_delivery::{SessionDelivery, SessionId, StanzaRecoveryMode};
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::{Stanza, StanzaType, ns};
@@ -18,7 +18,7 @@ pub(super) const MAX_COPIED_MESSAGES: usize = 64;
 
 /// A message from which carbons are made.
 #[derive(Clone, Copy)]
-pub(super) struct CarbonSource<'a> {
+pub(super) struct MessageToCarbonCopy<'a> {
     pub(super) message: &'a Stanza,
     /// Marks each carbon as a copy that may be lost, and says whether its message was resent after a crash.
     pub(super) custody: StanzaRecoveryMode,
@@ -59,8 +59,8 @@ impl Account {
     /// filter blocks it.
     pub(super) fn send_received_carbons(
         &mut self,
-        source: CarbonSource<'_>,
-        treatment: MessageHandling,
+        source: MessageToCarbonCopy<'_>,
+        treatment: MessageClassification,
         to: &[SessionId],
         cx: &AccountContext<'_>,
         out: &mut AccountEffects,
@@ -85,13 +85,13 @@ impl Account {
     /// Sends a carbon to each client that enabled carbons, except the sender and the sessions in `but`.
     pub(super) fn send_carbons(
         &mut self,
-        source: CarbonSource<'_>,
-        treatment: MessageHandling,
+        source: MessageToCarbonCopy<'_>,
+        treatment: MessageClassification,
         side: ConversationSide,
         but: &[SessionId],
         out: &mut AccountEffects,
     ) {
-        let CarbonSource { message, custody } = source;
+        let MessageToCarbonCopy { message, custody } = source;
         let wants = |session: &AccountSession| {
             session.follows(ns::CARBONS)
                 && !but.contains(&session.key.id)

@@ -1,12 +1,12 @@
 //! Delivers messages to sessions, either immediately or once they are durable in the message log.
 
-use rookery_archive::{MessageContentKind, MessageHandling, PushUrgency};
+use rookery_archive::{MessageClassification, MessageContentKind, PushUrgency};
 use rookery_delivery::{BatchRejectReason, SessionId, StanzaRecoveryMode};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, MessageType, Stanza, StanzaType, StoredMessageId, ns};
 use rookery_storage::message_log::MessageStoragePurpose;
 
-use super::carbons::CarbonSource;
+use super::carbons::MessageToCarbonCopy;
 use super::effect::{AccountActionsAndWrites, AccountEffects};
 use super::session::AccountSession;
 use super::{Account, AccountContext};
@@ -18,7 +18,7 @@ impl Account {
         &mut self,
         to: &[SessionId],
         stanza: Stanza,
-        treatment: MessageHandling,
+        treatment: MessageClassification,
         cx: &AccountContext<'_>,
         step: &mut AccountActionsAndWrites,
     ) {
@@ -27,7 +27,7 @@ impl Account {
             self.choose_offline_recipient();
         }
         self.send_received_carbons(
-            CarbonSource {
+            MessageToCarbonCopy {
                 message: &stanza,
                 custody: StanzaRecoveryMode::Copy(None),
             },

@@ -3,7 +3,7 @@
 //! A detached session stays bound and keeps receiving stanzas. But its messages count as pending, like offline
 //! messages, its resource is not protected in a conflict, and connected sessions are preferred.
 
-use rookery_archive::{ConversationSide, MessageHandling};
+use rookery_archive::{ConversationSide, MessageClassification};
 use rookery_delivery::{SessionDelivery, SessionId};
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType};
 
@@ -90,7 +90,7 @@ impl Account {
             .into_iter()
             .flat_map(|it| self.sessions.covering(it));
         let is_owed =
-            MessageHandling::of(message, ConversationSide::Recipient).stored_until_delivered;
+            MessageClassification::of(message, ConversationSide::Recipient).stored_until_delivered;
         is_owed && !others.any(|session| session.is_attended(cx))
     }
 }

@@ -17,7 +17,7 @@ use super::{
 };
 
 /// An account's actions that wait for store writes, grouped by the input that caused them, with that input's origin.
-pub type StepsAwaitingStore = Vec<(AccountActionsAndWrites, InputOrigin)>;
+pub type ActionsAwaitingStore = Vec<(AccountActionsAndWrites, InputOrigin)>;
 
 /// A batch of an account's inputs that are handled together.
 pub type AccountInputBatch = rookery_homes::HomeInputBatch<(AccountActionsAndWrites, InputOrigin)>;
@@ -46,7 +46,7 @@ pub struct AccountPanic;
 #[derive(Debug)]
 pub struct StoreJobFollowUp {
     /// The actions and further writes that follow from the store's results.
-    pub steps: StepsAwaitingStore,
+    pub steps: ActionsAwaitingStore,
     /// The actions and writes that need another store job. They go ahead of any writes in the field
     /// `steps`.
     pub turn: AccountInputBatch,
@@ -278,7 +278,7 @@ impl AccountHome {
             Some(_) => self.scheduler.is_fenced = true,
             None => {}
         }
-        let (mut next, mut is_broken) = (StepsAwaitingStore::with_capacity(steps.len()), false);
+        let (mut next, mut is_broken) = (ActionsAwaitingStore::with_capacity(steps.len()), false);
         for (step, cause) in steps {
             let mut then = AccountActionsAndWrites::default();
             then.append(step.effects);

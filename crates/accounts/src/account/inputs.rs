@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use rookery_delivery::{
-    FlowControlPermit, InputSource, SessionDelivery, SessionId, SessionRegistration,
+    FlowControlPermit, SessionDelivery, SessionId, SessionRegistration, StanzaSourceNode,
 };
 use rookery_stanza::Jid;
 use rookery_telemetry::TraceSpan;
@@ -18,7 +18,7 @@ pub struct InputOrigin {
     pub permit: Option<FlowControlPermit>,
     /// The node and cluster message that the input came from, so that it can be sent back if the account moves to
     /// another node.
-    pub source: InputSource,
+    pub source: StanzaSourceNode,
 }
 
 /// An input of an account, with its origin.
@@ -46,7 +46,7 @@ impl InputOrigin {
 
 impl From<Option<FlowControlPermit>> for InputOrigin {
     fn from(permit: Option<FlowControlPermit>) -> Self {
-        let source = InputSource::Here;
+        let source = StanzaSourceNode::Here;
         Self { permit, source }
     }
 }
@@ -156,7 +156,10 @@ impl InputQueue {
 
     /// Removes and returns the stanzas that have been queued too long and may be bounced. `before` gives the cutoff
     /// time for each source of stanzas.
-    pub fn take_overdue(&mut self, before: impl Fn(InputSource) -> Instant) -> Vec<QueuedInput> {
+    pub fn take_overdue(
+        &mut self,
+        before: impl Fn(StanzaSourceNode) -> Instant,
+    ) -> Vec<QueuedInput> {
         let is_overdue = |(input, cause): &QueuedInput| {
             let permit = cause.permit.as_ref();
             input.is_overdue(permit, before(cause.source))

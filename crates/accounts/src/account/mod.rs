@@ -74,8 +74,8 @@ pub(crate) use durable::StoreOperationResult;
 pub(crate) use effect::AccountStoreOperation;
 pub use effect::{AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWrite, IqResult};
 pub use home::{
-    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, FinishedAccountJob,
-    StepsAwaitingStore, StoreJobFollowUp,
+    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, ActionsAwaitingStore,
+    FinishedAccountJob, StoreJobFollowUp,
 };
 pub use input::{AccountInput, CrashedSessionPresence, ResourceBindRequest, messages};
 pub use inputs::{InputOrigin, InputQueue, QueuedInput};
@@ -96,7 +96,7 @@ use sessions::AccountSessions;
 
 /// The settings, hosts, features and services that all accounts share.
 #[derive(Debug)]
-pub struct AccountEnv {
+pub struct SharedAccountContext {
     /// The `[router]` settings.
     pub config: ReloadableSettings<RouterConfig>,
     /// The hosts of this server.
@@ -111,7 +111,7 @@ pub struct AccountEnv {
 #[derive(Clone, Copy, Debug)]
 pub struct AccountContext<'a> {
     /// The shared settings, hosts, features and services.
-    pub env: &'a AccountEnv,
+    pub env: &'a SharedAccountContext,
     /// Wall time in unix milliseconds.
     pub now: u64,
     /// Whether the current stanza must be stored before delivery, because its sender may get an acknowledgement.

@@ -2,7 +2,7 @@
 
 use std::cell::LazyCell;
 
-use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
+use rookery_archive::{ConversationSide, MessageClassification, PushUrgency};
 use rookery_extension::UndeliveredMessage;
 use rookery_stanza::{
     Condition, IqType, Jid, Stanza, StanzaError, StanzaType, StoredMessageId, ns,
@@ -145,11 +145,12 @@ impl Account {
 
 /// Whether a message has no readable content, such as a receipt, marker or reaction.
 pub(super) fn is_quiet(message: &Stanza) -> bool {
-    MessageHandling::of(message, ConversationSide::Recipient).push == PushUrgency::No
+    MessageClassification::of(message, ConversationSide::Recipient).push == PushUrgency::No
 }
 
 /// Whether the message is an incoming call to the bare JID.
 pub(super) fn is_call(message: &Stanza) -> bool {
     let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
-    to_bare && MessageHandling::of(message, ConversationSide::Recipient).push == PushUrgency::Call
+    to_bare
+        && MessageClassification::of(message, ConversationSide::Recipient).push == PushUrgency::Call
 }

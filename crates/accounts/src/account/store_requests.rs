@@ -1,6 +1,6 @@
 //! What an account remembers about a request while the store works on it.
 
-use rookery_archive::MessageHandling;
+use rookery_archive::MessageClassification;
 use rookery_delivery::SessionId;
 use rookery_extension::OfflineMessagesCallback;
 use rookery_stanza::{Jid, Stanza, StanzaDedupId};
@@ -17,7 +17,7 @@ pub(crate) struct PendingMessageAppend {
     /// The other party of the conversation.
     pub(super) with: Jid,
     pub(super) purpose: MessageStoragePurpose,
-    pub(super) treatment: MessageHandling,
+    pub(super) treatment: MessageClassification,
     pub(super) next_action: ActionAfterLogAppend,
 }
 

@@ -1,6 +1,6 @@
 //! Reroutes the stanzas that a session had not delivered to its client when it ended.
 
-use rookery_archive::{ConversationSide, MessageHandling};
+use rookery_archive::{ConversationSide, MessageClassification};
 use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
@@ -143,7 +143,7 @@ pub fn stamp_resent_message(message: &mut Stanza, received: u64) {
     if !is_for_user || message.has(DelayedDelivery::NAME, ns::DELAY) {
         return;
     }
-    let handling = MessageHandling::of(message, ConversationSide::Recipient);
+    let handling = MessageClassification::of(message, ConversationSide::Recipient);
     if !handling.stored_until_delivered && !handling.archived {
         let delay = DelayedDelivery {
             from: None,

@@ -23,7 +23,7 @@ pub enum ConversationSide {
 
 /// Whether a message is archived, stored offline, carbon-copied and pushed, for its sender or its recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MessageHandling {
+pub struct MessageClassification {
     /// Whether the message is stored in the account's archive (XEP-0313 §6.1.1).
     pub archived: bool,
     /// Whether the message is stored until a client has received it (XEP-0160 §3). Always false for the sender.
@@ -279,9 +279,9 @@ impl MessagePayloadFlags {
     }
 }
 
-// === impl MessageHandling ===
+// === impl MessageClassification ===
 
-impl MessageHandling {
+impl MessageClassification {
     /// The message is only delivered: it is not archived, stored, carbon-copied or pushed.
     pub const NONE: Self = Self {
         archived: false,

@@ -19,7 +19,7 @@ fn message(attributes: &str, payload: &str) -> Stanza {
 
 /// A treatment in letters: `A`rchived, `O`wed, `C`opied (`E` as the original of an error), `P`ush (`!` for
 /// a call), with `-` where it is not.
-fn letters(treatment: MessageHandling) -> String {
+fn letters(treatment: MessageClassification) -> String {
     let archived = if treatment.archived { 'A' } else { '-' };
     let owed = if treatment.stored_until_delivered {
         'O'
@@ -41,7 +41,7 @@ fn letters(treatment: MessageHandling) -> String {
 
 /// The message's treatment on the sender's side and on the recipient's side.
 fn both(stanza: &Stanza) -> (String, String) {
-    let of = |side| letters(MessageHandling::of(stanza, side));
+    let of = |side| letters(MessageClassification::of(stanza, side));
     (
         of(ConversationSide::Sender),
         of(ConversationSide::Recipient),
@@ -283,12 +283,12 @@ fn presence_and_iq_get_no_treatment() {
     let presence = Stanza::presence(rookery_stanza::PresenceType::Available);
     let iq = Stanza::iq(rookery_stanza::IqType::Get, "1");
     assert_eq!(
-        MessageHandling::of(&presence, ConversationSide::Recipient),
-        MessageHandling::NONE
+        MessageClassification::of(&presence, ConversationSide::Recipient),
+        MessageClassification::NONE
     );
     assert_eq!(
-        MessageHandling::of(&iq, ConversationSide::Sender),
-        MessageHandling::NONE
+        MessageClassification::of(&iq, ConversationSide::Sender),
+        MessageClassification::NONE
     );
 }
 
@@ -332,7 +332,7 @@ proptest! {
         chosen in prop::sample::subsequence(PAYLOADS, 0..=6),
         kind in prop::sample::select(&[CHAT, NORMAL, HEADLINE, GROUPCHAT, ERROR][..]),
     ) {
-        let treatment = MessageHandling::of(&message(kind, &chosen.concat()), ConversationSide::Recipient);
+        let treatment = MessageClassification::of(&message(kind, &chosen.concat()), ConversationSide::Recipient);
         // A room message waits in the queue of the session that it wakes.
         prop_assert!(treatment.push == PushUrgency::No || treatment.stored_until_delivered || kind == GROUPCHAT);
     }

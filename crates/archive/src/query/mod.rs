@@ -1,7 +1,7 @@
 //! XEP-0313: state machine that answers a query of an account's archive.
 //!
 //! [`ArchiveQuery`] turns a client's query into a sequence of message log reads ([`ArchiveStoreRead`]), and their
-//! results ([`ArchiveStoreReadResult`]) into the reply ([`ArchiveResults`]). It reads only by key and by page, so its cost
+//! results ([`ArchiveStoreReadResult`]) into the reply ([`ArchiveResultIter`]). It reads only by key and by page, so its cost
 //! does not depend on the size of the archive. It does no I/O: the caller reads the message log, and sends the
 //! results as fast as the client accepts them.
 
@@ -18,7 +18,7 @@ use rookery_storage::message_log::{
     StoredMessageId,
 };
 
-pub use results::{ArchiveResults, metadata};
+pub use results::{ArchiveResultIter, metadata};
 
 /// Size limits for one archive query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub struct ArchiveOwnerAndRequester<'a> {
 /// State machine for one archive query (XEP-0313) that is being answered.
 #[derive(Debug)]
 pub struct ArchiveQuery {
-    results: ArchiveResults,
+    results: ArchiveResultIter,
     state: ArchiveQueryState,
     /// The number of messages at which counting stops, if the client asks for the count.
     count: usize,
@@ -97,7 +97,7 @@ pub enum ArchiveQueryStep {
     /// Perform this message log read, and pass the result to the query.
     Read(ArchiveQuery, ArchiveStoreRead),
     /// The query is finished: send its results to the client.
-    Send(ArchiveResults),
+    Send(ArchiveResultIter),
 }
 
 /// Lookup of the archived messages that a query names by id.
@@ -154,7 +154,7 @@ impl ArchiveQuery {
             .map(|id| row_id(id))
             .collect::<Result<Vec<_>, _>>()?;
         let page = page_query(&query, bounds, limits)?;
-        let results = ArchiveResults::new(query, context);
+        let results = ArchiveResultIter::new(query, context);
         let count = limits.count;
         let (state, question) = if !ids.is_empty() {
             let wanted = ids.len();
@@ -228,7 +228,7 @@ impl ArchiveQuery {
 
     /// Continues the query after a store read that checked whether the message ids in the query exist.
     fn on_ids_checked(
-        results: ArchiveResults,
+        results: ArchiveResultIter,
         count: usize,
         mut named: Box<ArchiveIdLookup>,
         rows: Vec<Option<MessageRow>>,

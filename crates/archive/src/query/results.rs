@@ -3,7 +3,7 @@
 use std::vec;
 
 use rookery_stanza::payload::archive::{
-    ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastArchived, MamFin, MamQuery, MamResult,
+    ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastMessage, MamFin, MamQuery, MamResult,
 };
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::payload::forwarded::ForwardedStanza;
@@ -18,7 +18,7 @@ use super::ArchiveOwnerAndRequester;
 /// Messages are built lazily, so that sending can wait for a slow client. After the last one,
 /// [`finish`](Self::finish) gives the payload of the IQ result.
 #[derive(Debug)]
-pub struct ArchiveResults {
+pub struct ArchiveResultIter {
     archive: BareJid,
     requester: Jid,
     query_id: Option<Box<str>>,
@@ -30,9 +30,9 @@ pub struct ArchiveResults {
     finish: MamFin,
 }
 
-// === impl ArchiveResults ===
+// === impl ArchiveResultIter ===
 
-impl ArchiveResults {
+impl ArchiveResultIter {
     /// Creates empty results for a query.
     pub(super) fn new(query: MamQuery, context: ArchiveOwnerAndRequester<'_>) -> Self {
         Self {
@@ -114,7 +114,7 @@ impl ArchiveResults {
     }
 }
 
-impl Iterator for ArchiveResults {
+impl Iterator for ArchiveResultIter {
     type Item = Stanza;
 
     fn next(&mut self) -> Option<Stanza> {
@@ -131,7 +131,7 @@ impl Iterator for ArchiveResults {
     }
 }
 
-impl ExactSizeIterator for ArchiveResults {}
+impl ExactSizeIterator for ArchiveResultIter {}
 
 /// Builds the metadata of an archive from its first and last ids (§5).
 pub fn metadata(span: Option<ArchiveIdRange>) -> ArchiveMetadata {
@@ -140,7 +140,7 @@ pub fn metadata(span: Option<ArchiveIdRange>) -> ArchiveMetadata {
         timestamp: unix(id.time()),
     };
     ArchiveMetadata {
-        extent: span.map(|span| FirstAndLastArchived {
+        extent: span.map(|span| FirstAndLastMessage {
             start: mark(span.first),
             end: mark(span.last),
         }),

@@ -20,7 +20,7 @@ use crate::clients::ClientRegistry;
 use crate::config::{AuthConfig, HostAuthConfig};
 use crate::decoy::DecoyKeyGenerator;
 use crate::exchange::{
-    SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslOutcome, ScramKeyLookup,
+    SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslStepOutcome, ScramKeyLookupResult,
     ScramKeyRequest,
 };
 use crate::hashing::PasswordHashingPool;
@@ -70,7 +70,7 @@ pub struct AuthenticatorDependencies {
 
 /// Result of a login step: completed or pending.
 #[must_use]
-pub enum LoginStep {
+pub enum LoginStepResult {
     /// The step completed synchronously.
     Done(SaslLogin, LoginReply),
     /// The step waits for the store or for password hashing. The future owns the login state, so no other step can run
@@ -163,50 +163,50 @@ impl Authenticator {
     }
 
     /// Processes one request of the client and produces the reply.
-    pub fn step(&self, mut login: SaslLogin, request: LoginRequest) -> LoginStep {
+    pub fn step(&self, mut login: SaslLogin, request: LoginRequest) -> LoginStepResult {
         if let LoginRequest::TaskData(payload) = &request {
             return match finish_task(&mut login, payload.as_ref()) {
                 Ok((tasks, keys)) => {
                     let this = self.clone();
-                    LoginStep::Pending(Box::pin(async move {
+                    LoginStepResult::Pending(Box::pin(async move {
                         let outcome = this.store_upgraded_keys(&mut login, tasks, keys).await;
                         this.outcome_to_reply(login, outcome)
                     }))
                 }
                 Err(refusal) => {
                     let (login, reply) = self.outcome_to_reply(login, Err(refusal));
-                    LoginStep::Done(login, reply)
+                    LoginStepResult::Done(login, reply)
                 }
             };
         }
         match self.receive(&mut login, request) {
-            Ok(SaslOutcome::FindKeys(wanted)) => {
+            Ok(SaslStepOutcome::FindKeys(wanted)) => {
                 let this = self.clone();
-                LoginStep::Pending(Box::pin(async move {
+                LoginStepResult::Pending(Box::pin(async move {
                     let found = this.find_keys_and_verify(&mut login, wanted).await;
                     let outcome = this.complete_sasl2_login(&mut login, found).await;
                     this.outcome_to_reply(login, outcome)
                 }))
             }
-            Ok(SaslOutcome::FindTokens(claim)) => {
+            Ok(SaslStepOutcome::FindTokens(claim)) => {
                 let this = self.clone();
-                LoginStep::Pending(Box::pin(async move {
+                LoginStepResult::Pending(Box::pin(async move {
                     let outcome = this.find_tokens(&mut login, &claim).await;
                     this.outcome_to_reply(login, outcome)
                 }))
             }
-            Ok(SaslOutcome::Success(success)) if login.sasl2_options().is_some() => {
+            Ok(SaslStepOutcome::Success(success)) if login.sasl2_options().is_some() => {
                 let this = self.clone();
-                LoginStep::Pending(Box::pin(async move {
+                LoginStepResult::Pending(Box::pin(async move {
                     let outcome = this
-                        .complete_sasl2_login(&mut login, Ok(SaslOutcome::Success(success)))
+                        .complete_sasl2_login(&mut login, Ok(SaslStepOutcome::Success(success)))
                         .await;
                     this.outcome_to_reply(login, outcome)
                 }))
             }
             outcome => {
                 let (login, reply) = self.outcome_to_reply(login, outcome);
-                LoginStep::Done(login, reply)
+                LoginStepResult::Done(login, reply)
             }
         }
     }
@@ -228,7 +228,7 @@ impl Authenticator {
         &self,
         login: &mut SaslLogin,
         request: LoginRequest,
-    ) -> Result<SaslOutcome, LoginFailure> {
+    ) -> Result<SaslStepOutcome, LoginFailure> {
         match request {
             LoginRequest::Start {
                 mechanism,
@@ -257,7 +257,7 @@ impl Authenticator {
                 }
                 Ok(login.with_exchange(|exchange, context| exchange.receive(context, &message)))
             }
-            LoginRequest::Abort => Ok(SaslOutcome::Failure(SaslCondition::Aborted.into())),
+            LoginRequest::Abort => Ok(SaslStepOutcome::Failure(SaslCondition::Aborted.into())),
             LoginRequest::Next(task) => begin_task(login, &task),
             // `step` handles `TaskData` itself, so reaching this arm is a bug.
             LoginRequest::TaskData(_) => Err(LoginFailure::internal()),
@@ -291,12 +291,12 @@ impl Authenticator {
         &self,
         login: &mut SaslLogin,
         wanted: ScramKeyRequest,
-    ) -> Result<SaslOutcome, LoginFailure> {
+    ) -> Result<SaslStepOutcome, LoginFailure> {
         let found = self.look_up(login.host(), &wanted).await;
         let (found, known) = found.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
         login.set_stored_key_info(known);
         match login.with_exchange(|exchange, context| exchange.on_keys_found(context, found)) {
-            SaslOutcome::Verify(check) => {
+            SaslStepOutcome::Verify(check) => {
                 let right = self.inner.hashing.run(move || check.run()).await;
                 let right = right.map_err(|_| LoginFailure::busy())?;
                 Ok(login.with_exchange(|exchange, _| exchange.on_password_verified(right)))
@@ -311,7 +311,7 @@ impl Authenticator {
         &self,
         host: &str,
         wanted: &ScramKeyRequest,
-    ) -> Result<(ScramKeyLookup, StoredScramKeyInfo), StoreError> {
+    ) -> Result<(ScramKeyLookupResult, StoredScramKeyInfo), StoreError> {
         let usual = wanted.hash.unwrap_or(PLAIN_HASHES[0]);
         let decoy = self.inner.decoys.keys(usual, host, &wanted.claim);
         let credentials = match wanted.claim.account() {
@@ -336,7 +336,7 @@ impl Authenticator {
             salt: Some(credentials.salt().to_vec()),
         });
         Ok((
-            ScramKeyLookup {
+            ScramKeyLookupResult {
                 keys,
                 hash,
                 account_exists: known,
@@ -349,27 +349,31 @@ impl Authenticator {
     fn outcome_to_reply(
         &self,
         mut login: SaslLogin,
-        outcome: Result<SaslOutcome, LoginFailure>,
+        outcome: Result<SaslStepOutcome, LoginFailure>,
     ) -> (SaslLogin, LoginReply) {
         let refusal = match outcome {
-            Ok(SaslOutcome::Challenge(challenge)) => {
+            Ok(SaslStepOutcome::Challenge(challenge)) => {
                 return (login, LoginReply::Challenge(challenge));
             }
-            Ok(SaslOutcome::Task { data, task }) => {
+            Ok(SaslStepOutcome::Task { data, task }) => {
                 return (login, LoginReply::Continue { data, task });
             }
-            Ok(SaslOutcome::TaskData(payload)) => return (login, LoginReply::TaskData(payload)),
-            Ok(SaslOutcome::Success(success)) => {
+            Ok(SaslStepOutcome::TaskData(payload)) => {
+                return (login, LoginReply::TaskData(payload));
+            }
+            Ok(SaslStepOutcome::Success(success)) => {
                 login.set_exchange(None);
                 return (login, LoginReply::Success(success));
             }
-            Ok(SaslOutcome::Failure(failure)) => {
+            Ok(SaslStepOutcome::Failure(failure)) => {
                 LoginFailure::new(failure, LoginResult::AuthFailed)
             }
             // The caller completes key lookups and password checks before calling this, so reaching this arm is a bug.
-            Ok(SaslOutcome::FindKeys(_) | SaslOutcome::FindTokens(_) | SaslOutcome::Verify(_)) => {
-                LoginFailure::internal()
-            }
+            Ok(
+                SaslStepOutcome::FindKeys(_)
+                | SaslStepOutcome::FindTokens(_)
+                | SaslStepOutcome::Verify(_),
+            ) => LoginFailure::internal(),
             Err(refusal) => refusal,
         };
         let reply = self.refuse(&mut login, &refusal);
@@ -464,7 +468,7 @@ fn require_offered_mechanism(login: &SaslLogin, name: &str) -> Result<SaslMechan
     })
 }
 
-impl fmt::Debug for LoginStep {
+impl fmt::Debug for LoginStepResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done(_, reply) => write!(f, "Done({reply:?})"),

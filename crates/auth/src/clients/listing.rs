@@ -5,7 +5,7 @@ use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{AccountRecordWrite, StoreError, StoredClient};
 
 use super::{CLIENT_RECORD_KIND, ClientRegistry, tokens};
-use crate::metrics::TokenEvent;
+use crate::metrics::FastTokenEvent;
 
 /// A client that has logged in to an account. Times are seconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl ClientRegistry {
             name,
         };
         self.write(account, vec![remove]).await?;
-        self.count(TokenEvent::Revoked);
+        self.count(FastTokenEvent::Revoked);
         Ok(RevokeClientAccessResult::Done)
     }
 

@@ -29,7 +29,7 @@ pub use self::listing::{KnownClient, RevokeClientAccessResult};
 use self::tokens::{FastTokenParams, FastTokenRejection, FastTokenSlot, SLOTS};
 use crate::config::AuthConfig;
 use crate::hashed_token::FastTokenSecret;
-use crate::metrics::TokenEvent;
+use crate::metrics::FastTokenEvent;
 
 /// The value of the `kind` field of the store records that describe an account's client apps.
 const CLIENT_RECORD_KIND: &str = "client";
@@ -49,7 +49,7 @@ struct ClientRegistryState {
     client_secret: ClientIdAndTokenSecret,
     clock: Clock,
     settings: ReloadableSettings<AuthConfig>,
-    events: CounterFamily<TokenEvent>,
+    events: CounterFamily<FastTokenEvent>,
     write_locks: [Mutex<()>; WRITE_LOCKS],
 }
 
@@ -103,7 +103,7 @@ impl ClientRegistry {
         store: Arc<dyn AccountDataStore>,
         clock: Clock,
         secret: [u8; 32],
-        events: CounterFamily<TokenEvent>,
+        events: CounterFamily<FastTokenEvent>,
     ) -> Self {
         let inner = ClientRegistryState {
             store,
@@ -183,8 +183,8 @@ impl ClientRegistry {
         let mut client = held.client.clone();
         if let Err(refused) = tokens::validate_and_use(&mut client, slot, used, &held.salt, now) {
             self.count(match refused {
-                FastTokenRejection::Expired => TokenEvent::Expired,
-                FastTokenRejection::Replayed => TokenEvent::Replayed,
+                FastTokenRejection::Expired => FastTokenEvent::Expired,
+                FastTokenRejection::Replayed => FastTokenEvent::Replayed,
             });
             return Err(FastLoginError::Rejected(refused));
         }
@@ -203,7 +203,7 @@ impl ClientRegistry {
                 .map(|agent| self.inner.client_secret.resource(&held.account, agent)),
         };
         if used.invalidate {
-            self.count(TokenEvent::Invalidated);
+            self.count(FastTokenEvent::Invalidated);
         }
         update(&mut client, wishes, now);
         if client == held.client {
@@ -332,7 +332,7 @@ impl ClientRegistry {
         let gone = seen.into_iter().enumerate().filter(|(at, (last_seen, _))| {
             let evicted = *at < over;
             if evicted {
-                self.count(TokenEvent::Evicted);
+                self.count(FastTokenEvent::Evicted);
             }
             evicted || now.saturating_sub(*last_seen) > forget
         });
@@ -364,7 +364,7 @@ impl ClientRegistry {
             now,
         };
         tokens::issue(client, &new, &self.inner.settings.get().fast);
-        self.count(TokenEvent::Issued);
+        self.count(FastTokenEvent::Issued);
         let token = client.unused_token.as_ref()?;
         let secret = self.inner.client_secret.token(account, id, token);
         Some(GrantedFastToken {
@@ -422,7 +422,7 @@ impl ClientRegistry {
         self.inner.clock.unix_millis() / 1000
     }
 
-    fn count(&self, event: TokenEvent) {
+    fn count(&self, event: FastTokenEvent) {
         self.inner.events.of(event).increment();
     }
 }

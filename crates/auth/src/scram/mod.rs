@@ -1,7 +1,7 @@
 //! SCRAM, the server's side (RFC 5802, RFC 7677), without I/O and randomness.
 //!
 //! * `message` reads what the client sends (RFC 5802 §7);
-//! * `server` is the exchange: [`ScramServerFirst`], then [`ScramServerFinal`];
+//! * `server` is the exchange: [`ScramAwaitingKeys`], then [`ScramAwaitingProof`];
 //! * `hash` has the functions `H`, `HMAC` and `Hi`.
 
 pub(crate) mod hash;
@@ -9,7 +9,7 @@ mod message;
 mod server;
 
 pub use message::{ChannelBindingFlag, ScramClientFinal, ScramClientFirst};
-pub use server::{ScramChannelBindingInputs, ScramServerFinal, ScramServerFirst};
+pub use server::{ScramAwaitingKeys, ScramAwaitingProof, ScramChannelBindingInputs};
 
 use rookery_stream::SaslCondition;
 

@@ -26,7 +26,7 @@ pub struct ScramChannelBindingInputs<'a> {
 
 /// The exchange after `client-first-message`, waiting for the user's keys.
 #[derive(Debug)]
-pub struct ScramServerFirst {
+pub struct ScramAwaitingKeys {
     hash: ScramHash,
     binding: Option<ChannelBinding>,
     channel_binding: String,
@@ -37,7 +37,7 @@ pub struct ScramServerFirst {
 }
 
 /// The exchange after `server-first-message`, waiting for the client's proof.
-pub struct ScramServerFinal {
+pub struct ScramAwaitingProof {
     hash: ScramHash,
     channel_binding: String,
     nonce: String,
@@ -75,9 +75,9 @@ impl ScramChannelBindingInputs<'_> {
     }
 }
 
-// === impl ScramServerFirst ===
+// === impl ScramAwaitingKeys ===
 
-impl ScramServerFirst {
+impl ScramAwaitingKeys {
     /// Reads `client-first-message`.
     pub fn new(
         hash: ScramHash,
@@ -125,7 +125,7 @@ impl ScramServerFirst {
         known: bool,
         nonce: &str,
         downgrade_hash: Option<&str>,
-    ) -> (ScramServerFinal, Vec<u8>) {
+    ) -> (ScramAwaitingProof, Vec<u8>) {
         let nonce = self.client_nonce + nonce;
         let salt = STANDARD.encode(&keys.salt);
         let mut message = format!("r={nonce},s={salt},i={}", keys.iterations);
@@ -133,7 +133,7 @@ impl ScramServerFirst {
             message.push_str(",h=");
             message.push_str(downgrade_hash);
         }
-        let next = ScramServerFinal {
+        let next = ScramAwaitingProof {
             hash: self.hash,
             channel_binding: self.channel_binding,
             nonce,
@@ -145,9 +145,9 @@ impl ScramServerFirst {
     }
 }
 
-// === impl ScramServerFinal ===
+// === impl ScramAwaitingProof ===
 
-impl ScramServerFinal {
+impl ScramAwaitingProof {
     /// Verifies `client-final-message`, and returns `server-final-message` if the proof is valid.
     pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let last = ScramClientFinal::parse(message)?;
@@ -177,9 +177,9 @@ impl ScramServerFinal {
     }
 }
 
-impl fmt::Debug for ScramServerFinal {
+impl fmt::Debug for ScramAwaitingProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ScramServerFinal")
+        f.debug_struct("ScramAwaitingProof")
             .field("hash", &self.hash)
             .finish_non_exhaustive()
     }

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 
 use super::client::Client;
 use super::{ITERATIONS, PASSWORD, certified, credentials, tls};
-use crate::authenticator::{Authenticator, AuthenticatorDependencies, LoginStep};
+use crate::authenticator::{Authenticator, AuthenticatorDependencies, LoginStepResult};
 use crate::config::{AuthConfig, HostAuthConfig};
 use crate::login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin};
 use crate::mechanism::SaslMechanism;
@@ -62,8 +62,8 @@ impl Server {
     /// Every authenticated client counts as having a session.
     async fn step(&self, login: SaslLogin, request: LoginRequest) -> (SaslLogin, LoginReply) {
         let (login, reply) = match self.authenticator.step(login, request) {
-            LoginStep::Done(login, reply) => (login, reply),
-            LoginStep::Pending(future) => future.await,
+            LoginStepResult::Done(login, reply) => (login, reply),
+            LoginStepResult::Pending(future) => future.await,
         };
         if let LoginReply::Success(success) = &reply {
             let authenticated = self.authenticator.authenticated(&login, success.mechanism);
@@ -123,7 +123,7 @@ async fn a_client_logs_in_by_scram() {
     let (login, reply) = server.step(server.login(), request).await;
     let proven = client.last(&challenge(reply)).unwrap();
     let request = LoginRequest::Response(proven.message.clone().into_bytes());
-    let LoginStep::Done(_, LoginReply::Success(success)) =
+    let LoginStepResult::Done(_, LoginReply::Success(success)) =
         server.authenticator.step(login, request)
     else {
         panic!("a proof is checked without waiting");

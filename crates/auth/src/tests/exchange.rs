@@ -7,34 +7,35 @@ use rookery_stream::SaslCondition;
 use super::client::Client;
 use super::{PASSWORD, SCRAM, answer, begin, certified, context, credentials, tls};
 use crate::exchange::{
-    SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslOutcome, SaslSuccess, ScramKeyLookup,
+    SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslStepOutcome, SaslSuccess,
+    ScramKeyLookupResult,
 };
 use crate::mechanism::SaslMechanism;
 use crate::offer::ChannelBinding;
 use crate::scram::hash::work;
 
-fn success(outcome: SaslOutcome) -> SaslSuccess {
+fn success(outcome: SaslStepOutcome) -> SaslSuccess {
     match outcome {
-        SaslOutcome::Success(success) => success,
+        SaslStepOutcome::Success(success) => success,
         other => panic!("{other:?}"),
     }
 }
 
-fn challenge(outcome: SaslOutcome) -> Vec<u8> {
+fn challenge(outcome: SaslStepOutcome) -> Vec<u8> {
     match outcome {
-        SaslOutcome::Challenge(challenge) => challenge,
+        SaslStepOutcome::Challenge(challenge) => challenge,
         other => panic!("{other:?}"),
     }
 }
 
-fn condition(outcome: SaslOutcome) -> SaslCondition {
+fn condition(outcome: SaslStepOutcome) -> SaslCondition {
     match outcome {
-        SaslOutcome::Failure(SaslFailure { condition, .. }) => condition,
+        SaslStepOutcome::Failure(SaslFailure { condition, .. }) => condition,
         other => panic!("{other:?}"),
     }
 }
 
-fn plain(context: &SaslContext, message: &str) -> SaslOutcome {
+fn plain(context: &SaslContext, message: &str) -> SaslStepOutcome {
     begin(SaslMechanism::Plain, context, message.as_bytes()).1
 }
 
@@ -206,13 +207,13 @@ fn finished_or_pending_exchange_rejects_messages() {
     let mut exchange = SaslExchange::new(SaslMechanism::ScramSha1, SaslEntropy([9; 24]));
     assert!(matches!(
         exchange.receive(&context, b"n,,n=juliet,r=abc"),
-        SaslOutcome::FindKeys(_)
+        SaslStepOutcome::FindKeys(_)
     ));
     assert_eq!(
         condition(exchange.receive(&context, b"n,,n=juliet,r=abc")),
         malformed
     );
-    let found = ScramKeyLookup {
+    let found = ScramKeyLookupResult {
         keys: credentials().sha1,
         hash: ScramHash::Sha1,
         account_exists: true,
@@ -275,10 +276,10 @@ proptest! {
         let mut exchange = SaslExchange::new(mechanism, SaslEntropy([9; 24]));
         for message in messages {
             let outcome = exchange.receive(&context, message.as_bytes());
-            if let SaslOutcome::FindKeys(wanted) = outcome {
+            if let SaslStepOutcome::FindKeys(wanted) = outcome {
                 let hash = wanted.hash.unwrap_or(ScramHash::Sha256);
                 let keys = cheap_credentials().keys(hash).clone();
-                drop(exchange.on_keys_found(&context, ScramKeyLookup { keys, hash, account_exists: true }));
+                drop(exchange.on_keys_found(&context, ScramKeyLookupResult { keys, hash, account_exists: true }));
             }
         }
     }

@@ -11,7 +11,9 @@ use rookery_stanza::BareJid;
 use rookery_storage::{ScramCredentials, ScramHash};
 
 use crate::config::HostAuthConfig;
-use crate::exchange::{SaslContext, SaslEntropy, SaslExchange, SaslOutcome, ScramKeyLookup};
+use crate::exchange::{
+    SaslContext, SaslEntropy, SaslExchange, SaslStepOutcome, ScramKeyLookupResult,
+};
 use crate::mechanism::SaslMechanism;
 use crate::offer::{SaslOffer, TlsAuthDetails};
 use crate::password::{ScramSalts, derive};
@@ -72,7 +74,7 @@ pub(super) fn begin(
     mechanism: SaslMechanism,
     context: &SaslContext,
     initial: &[u8],
-) -> (SaslExchange, SaslOutcome) {
+) -> (SaslExchange, SaslStepOutcome) {
     let mut exchange = SaslExchange::new(mechanism, SaslEntropy([9; 24]));
     let outcome = exchange.receive(context, initial);
     let outcome = answer(&mut exchange, context, outcome);
@@ -80,9 +82,13 @@ pub(super) fn begin(
 }
 
 /// Answers the key lookups and password checks of an exchange.
-fn answer(exchange: &mut SaslExchange, context: &SaslContext, outcome: SaslOutcome) -> SaslOutcome {
+fn answer(
+    exchange: &mut SaslExchange,
+    context: &SaslContext,
+    outcome: SaslStepOutcome,
+) -> SaslStepOutcome {
     match outcome {
-        SaslOutcome::FindKeys(wanted) => {
+        SaslStepOutcome::FindKeys(wanted) => {
             let known = wanted
                 .claim
                 .account()
@@ -91,7 +97,7 @@ fn answer(exchange: &mut SaslExchange, context: &SaslContext, outcome: SaslOutco
             let keys = credentials().keys(hash).clone();
             let outcome = exchange.on_keys_found(
                 context,
-                ScramKeyLookup {
+                ScramKeyLookupResult {
                     keys,
                     hash,
                     account_exists: known,
@@ -99,7 +105,7 @@ fn answer(exchange: &mut SaslExchange, context: &SaslContext, outcome: SaslOutco
             );
             answer(exchange, context, outcome)
         }
-        SaslOutcome::Verify(check) => exchange.on_password_verified(check.run()),
+        SaslStepOutcome::Verify(check) => exchange.on_password_verified(check.run()),
         outcome => outcome,
     }
 }

@@ -18,7 +18,7 @@ use rookery_xml::Element;
 use tokio::runtime::Handle;
 
 use super::{ITERATIONS, PASSWORD, credentials, tls};
-use crate::authenticator::{Authenticator, AuthenticatorDependencies, LoginStep};
+use crate::authenticator::{Authenticator, AuthenticatorDependencies, LoginStepResult};
 use crate::clients::{KnownClient, RevokeClientAccessResult};
 use crate::config::{AuthConfig, ClientRecordsConfig, FastConfig, HostAuthConfig};
 use crate::exchange::SaslSuccess;
@@ -76,8 +76,8 @@ impl Server {
 
     async fn step(&self, login: SaslLogin, request: LoginRequest) -> (SaslLogin, LoginReply) {
         match self.authenticator.step(login, request) {
-            LoginStep::Done(login, reply) => (login, reply),
-            LoginStep::Pending(future) => future.await,
+            LoginStepResult::Done(login, reply) => (login, reply),
+            LoginStepResult::Pending(future) => future.await,
         }
     }
 

@@ -9,7 +9,7 @@ use super::client::Client;
 use super::{PASSWORD, SCRAM, context, credentials, tls};
 use crate::password::{ScramSalts, derive};
 use crate::scram::hash::work;
-use crate::scram::{ScramChannelBindingInputs, ScramError, ScramServerFinal, ScramServerFirst};
+use crate::scram::{ScramAwaitingKeys, ScramAwaitingProof, ScramChannelBindingInputs, ScramError};
 
 const CLEAR: ScramChannelBindingInputs<'static> = ScramChannelBindingInputs {
     plus: false,
@@ -34,8 +34,8 @@ fn challenge(
     hash: ScramHash,
     channel: &ScramChannelBindingInputs<'_>,
     client: &Client,
-) -> (ScramServerFinal, Vec<u8>) {
-    let server = ScramServerFirst::new(hash, channel, client.first().as_bytes()).unwrap();
+) -> (ScramAwaitingProof, Vec<u8>) {
+    let server = ScramAwaitingKeys::new(hash, channel, client.first().as_bytes()).unwrap();
     server.answer(
         credentials().keys(hash).clone(),
         true,
@@ -57,7 +57,7 @@ struct ScramExample {
 
 fn assert_example(example: &ScramExample) {
     let server =
-        ScramServerFirst::new(example.hash, &CLEAR, example.client_first.as_bytes()).unwrap();
+        ScramAwaitingKeys::new(example.hash, &CLEAR, example.client_first.as_bytes()).unwrap();
     assert_eq!(server.username(), "user");
     let keys = example_keys(example.hash, example.salt, 4096);
     let (server, message) = server.answer(keys, true, example.nonce, None);
@@ -106,7 +106,7 @@ fn the_first_messages_of_the_example_of_xep_0474() {
         tls: Some(&facts),
     };
     let first = "p=tls-exporter,,n=user,r=12C4CD5C-E38E-4A98-8F6D-15C38F51CCC6";
-    let server = ScramServerFirst::new(hash, &channel, first.as_bytes()).unwrap();
+    let server = ScramAwaitingKeys::new(hash, &channel, first.as_bytes()).unwrap();
     let keys = example_keys(hash, "QSXCR+Q6sek8bf92", 4096);
     let downgrade_hash = "G6k/rBLDqgOhRRaCuuatSDFkJ08=";
     let nonce = "a09117a6-ac50-4f2f-93f1-93799c2bddf6";
@@ -156,7 +156,7 @@ fn scram_accepts_a_password_with_the_same_saslprep_form() {
     };
     let keys = derive("\u{2168}\u{A0}\u{AA}", 4096, &salts).unwrap().sha256;
     let client = Client::new(hash, "juliet", "IX a");
-    let server = ScramServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
+    let server = ScramAwaitingKeys::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
     let (server, message) = server.answer(keys, true, "n", None);
     server
         .finish(client.last(&message).unwrap().message.as_bytes())
@@ -173,7 +173,7 @@ fn a_wrong_password_or_an_unknown_user_is_an_invalid_proof() {
 
     // Even a client that knows the password for the decoy's keys is refused.
     let right = Client::new(hash, "juliet", PASSWORD);
-    let server = ScramServerFirst::new(hash, &CLEAR, right.first().as_bytes()).unwrap();
+    let server = ScramAwaitingKeys::new(hash, &CLEAR, right.first().as_bytes()).unwrap();
     let (server, message) = server.answer(credentials().sha256, false, "nonce", None);
     let proof = right.last(&message).unwrap().message;
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Proof));
@@ -184,7 +184,7 @@ fn an_unknown_user_costs_as_many_hashes_as_a_known_one() {
     let hash = ScramHash::Sha256;
     let wrong = Client::new(hash, "juliet", "pencils");
     let cost = |known| {
-        let server = ScramServerFirst::new(hash, &CLEAR, wrong.first().as_bytes()).unwrap();
+        let server = ScramAwaitingKeys::new(hash, &CLEAR, wrong.first().as_bytes()).unwrap();
         let (server, message) = server.answer(credentials().sha256, known, "nonce", None);
         let proof = wrong.last(&message).unwrap().message;
         let (cost, outcome) = work::of(|| server.finish(proof.as_bytes()));
@@ -203,12 +203,12 @@ fn gs2_flag_y_is_a_downgrade_if_plus_was_offered_by_rfc_5802_s6() {
         plus_offered: true,
         tls: Some(&facts),
     };
-    let unseen = ScramServerFirst::new(ScramHash::Sha1, &offered, b"y,,n=juliet,r=abc");
+    let unseen = ScramAwaitingKeys::new(ScramHash::Sha1, &offered, b"y,,n=juliet,r=abc");
     assert_eq!(unseen.unwrap_err(), ScramError::Downgrade);
     // A client without channel binding is not a downgrade.
-    ScramServerFirst::new(ScramHash::Sha1, &offered, b"n,,n=juliet,r=abc").unwrap();
+    ScramAwaitingKeys::new(ScramHash::Sha1, &offered, b"n,,n=juliet,r=abc").unwrap();
     // The flag `y` is valid if the server offered no `-PLUS` mechanism.
-    ScramServerFirst::new(ScramHash::Sha1, &CLEAR, b"y,,n=juliet,r=abc").unwrap();
+    ScramAwaitingKeys::new(ScramHash::Sha1, &CLEAR, b"y,,n=juliet,r=abc").unwrap();
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn gs2_flag_must_match_the_mechanism() {
             plus_offered,
             tls: Some(&facts),
         };
-        ScramServerFirst::new(ScramHash::Sha1, &channel, message.as_bytes()).unwrap_err()
+        ScramAwaitingKeys::new(ScramHash::Sha1, &channel, message.as_bytes()).unwrap_err()
     };
     assert_eq!(refusal(true, true, "n,,n=juliet,r=abc"), ScramError::Flag);
     assert_eq!(
@@ -246,7 +246,7 @@ fn a_binding_that_the_connection_does_not_have_is_refused_by_rfc_5802_s6() {
     };
     for name in ["tls-unique", "tls-exporter", "TLS-SERVER-END-POINT", "x"] {
         let message = format!("p={name},,n=juliet,r=abc");
-        let refused = ScramServerFirst::new(ScramHash::Sha1, &channel, message.as_bytes());
+        let refused = ScramAwaitingKeys::new(ScramHash::Sha1, &channel, message.as_bytes());
         assert_eq!(
             refused.unwrap_err(),
             ScramError::UnsupportedBinding,
@@ -278,7 +278,7 @@ fn tampered_gs2_header_is_detected() {
         ..Client::new(hash, "juliet", PASSWORD)
     };
     let changed = client.first().replacen('y', "n", 1);
-    let server = ScramServerFirst::new(hash, &CLEAR, changed.as_bytes()).unwrap();
+    let server = ScramAwaitingKeys::new(hash, &CLEAR, changed.as_bytes()).unwrap();
     let (server, message) = server.answer(credentials().sha256, true, "nonce", None);
     let proof = client.last(&message).unwrap().message;
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Mismatch));
@@ -293,7 +293,7 @@ fn another_nonce_or_a_replayed_proof_is_refused() {
     server.finish(proof.as_bytes()).unwrap();
 
     // Replay: the client nonce is the same, but the server nonce differs.
-    let first = ScramServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
+    let first = ScramAwaitingKeys::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
     let (server, _) = first.answer(credentials().sha1, true, "another", None);
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Nonce));
 
@@ -326,7 +326,7 @@ fn client_detects_a_tampered_mechanism_list_by_xep_0474() {
         ..Client::new(hash, "juliet", PASSWORD)
     };
     let answer = |client: &Client, downgrade_hash: &str| {
-        let server = ScramServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
+        let server = ScramAwaitingKeys::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
         server.answer(credentials().sha256, true, "nonce", Some(downgrade_hash))
     };
     let real_hash = context.offer.downgrade_hash(hash);
@@ -358,7 +358,7 @@ proptest! {
     #[test]
     fn any_change_to_the_final_message_is_refused(position in 0usize..200, byte: u8) {
         let client = Client::new(ScramHash::Sha1, "juliet", PASSWORD);
-        let server = ScramServerFirst::new(ScramHash::Sha1, &CLEAR, client.first().as_bytes()).unwrap();
+        let server = ScramAwaitingKeys::new(ScramHash::Sha1, &CLEAR, client.first().as_bytes()).unwrap();
         let keys = ScramKeys { iterations: 1, ..example_keys(ScramHash::Sha1, "QSXCR+Q6sek8bf92", 1) };
         let (server, message) = server.answer(keys, true, "nonce", None);
         let right = client.last(&message).unwrap().message.into_bytes();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actix::{Actor, AsyncContext, Context, Handler};
-use rookery_session::SessionToConnection;
+use rookery_session::SessionToConnectionMessage;
 use rookery_stream::{
     StartTlsPolicy, StreamInput, StreamNegotiation, StreamTlsDetails, StreamTlsMode,
 };
@@ -123,26 +123,28 @@ impl Actor for ClientConnectionActor {
     }
 }
 
-impl Handler<SessionToConnection> for ClientConnectionActor {
+impl Handler<SessionToConnectionMessage> for ClientConnectionActor {
     type Result = ();
 
-    fn handle(&mut self, message: SessionToConnection, ctx: &mut Self::Context) {
+    fn handle(&mut self, message: SessionToConnectionMessage, ctx: &mut Self::Context) {
         let Some(connection) = &mut self.connection else {
             return;
         };
         match message {
-            SessionToConnection::Bound(answer) => connection.on_bind_result(answer, ctx),
-            SessionToConnection::Resumed(answer) => connection.on_resume_result(answer, ctx),
-            SessionToConnection::Deliver(batch) => {
+            SessionToConnectionMessage::Bound(answer) => connection.on_bind_result(answer, ctx),
+            SessionToConnectionMessage::Resumed(answer) => connection.on_resume_result(answer, ctx),
+            SessionToConnectionMessage::Deliver(batch) => {
                 connection.deliver(batch, ClientOutputItem::Delivery);
             }
-            SessionToConnection::DeliverRetained(batch) => {
+            SessionToConnectionMessage::DeliverRetained(batch) => {
                 connection.deliver(batch, |one| ClientOutputItem::Retained(one.stanza));
             }
-            SessionToConnection::Reply(bytes) => connection.reply(bytes),
-            SessionToConnection::Close(close) => connection.shut_down(close, ctx),
-            SessionToConnection::Fail(error) => connection.fail(*error, ctx),
-            SessionToConnection::Abandon => connection.abandon(ConnectionCloseReason::Timeout),
+            SessionToConnectionMessage::Reply(bytes) => connection.reply(bytes),
+            SessionToConnectionMessage::Close(close) => connection.shut_down(close, ctx),
+            SessionToConnectionMessage::Fail(error) => connection.fail(*error, ctx),
+            SessionToConnectionMessage::Abandon => {
+                connection.abandon(ConnectionCloseReason::Timeout)
+            }
         }
     }
 }

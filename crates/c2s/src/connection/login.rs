@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt, AsyncContext};
 use futures_util::FutureExt;
-use rookery_auth::{LoginOrigin, LoginReply, LoginRequest, LoginStep, SaslLogin};
+use rookery_auth::{LoginOrigin, LoginReply, LoginRequest, LoginStepResult, SaslLogin};
 use rookery_delivery::ExceededLimit;
 use rookery_extension::IqMethod;
 use rookery_stanza::{Condition, IqType, StanzaError, StanzaType, StreamCondition, StreamError};
@@ -105,9 +105,11 @@ impl C2sConnection {
         };
         let reply_wanted = !matches!(request, LoginRequest::Abort);
         match self.context.authenticator.step(login, request) {
-            LoginStep::Done(login, reply) if reply_wanted => self.on_login_reply(login, reply, ctx),
-            LoginStep::Done(login, _) => self.login = Some(login),
-            LoginStep::Pending(step) => {
+            LoginStepResult::Done(login, reply) if reply_wanted => {
+                self.on_login_reply(login, reply, ctx)
+            }
+            LoginStepResult::Done(login, _) => self.login = Some(login),
+            LoginStepResult::Pending(step) => {
                 let span = self.info.login_span.as_ref();
                 let span = span.map(|span| span.child("auth.step"));
                 let replied = |(login, reply): (SaslLogin, LoginReply),

@@ -14,7 +14,7 @@ use rookery_backup::{
 };
 use rookery_files::UploadManager;
 use rookery_stanza::BareJid;
-use rookery_storage::backup::{ExportAccounts, UploadBackupStore};
+use rookery_storage::backup::{AccountExportStore, UploadBackupStore};
 use rookery_storage_embedded::{
     BackupSourceError, EmbeddedBackupSource, EmbeddedDurability, EmbeddedOpenError, StoreLock,
     StoreLockError,

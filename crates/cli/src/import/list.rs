@@ -3,8 +3,8 @@
 
 use csv::{ReaderBuilder, StringRecord};
 
-use super::table::{self, AccountTable};
-use super::{ImportFormat, PasswordWhitespace};
+use super::table::{self, ImportTableLayout};
+use super::{ImportFormat, PasswordWhitespacePolicy};
 
 /// The supported separators. No domain contains these characters (RFC 7622 §3.2).
 pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
@@ -15,7 +15,7 @@ pub(super) struct ImportParseOptions {
     /// The file format that the user chose with `--format`; `None` to detect it.
     pub(super) format: Option<ImportFormat>,
     /// Whether to keep or drop whitespace around passwords, as chosen with `--blanks`.
-    pub(super) blanks: Option<PasswordWhitespace>,
+    pub(super) blanks: Option<PasswordWhitespacePolicy>,
     /// The host for entries that name only a user. Set only if the server has exactly one host.
     pub(super) only_host: Option<String>,
 }
@@ -76,7 +76,7 @@ pub(super) enum ImportLineError {
 /// Parses an account list: as a table if it has a header, else line by line.
 pub(super) fn read(text: &str, options: &ImportParseOptions) -> Vec<AccountListLine> {
     if options.format != Some(ImportFormat::Lines)
-        && let Some(table) = AccountTable::find(text)
+        && let Some(table) = ImportTableLayout::find(text)
     {
         return table.read(text, options);
     }
@@ -272,7 +272,7 @@ pub(super) mod tests {
                 .unwrap()
                 .1
         };
-        assert_eq!(password(PasswordWhitespace::Drop), "secret");
-        assert_eq!(password(PasswordWhitespace::Keep), " secret");
+        assert_eq!(password(PasswordWhitespacePolicy::Drop), "secret");
+        assert_eq!(password(PasswordWhitespacePolicy::Keep), " secret");
     }
 }

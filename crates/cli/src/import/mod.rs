@@ -42,7 +42,7 @@ pub(crate) struct ImportCommand {
     encoding: Option<&'static Encoding>,
     /// How to treat whitespace around the passwords in a table
     #[arg(long, value_enum)]
-    blanks: Option<PasswordWhitespace>,
+    blanks: Option<PasswordWhitespacePolicy>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -54,7 +54,7 @@ enum ImportFormat {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum PasswordWhitespace {
+enum PasswordWhitespacePolicy {
     /// Keep the whitespace as part of the password
     Keep,
     /// Remove the whitespace

@@ -2,7 +2,7 @@
 
 use csv::{ReaderBuilder, StringRecord};
 
-use super::PasswordWhitespace;
+use super::PasswordWhitespacePolicy;
 use super::columns::{ImportColumn, ImportColumns};
 use super::list::{
     self, AccountListLine, ImportLineError, ImportParseOptions, ImportedJidAndPassword, SEPARATORS,
@@ -13,16 +13,16 @@ const HEADER_SEARCH_LINES: usize = 20;
 
 /// The layout of an account table, as its header line defines it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct AccountTable {
+pub(super) struct ImportTableLayout {
     separator: char,
     columns: ImportColumns,
     /// The line of the header, counted from 1.
     header: usize,
 }
 
-// === impl AccountTable ===
+// === impl ImportTableLayout ===
 
-impl AccountTable {
+impl ImportTableLayout {
     /// Finds the table's header among the first lines of the text.
     pub(super) fn find(text: &str) -> Option<Self> {
         let lines = text.lines().enumerate().take(HEADER_SEARCH_LINES);
@@ -150,16 +150,16 @@ impl AccountTable {
 /// Extracts the password from a table field. Fails if the intended password is ambiguous.
 pub(super) fn password(
     field: &str,
-    blanks: Option<PasswordWhitespace>,
+    blanks: Option<PasswordWhitespacePolicy>,
 ) -> Result<String, ImportLineError> {
     let trimmed = field.trim();
     match blanks {
         _ if field.contains('\n') => Err(ImportLineError::MultilinePassword),
         _ if trimmed.is_empty() => Err(ImportLineError::NoPassword),
         _ if is_spreadsheet_artifact(trimmed) => Err(ImportLineError::SpreadsheetArtifact),
-        Some(PasswordWhitespace::Drop) => Ok(trimmed.to_owned()),
+        Some(PasswordWhitespacePolicy::Drop) => Ok(trimmed.to_owned()),
         None if trimmed != field => Err(ImportLineError::Blanks),
-        None | Some(PasswordWhitespace::Keep) => Ok(field.to_owned()),
+        None | Some(PasswordWhitespacePolicy::Keep) => Ok(field.to_owned()),
     }
 }
 

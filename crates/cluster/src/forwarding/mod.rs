@@ -36,7 +36,7 @@ use rookery_delivery::{ClusterEventHandler, NodeId, PeerEnvelope, UnprocessedPee
 use rookery_lifecycle::TaskScope;
 use rookery_routing::NodeProcessId;
 use rookery_telemetry::{MetricRegistry, Tracer};
-use rookery_wire::RpcCaller;
+use rookery_wire::RpcCallerIdentity;
 use rookery_wire::forwarding::Batch;
 use tokio::sync::SetOnce;
 use tonic::Status;
@@ -149,7 +149,7 @@ impl PeerForwarder {
     /// When the calling node was declared dead, or this node is stopping.
     pub fn accept(
         &self,
-        caller: &RpcCaller,
+        caller: &RpcCallerIdentity,
         messages: BoxStream<'static, Result<Batch, Status>>,
     ) -> Result<PeerAckStream, Status> {
         let inbox = self.shared.inbox(caller)?;

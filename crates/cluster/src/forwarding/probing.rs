@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_delivery::{
-    AcknowledgeableStanzas, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit,
+    CompletedStanzaNumbers, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit,
     StanzaAndByteCount,
 };
 use rookery_stanza::Jid;
@@ -60,7 +60,7 @@ impl PeerForwarder {
         let begun = Instant::now();
         // When the peer acknowledges the probe, the queue drops `permit`, and that wakes
         // `settlements`.
-        let settlements = AcknowledgeableStanzas::new();
+        let settlements = CompletedStanzaNumbers::new();
         let permit = SenderCredit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
         let permit = Some(permit.report_when_settled(&settlements, 0..1));
         let posted = queue.post(PeerEnvelope {

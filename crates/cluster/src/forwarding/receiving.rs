@@ -10,7 +10,7 @@ use rookery_delivery::{
 };
 use rookery_telemetry::Tracer;
 use rookery_wire::forwarding as wire;
-use rookery_wire::{RpcCaller, forwarding::forwarding_server::Forwarding};
+use rookery_wire::{RpcCallerIdentity, forwarding::forwarding_server::Forwarding};
 use tokio::sync::{SetOnce, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -68,7 +68,7 @@ impl Forwarding for ForwardingService {
         &self,
         request: Request<Streaming<wire::Batch>>,
     ) -> Result<Response<PeerAckStream>, Status> {
-        let caller = request.extensions().get::<RpcCaller>();
+        let caller = request.extensions().get::<RpcCallerIdentity>();
         let caller = caller
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let forwarder = self.0.get();
@@ -84,7 +84,7 @@ impl Forwarding for ForwardingService {
 
 impl PeerForwarderState {
     /// Returns the queue for message batches from the calling node, and creates it on first use.
-    pub(super) fn inbox(self: &Arc<Self>, caller: &RpcCaller) -> Result<PeerInbox, Status> {
+    pub(super) fn inbox(self: &Arc<Self>, caller: &RpcCallerIdentity) -> Result<PeerInbox, Status> {
         let from = NodeId(caller.run_id.into());
         let mut inboxes = self.inboxes.lock();
         if let Some(inbox) = inboxes.get(&from) {

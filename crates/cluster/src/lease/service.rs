@@ -7,7 +7,7 @@ use rookery_lifecycle::boot_time;
 use rookery_routing::{MemberId, NodeProcessId};
 use rookery_wire::leases::leases_server::Leases;
 use rookery_wire::leases::{InquireRequest, InquireResponse, RenewRequest, RenewResponse};
-use rookery_wire::{RpcCaller, RpcTargetInterceptor};
+use rookery_wire::{RpcCallerIdentity, RpcTargetInterceptor};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -38,7 +38,7 @@ impl Leases for LeaseService {
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
         self.check_target(&request)?;
-        let caller = request.extensions().get::<RpcCaller>().cloned();
+        let caller = request.extensions().get::<RpcCallerIdentity>().cloned();
         let caller = caller
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let run = NodeProcessId(caller.run_id);

@@ -10,7 +10,7 @@ use rookery_wire::raft::snapshot_chunk::Chunk;
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use super::message::{self, MissingRaftField};
+use super::message::{self, MissingRaftFieldError};
 use super::snapshot_file::{self, SnapshotFileError, SnapshotFileWriter};
 use super::{RaftSnapshotFile, RaftTypeConfig, Vote, machine};
 
@@ -42,7 +42,7 @@ impl SnapshotReceiver {
         let turn = Arc::clone(&self.receive_lock).lock_owned().await;
         let first = chunks.try_next().await?.and_then(|chunk| chunk.chunk);
         let Some(Chunk::Header(header)) = first else {
-            return Err(MissingRaftField("header").into());
+            return Err(MissingRaftFieldError("header").into());
         };
         let vote = message::read_vote(header.vote)?;
         let path = self.directory.join("incoming");
@@ -51,12 +51,12 @@ impl SnapshotReceiver {
         writer.chunk(Chunk::Header(header))?;
         let mut whole = false;
         while let Some(chunk) = chunks.try_next().await? {
-            let chunk = chunk.chunk.ok_or(MissingRaftField("piece"))?;
+            let chunk = chunk.chunk.ok_or(MissingRaftFieldError("piece"))?;
             whole = matches!(chunk, Chunk::End(_));
             writer.chunk(chunk)?;
         }
         if !whole {
-            return Err(MissingRaftField("end").into());
+            return Err(MissingRaftFieldError("end").into());
         }
         let (directory, id) = (self.directory.clone(), meta.snapshot_id.clone());
         // Give the snapshot file its final name now. openraft next purges the log entries that it covers, and a crash

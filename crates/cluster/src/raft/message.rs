@@ -10,7 +10,7 @@ use super::{EncodedRoutingCommand, LogId, Membership, NodeAddress, RaftEntry, Vo
 /// A message lacks a required field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the Raft message lacks the required field {0}")]
-pub(crate) struct MissingRaftField(pub(crate) &'static str);
+pub(crate) struct MissingRaftFieldError(pub(crate) &'static str);
 
 pub(crate) fn vote(vote: &Vote) -> wire::Vote {
     wire::Vote {
@@ -20,12 +20,12 @@ pub(crate) fn vote(vote: &Vote) -> wire::Vote {
     }
 }
 
-pub(crate) fn read_vote(vote: Option<wire::Vote>) -> Result<Vote, MissingRaftField> {
+pub(crate) fn read_vote(vote: Option<wire::Vote>) -> Result<Vote, MissingRaftFieldError> {
     let wire::Vote {
         term,
         node,
         committed,
-    } = vote.ok_or(MissingRaftField("vote"))?;
+    } = vote.ok_or(MissingRaftFieldError("vote"))?;
     Ok(Vote {
         leader_id: LeaderId::new(term, node),
         committed,
@@ -84,7 +84,7 @@ pub(crate) fn entry(entry: &RaftEntry) -> wire::Entry {
     }
 }
 
-pub(crate) fn read_entry(entry: wire::Entry) -> Result<RaftEntry, MissingRaftField> {
+pub(crate) fn read_entry(entry: wire::Entry) -> Result<RaftEntry, MissingRaftFieldError> {
     let payload = match entry.payload {
         None => EntryPayload::Blank,
         Some(wire::entry::Payload::Command(bytes)) => {
@@ -95,7 +95,7 @@ pub(crate) fn read_entry(entry: wire::Entry) -> Result<RaftEntry, MissingRaftFie
         }
     };
     Ok(RaftEntry {
-        log_id: read_log_id(entry.id.ok_or(MissingRaftField("id"))?),
+        log_id: read_log_id(entry.id.ok_or(MissingRaftFieldError("id"))?),
         payload,
     })
 }

@@ -19,7 +19,7 @@ use rookery_wire::raft::snapshot_chunk::Chunk;
 use rookery_wire::raft::{self as wire};
 use tonic::{Code, Request, Status};
 
-use super::message::{self, MissingRaftField};
+use super::message::{self, MissingRaftFieldError};
 use super::snapshot_file::{SnapshotFileError, SnapshotFileReader};
 use super::{NodeAddress, RaftTypeConfig, Vote};
 use crate::last_contact::LastRaftContact;
@@ -143,7 +143,7 @@ impl RaftNetwork<RaftTypeConfig> for RaftMemberClient {
         let result = response
             .into_inner()
             .result
-            .ok_or(MissingRaftField("result"));
+            .ok_or(MissingRaftFieldError("result"));
         Ok(match result.map_err(invalid_reply)? {
             Appended::Success(_) => AppendEntriesResponse::Success,
             Appended::Partial(partial) => {
@@ -260,6 +260,6 @@ fn network(status: &Status) -> NetworkError {
     NetworkError::new(&AnyError::error(status.message()))
 }
 
-fn invalid_reply(error: MissingRaftField) -> RaftRpcError {
+fn invalid_reply(error: MissingRaftFieldError) -> RaftRpcError {
     RPCError::Network(NetworkError::new(&error))
 }

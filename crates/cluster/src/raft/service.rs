@@ -7,12 +7,12 @@ use rookery_wire::raft::append_response::Result as Appended;
 use rookery_wire::raft::directory_server::Directory as DirectoryService;
 use rookery_wire::raft::raft_server::Raft as RaftService;
 use rookery_wire::raft::{self as wire};
-use rookery_wire::{RpcCaller, RpcTargetInterceptor, caller};
+use rookery_wire::{RpcCallerIdentity, RpcTargetInterceptor, caller};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::appends::{AppendEntriesLimiter, stopped};
 use super::incoming::SnapshotReceiver;
-use super::message::{self, MissingRaftField};
+use super::message::{self, MissingRaftFieldError};
 use super::snapshot_file::SnapshotFileError;
 use crate::member::RaftMember;
 
@@ -31,7 +31,7 @@ impl RaftRpcService {
     /// id.
     fn check_caller<T>(&self, request: &Request<T>) -> Result<(), Status> {
         RpcTargetInterceptor::check_target(self.member.identity.member, request.metadata())?;
-        if let Some(caller) = request.extensions().get::<RpcCaller>() {
+        if let Some(caller) = request.extensions().get::<RpcCallerIdentity>() {
             self.member
                 .peers
                 .record_address(caller.member, &caller.address);
@@ -152,8 +152,8 @@ impl DirectoryService for RaftRpcService {
     }
 }
 
-impl From<MissingRaftField> for Status {
-    fn from(missing: MissingRaftField) -> Self {
+impl From<MissingRaftFieldError> for Status {
+    fn from(missing: MissingRaftFieldError) -> Self {
         Self::invalid_argument(missing.to_string())
     }
 }

@@ -6,7 +6,7 @@ use rookery_delivery::{
     ForwardedBoshHandler, LocalSessions, NodeId, SessionId, SessionMoveError, SessionMoveReason,
 };
 use rookery_stanza::{BareJid, Jid};
-use rookery_wire::RpcCaller;
+use rookery_wire::RpcCallerIdentity;
 use rookery_wire::sessions::sessions_server::Sessions;
 use rookery_wire::sessions::{
     self as wire, GiveRequest, GiveResponse, Given, RelayRequest, RelayResponse, TakeRequest, Taken,
@@ -96,7 +96,7 @@ impl SessionTransferService {
 #[tonic::async_trait]
 impl Sessions for SessionTransferService {
     async fn give(&self, request: Request<GiveRequest>) -> Result<Response<GiveResponse>, Status> {
-        let caller = request.extensions().get::<RpcCaller>();
+        let caller = request.extensions().get::<RpcCallerIdentity>();
         let to = caller
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let to = to.run_id;

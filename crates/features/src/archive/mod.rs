@@ -25,7 +25,7 @@ pub use config::{ArchiveConfig, ArchiveConfigError};
 use crate::FeatureDependencies;
 use preferences::{ArchivePreferences, ArchivePreferencesHandler, ArchivePreferencesPolicy};
 use query::{ArchiveMetadataHandler, ArchiveQueryHandler};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 
 /// Disco feature for the fields and paging of §4.1.3 and §4.3.4, and the metadata of §5.
 const EXTENDED: &str = "urn:xmpp:mam:2#extended";
@@ -56,7 +56,7 @@ const SCOPE: IqHandlerScope = IqHandlerScope {
 // === impl ArchiveFeature ===
 
 impl ArchiveFeature {
-    pub(crate) fn new(records: &AccountRecords, parts: &FeatureDependencies) -> Self {
+    pub(crate) fn new(records: &QuotaLimitedRecordStore, parts: &FeatureDependencies) -> Self {
         // Register the retention task's metrics now, so that they are exported even before that task starts.
         drop(retention::RetentionMetrics::register(&parts.metrics));
         Self {

@@ -15,7 +15,7 @@ use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 use rookery_xml::Element;
 
 use super::{ArchiveConfig, ERROR_FOR_OTHERS, SCOPE, require_archive};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 
 /// The store's record kind for archiving preferences. An account has at most one such record.
 const KIND: &str = "archive";
@@ -24,7 +24,7 @@ const KIND: &str = "archive";
 #[derive(Debug)]
 pub(super) struct ArchivePreferencesHandler {
     settings: ReloadableSettings<ArchiveConfig>,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
 }
 
 /// A `<prefs/>` request, which gets or sets the archiving preferences.
@@ -68,7 +68,7 @@ fn default_preferences() -> MamPreferences {
 impl ArchivePreferencesHandler {
     pub(super) fn new(
         settings: &ReloadableSettings<ArchiveConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
     ) -> Self {
         Self {
             settings: settings.clone(),

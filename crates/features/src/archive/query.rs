@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_archive::ArchiveQuery;
-use rookery_archive::query::ArchiveResults as QueryResults;
+use rookery_archive::query::ArchiveResultIter as QueryResults;
 use rookery_archive::query::{
     ArchiveOwnerAndRequester, ArchiveQueryStep, ArchiveStoreRead, ArchiveStoreReadResult, metadata,
 };

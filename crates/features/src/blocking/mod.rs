@@ -32,7 +32,7 @@ use self::request::{
 use crate::privacy_lists::{self, changed_push, contact_changed};
 use crate::reports::AbuseReportsFeature;
 use crate::{FeatureDependencies, FeaturesConfigError};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 
 /// The XEP-0191 namespace. It is also the disco feature, and the topic that sessions subscribe to for pushes.
 const NAMESPACE: &str = "urn:xmpp:blocking";
@@ -64,14 +64,14 @@ struct GetBlockListHandler;
 #[derive(Debug)]
 struct BlockHandler {
     settings: ReloadableSettings<crate::FeaturesConfig>,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
     reports: AbuseReportsFeature,
 }
 
 /// Answers requests to remove addresses from the block list (§3.4, §3.5).
 #[derive(Debug)]
 struct UnblockHandler {
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
 }
 
 /// Only the account itself manages its block list.
@@ -100,7 +100,7 @@ impl BlockingFeature {
     /// Creates the feature. Spam and abuse reports (XEP-0377) go to `reports`.
     pub(crate) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
         reports: AbuseReportsFeature,
         parts: &FeatureDependencies,
     ) -> Self {

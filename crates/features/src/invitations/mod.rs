@@ -15,7 +15,7 @@ use rookery_extension::{
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, PresenceType, Stanza};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -45,11 +45,11 @@ pub struct InvitationsConfig {
 #[derive(Debug)]
 pub struct InvitationsFeature {
     settings: ReloadableSettings<crate::FeaturesConfig>,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
 }
 
 /// Approves subscription requests that have a token, and subscribes new accounts to their inviters.
-struct InvitationEventHandler(AccountRecords);
+struct InvitationEventHandler(QuotaLimitedRecordStore);
 
 // === impl InvitationsConfig ===
 
@@ -77,7 +77,7 @@ impl InvitationsConfig {
 impl InvitationsFeature {
     pub(crate) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
     ) -> Self {
         Self {
             settings: settings.clone(),

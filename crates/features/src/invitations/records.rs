@@ -7,7 +7,7 @@ use rookery_auth::AccountManager;
 use rookery_extension::AccountData;
 use rookery_stanza::BareJid;
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
-use rookery_storage::records::{AccountRecords, StoredElement};
+use rookery_storage::records::{QuotaLimitedRecordStore, StoredElement};
 use rookery_storage::{
     AccountDataStore, AccountRecord, AccountRecordWrite, RosterItem, RosterUpdate, RosterWrite,
     SearchTerm, StoreError, Subscription, WriteFencingToken,
@@ -229,7 +229,7 @@ impl RegistrationInvitation {
     pub(crate) async fn record_registration(
         self,
         account: &BareJid,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
         store: &Arc<dyn AccountDataStore>,
     ) -> Result<(), StoreError> {
         let token =

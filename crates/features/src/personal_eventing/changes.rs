@@ -3,7 +3,7 @@
 use rookery_extension::{AccountView, FeatureAction, FeatureStateUpdate, IqAnswerWithActions};
 use rookery_pubsub::{PubsubNodeChange, PubsubNodeMap};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaError, ns};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 use rookery_storage::{AccountRecordWrite, WriteFencingToken};
 
 use super::{PepNodes, nodes, random_id, send};
@@ -60,7 +60,7 @@ impl PepState {
 pub(super) async fn apply_changes(
     account: &BareJid,
     changes: Vec<PubsubNodeChange>,
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     kept: &mut PepState,
     besides: PepSideEffects,
 ) -> Result<IqAnswerWithActions, StanzaError> {
@@ -128,7 +128,7 @@ pub(super) async fn apply_changes(
 
 /// Builds the notification of the `storage:bookmarks` node, with all bookmarks (XEP-0402 §5.3).
 async fn legacy_notification(
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<Stanza, StanzaError> {
     let storage = private_storage::bookmarks(records, account).await?;
@@ -141,7 +141,7 @@ async fn legacy_notification(
 /// Returns the updates that keep the vCard, the avatar hash and the legacy bookmarks in sync with a PEP node change.
 async fn legacy_updates(
     change: &PubsubNodeChange,
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     account: &BareJid,
 ) -> Result<PepSideEffects, StanzaError> {
     let mut besides = PepSideEffects::default();

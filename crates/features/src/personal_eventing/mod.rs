@@ -27,7 +27,7 @@ use rookery_pubsub::{
     PubsubRequester, PubsubServiceKind,
 };
 use rookery_stanza::{Jid, StanzaError};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 use rookery_storage::{AccountRecord, StoreError, Subscription};
 use rookery_xml::Element;
 use schemars::JsonSchema;
@@ -60,7 +60,7 @@ pub struct PepConfig {
 /// The PEP service of all accounts.
 #[derive(Clone, Debug)]
 pub struct PepFeature {
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
     settings: ReloadableSettings<crate::FeaturesConfig>,
     /// Number of PEP nodes that may be created beyond `max_nodes`. Nonzero only for nodes with encryption keys.
     reserved_nodes: usize,
@@ -154,7 +154,7 @@ impl OwnerRoster for RosterContacts<'_> {
 impl PepFeature {
     pub(crate) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
     ) -> Self {
         Self {
             records: records.clone(),

@@ -31,7 +31,7 @@ use self::rules::{ActivePrivacyList, PrivacyRules, StoredPrivacyLists};
 pub(crate) use self::rules::{active, replaces_block_list};
 use crate::FeaturesConfigError;
 use crate::blocking::{self, BlockList};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 
 /// The XEP-0016 namespace, which is also the disco feature.
 const NAMESPACE: &str = "jabber:iq:privacy";
@@ -58,7 +58,7 @@ pub struct PrivacyListsFeature {
 #[derive(Debug)]
 struct PrivacyListHandler {
     settings: ReloadableSettings<crate::FeaturesConfig>,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
 }
 
 // === impl PrivacyListsConfig ===
@@ -84,7 +84,7 @@ impl PrivacyListsConfig {
 impl PrivacyListsFeature {
     pub(crate) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
     ) -> Self {
         Self {
             handler: PrivacyListHandler {

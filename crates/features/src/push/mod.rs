@@ -6,7 +6,7 @@ mod services;
 mod tests;
 
 use futures_util::FutureExt;
-use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
+use rookery_archive::{ConversationSide, MessageClassification, PushUrgency};
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
     FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope,
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FeaturesConfigError, chat_notifications};
 use notification::{PendingPushNotifications, empty_summary, publish, summary};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 use services::{PushDevice, PushPublishOptions, PushServiceAddress, PushServices};
 
 const NAMESPACE: &str = "urn:xmpp:push:0";
@@ -81,13 +81,13 @@ pub struct PushFeature {
 #[derive(Debug)]
 struct EnablePushHandler {
     settings: ReloadableSettings<crate::FeaturesConfig>,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
 }
 
 /// Answers `<disable/>` (§6).
 #[derive(Debug)]
 struct DisablePushHandler {
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
 }
 
 /// Publishes notifications (§7).
@@ -142,7 +142,7 @@ impl PushConfig {
 impl PushFeature {
     pub(crate) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
         bytes_per_account: u64,
         metrics: &rookery_telemetry::MetricRegistry,
     ) -> Self {
@@ -243,7 +243,7 @@ impl IqHandler for DisablePushHandler {
 
 /// Stores a change, then applies it in memory.
 fn change(
-    records: &AccountRecords,
+    records: &QuotaLimitedRecordStore,
     context: IqContext<'_>,
     writes: Vec<AccountRecordWrite>,
     services: PushServices,
@@ -390,7 +390,7 @@ impl UndeliveredMessageHandler for PushNotifier {
                 let is_for_device = stanza.kind != StanzaType::Message(MessageType::Groupchat)
                     || stanza.to.as_ref().is_some_and(|to| device.has_session(to));
                 is_for_device
-                    && MessageHandling::of(stanza, ConversationSide::Recipient).push
+                    && MessageClassification::of(stanza, ConversationSide::Recipient).push
                         != PushUrgency::No
                     && chat_notifications::allows_push(stanza, account)
             })?;

@@ -33,7 +33,7 @@ use self::form::{RegistrationFields, RegistrationRequest};
 use self::invited::InvitationTokenHandler;
 use self::newcomers::SignupHandler;
 use crate::{FeatureDependencies, FeaturesConfigError};
-use rookery_storage::records::{AccountRecords, to_stanza_error};
+use rookery_storage::records::{QuotaLimitedRecordStore, to_stanza_error};
 
 /// The XEP-0077 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "jabber:iq:register";
@@ -177,7 +177,7 @@ impl RegistrationConfig {
 impl RegistrationFeature {
     pub(crate) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
         parts: &FeatureDependencies,
     ) -> Self {
         let counted = parts.metrics.counters2(

@@ -11,7 +11,7 @@ use rookery_extension::{IqMethod, IqRequest, PreLoginIqHandler, VirtualHost};
 use rookery_lifecycle::{Clock, IpRateLimiter, ReloadableSettings};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 use rookery_storage::AccountDataStore;
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 use rookery_telemetry::CounterFamily2;
 use rookery_xml::Element;
 
@@ -40,7 +40,7 @@ pub(super) struct SignupHandler {
 #[derive(Debug)]
 pub(super) struct SignupState {
     accounts: AccountManager,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
     pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) clock: Clock,
     pub(super) invited_connections: InvitedConnections,
@@ -55,7 +55,7 @@ pub(super) struct SignupState {
 impl SignupHandler {
     pub(super) fn new(
         settings: &ReloadableSettings<crate::FeaturesConfig>,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
         parts: &FeatureDependencies,
         counted: CounterFamily2<RegistrationAction, RegistrationOutcome>,
     ) -> Self {

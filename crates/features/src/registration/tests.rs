@@ -47,7 +47,7 @@ impl RegistrationHost {
         Self {
             registration: RegistrationFeature::new(
                 &settings,
-                &AccountRecords::new(store.clone(), u64::MAX),
+                &QuotaLimitedRecordStore::new(store.clone(), u64::MAX),
                 &parts_on(store.clone()),
             ),
             store,

@@ -1,4 +1,4 @@
-//! The actor of one room or pubsub service: it runs a [`RoomOrPubsubStateMachine`] on the [`HomeScheduler`], and does the I/O.
+//! The actor of one room or pubsub service: it runs a [`ServiceStateMachine`] on the [`HomeScheduler`], and does the I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle};
 use futures_util::FutureExt;
-use rookery_delivery::{InputSource, ServiceStanza, UnreachableReason};
+use rookery_delivery::{ServiceStanza, StanzaSourceNode, UnreachableReason};
 use rookery_stanza::BareJid;
 use rookery_storage::{FencedStoreWriter, StoreError, WriteFencingToken};
 
-use super::input::{DeliverStanza, NodesChanged, RoomOrPubsubActorInput};
+use super::input::{DeliverStanza, NodesChanged, ServiceActorInput};
 use super::{
-    LoadedRoomOrPubsub, RoomOrPubsubActors, RoomOrPubsubCloseProgress, RoomOrPubsubIdleState,
-    RoomOrPubsubOutput, RoomOrPubsubStateMachine,
+    ServiceActors, ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine,
+    StoredServiceState,
 };
 use crate::{HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction};
 
@@ -35,18 +35,18 @@ const MAX_DEFERRED: usize = 10_000;
 const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The store writes and actions that result from one input, with the stanza that caused them.
-type StepWithInputStanza<E> = (<E as RoomOrPubsubStateMachine>::Step, Option<ServiceStanza>);
+type StepWithInputStanza<E> = (<E as ServiceStateMachine>::Step, Option<ServiceStanza>);
 
-pub(super) struct RoomOrPubsubActor<E: RoomOrPubsubStateMachine> {
-    homes: Arc<RoomOrPubsubActors<E>>,
+pub(super) struct ServiceActor<E: ServiceStateMachine> {
+    homes: Arc<ServiceActors<E>>,
     service: Arc<E::Service>,
     key: BareJid,
     entity: Option<E>,
     scheduler: HomeScheduler<StepWithInputStanza<E>, Result<E::Written, StoreError>>,
-    queue: VecDeque<RoomOrPubsubActorInput<E::Event>>,
+    queue: VecDeque<ServiceActorInput<E::Event>>,
     /// Stanzas that must not be bounced during a store failure, and so wait until the store works again.
     deferred: Vec<ServiceStanza>,
-    output: RoomOrPubsubOutput<E>,
+    output: ServiceOutput<E>,
     /// The number of actor messages received so far. The idle check compares it with the count at
     /// the previous check.
     received: u64,
@@ -58,9 +58,9 @@ pub(super) struct RoomOrPubsubActor<E: RoomOrPubsubStateMachine> {
     timer: Option<SpawnHandle>,
 }
 
-impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
+impl<E: ServiceStateMachine> ServiceActor<E> {
     pub(super) fn new(
-        homes: Arc<RoomOrPubsubActors<E>>,
+        homes: Arc<ServiceActors<E>>,
         service: Arc<E::Service>,
         key: BareJid,
     ) -> Self {
@@ -72,7 +72,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
             scheduler: HomeScheduler::default(),
             queue: VecDeque::new(),
             deferred: Vec::new(),
-            output: RoomOrPubsubOutput::default(),
+            output: ServiceOutput::default(),
             received: 0,
             received_at_check: 0,
             is_backing_off: false,
@@ -114,23 +114,23 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
     fn handle_input(
         &mut self,
         turn: &mut HomeInputBatch<StepWithInputStanza<E>>,
-        input: RoomOrPubsubActorInput<E::Event>,
+        input: ServiceActorInput<E::Event>,
     ) {
         let Some(entity) = &mut self.entity else {
             return;
         };
         match input {
-            RoomOrPubsubActorInput::Stanza(arrived) => {
+            ServiceActorInput::Stanza(arrived) => {
                 let step = entity.handle(&arrived);
                 self.perform_or_hold(turn, (step, Some(arrived)));
             }
-            RoomOrPubsubActorInput::Event(event) => {
+            ServiceActorInput::Event(event) => {
                 for step in entity.handle_event(event) {
                     self.perform_or_hold(turn, (step, None));
                 }
             }
-            RoomOrPubsubActorInput::NodesChanged if self.homes.is_stopping() => {}
-            RoomOrPubsubActorInput::NodesChanged => entity.nodes_changed(&mut self.output),
+            ServiceActorInput::NodesChanged if self.homes.is_stopping() => {}
+            ServiceActorInput::NodesChanged => entity.nodes_changed(&mut self.output),
         }
         self.scheduler.is_stale |= std::mem::take(&mut self.output.is_stale);
     }
@@ -161,7 +161,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
         for task in self.output.tasks.drain(..) {
             context.spawn(wrap_future(task).map(|event, actor: &mut Self, context| {
                 if let Some(event) = event.filter(|_| actor.entity.is_some()) {
-                    actor.queue.push_back(RoomOrPubsubActorInput::Event(event));
+                    actor.queue.push_back(ServiceActorInput::Event(event));
                     actor.process_queue(Vec::new(), context);
                 }
             }));
@@ -192,8 +192,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
 
     fn reopen(&mut self, context: &mut Context<Self>) {
         for stanza in self.deferred.drain(..).rev() {
-            self.queue
-                .push_front(RoomOrPubsubActorInput::Stanza(stanza));
+            self.queue.push_front(ServiceActorInput::Stanza(stanza));
         }
         self.scheduler.begin_opening();
         let (service, key) = (Arc::clone(&self.service), self.key.clone());
@@ -211,7 +210,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
             let (handle, state) =
                 FencedStoreWriter::open(environment.entities, key, E::KIND, fence, E::RECORDS)
                     .await?;
-            let opened = LoadedRoomOrPubsub {
+            let opened = StoredServiceState {
                 handle,
                 state,
                 began,
@@ -284,8 +283,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
         self.scheduler.is_fenced = *error == StoreError::Fenced;
         if self.scheduler.is_fenced || self.homes.is_elsewhere(&self.key) {
             for stanza in stanzas.into_iter().rev() {
-                self.queue
-                    .push_front(RoomOrPubsubActorInput::Stanza(stanza));
+                self.queue.push_front(ServiceActorInput::Stanza(stanza));
             }
             return;
         }
@@ -300,7 +298,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
             };
             let permit = kept.permit.as_ref();
             if permit.is_some_and(|it| it.since() + CREDIT_TIMEOUT < now) {
-                (kept.permit, kept.source) = (None, InputSource::Here);
+                (kept.permit, kept.source) = (None, StanzaSourceNode::Here);
             }
             self.deferred.push(kept);
         }
@@ -313,8 +311,8 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
         let mut steps = Vec::new();
         for input in std::mem::take(&mut self.queue) {
             match (input, &mut self.entity) {
-                (RoomOrPubsubActorInput::Stanza(stanza), _) => stanzas.push(stanza),
-                (RoomOrPubsubActorInput::Event(event), Some(entity)) => {
+                (ServiceActorInput::Stanza(stanza), _) => stanzas.push(stanza),
+                (ServiceActorInput::Event(event), Some(entity)) => {
                     steps.extend(entity.handle_event(event));
                 }
                 _ => {}
@@ -339,7 +337,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
         if self.homes.is_stopping() {
             return self.close(context);
         }
-        if self.usage() == RoomOrPubsubIdleState::Missing {
+        if self.usage() == ServiceIdleState::Missing {
             (self.entity, self.scheduler.is_stale) = (None, true);
             self.is_done = true;
         }
@@ -350,11 +348,11 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
         match self
             .entity
             .as_mut()
-            .map_or(RoomOrPubsubCloseProgress::Done, E::close)
+            .map_or(ServiceCloseProgress::Done, E::close)
         {
-            RoomOrPubsubCloseProgress::Steps(steps) => return steps,
-            RoomOrPubsubCloseProgress::Wait => self.retry_after(CLOSE_INTERVAL, context),
-            RoomOrPubsubCloseProgress::Done => {
+            ServiceCloseProgress::Steps(steps) => return steps,
+            ServiceCloseProgress::Wait => self.retry_after(CLOSE_INTERVAL, context),
+            ServiceCloseProgress::Done => {
                 if self.scheduler.is_leaving {
                     self.scheduler.is_stale = true;
                     self.entity.take().into_iter().for_each(E::moved);
@@ -383,7 +381,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
     fn check_idle(&mut self, context: &mut Context<Self>) {
         let is_quiet =
             std::mem::replace(&mut self.received_at_check, self.received) == self.received;
-        let is_needed = self.scheduler.is_busy() || self.usage() == RoomOrPubsubIdleState::InUse;
+        let is_needed = self.scheduler.is_busy() || self.usage() == ServiceIdleState::InUse;
         if is_quiet && !is_needed && self.deferred.is_empty() {
             self.end(context);
         }
@@ -399,29 +397,29 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActor<E> {
         }
     }
 
-    fn usage(&self) -> RoomOrPubsubIdleState {
+    fn usage(&self) -> ServiceIdleState {
         self.entity
             .as_ref()
-            .map_or(RoomOrPubsubIdleState::Missing, E::usage)
+            .map_or(ServiceIdleState::Missing, E::usage)
     }
 
     fn has_stanzas(&self) -> bool {
         self.queue
             .iter()
-            .any(|it| matches!(it, RoomOrPubsubActorInput::Stanza(_)))
+            .any(|it| matches!(it, ServiceActorInput::Stanza(_)))
     }
 
     /// Empties the queue, and returns its stanzas.
     fn take_stanzas(&mut self) -> Vec<ServiceStanza> {
         let stanzas = self.queue.drain(..).filter_map(|input| match input {
-            RoomOrPubsubActorInput::Stanza(stanza) => Some(stanza),
-            RoomOrPubsubActorInput::Event(_) | RoomOrPubsubActorInput::NodesChanged => None,
+            ServiceActorInput::Stanza(stanza) => Some(stanza),
+            ServiceActorInput::Event(_) | ServiceActorInput::NodesChanged => None,
         });
         stanzas.collect()
     }
 }
 
-impl<E: RoomOrPubsubStateMachine> Actor for RoomOrPubsubActor<E> {
+impl<E: ServiceStateMachine> Actor for ServiceActor<E> {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
@@ -429,7 +427,7 @@ impl<E: RoomOrPubsubStateMachine> Actor for RoomOrPubsubActor<E> {
     }
 }
 
-impl<E: RoomOrPubsubStateMachine> Handler<DeliverStanza> for RoomOrPubsubActor<E> {
+impl<E: ServiceStateMachine> Handler<DeliverStanza> for ServiceActor<E> {
     type Result = ();
 
     fn handle(&mut self, DeliverStanza(stanza): DeliverStanza, context: &mut Self::Context) {
@@ -441,21 +439,18 @@ impl<E: RoomOrPubsubStateMachine> Handler<DeliverStanza> for RoomOrPubsubActor<E
             ));
             return;
         }
-        self.queue.push_back(RoomOrPubsubActorInput::Stanza(stanza));
+        self.queue.push_back(ServiceActorInput::Stanza(stanza));
         self.process_queue(Vec::new(), context);
     }
 }
 
-impl<E: RoomOrPubsubStateMachine> Handler<NodesChanged> for RoomOrPubsubActor<E> {
+impl<E: ServiceStateMachine> Handler<NodesChanged> for ServiceActor<E> {
     type Result = ();
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
         self.received += 1;
-        if !matches!(
-            self.queue.back(),
-            Some(RoomOrPubsubActorInput::NodesChanged)
-        ) {
-            self.queue.push_back(RoomOrPubsubActorInput::NodesChanged);
+        if !matches!(self.queue.back(), Some(ServiceActorInput::NodesChanged)) {
+            self.queue.push_back(ServiceActorInput::NodesChanged);
         }
         self.process_queue(Vec::new(), context);
     }

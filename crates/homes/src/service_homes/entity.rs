@@ -1,5 +1,5 @@
 //! The trait that a room or pubsub service implements in order to be run by
-//! [`RoomOrPubsubActors`](super::RoomOrPubsubActors).
+//! [`ServiceActors`](super::ServiceActors).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 ///
 /// It may change its in-memory state before a write is durable, because after a failed write it is
 /// dropped and reloaded from the store.
-pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
+pub trait ServiceStateMachine: Sized + Unpin + 'static {
     /// State that all rooms or pubsub domains of the service share.
     type Service: Send + Sync + 'static;
     /// The value that one of the entity's timers or background tasks produces.
@@ -48,7 +48,7 @@ pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
     /// run before the first input.
     fn open(
         service: Arc<Self::Service>,
-        opened: LoadedRoomOrPubsub,
+        opened: StoredServiceState,
     ) -> StoreFuture<(Self, Vec<Self::Step>)>;
 
     /// Handles an inbound stanza, and returns the resulting writes and actions.
@@ -58,7 +58,7 @@ pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
     fn handle_event(&mut self, event: Self::Event) -> Vec<Self::Step>;
 
     /// Handles a change of cluster membership after which the home is still on this node.
-    fn nodes_changed(&mut self, output: &mut RoomOrPubsubOutput<Self>);
+    fn nodes_changed(&mut self, output: &mut ServiceOutput<Self>);
 
     /// Starts the store writes that the handled inputs (`steps`) have requested.
     fn write(&mut self, steps: Vec<&mut Self::Step>) -> StoreFuture<Self::Written>;
@@ -71,7 +71,7 @@ pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
         &mut self,
         step: Self::Step,
         cause: Option<&ServiceStanza>,
-        output: &mut RoomOrPubsubOutput<Self>,
+        output: &mut ServiceOutput<Self>,
     );
 
     /// Answers a stanza that could not be handled because the store failed. May return a stanza to handle when the
@@ -80,16 +80,16 @@ pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
         service: &Self::Service,
         arrived: ServiceStanza,
         error: &StoreError,
-        output: &mut RoomOrPubsubOutput<Self>,
+        output: &mut ServiceOutput<Self>,
     ) -> Option<ServiceStanza>;
 
     /// Whether the home must stay open while it has no queued input.
-    fn usage(&self) -> RoomOrPubsubIdleState;
+    fn usage(&self) -> ServiceIdleState;
 
     /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it
-    /// returns [`RoomOrPubsubCloseProgress::Done`].
-    fn close(&mut self) -> RoomOrPubsubCloseProgress<Self::Step> {
-        RoomOrPubsubCloseProgress::Done
+    /// returns [`ServiceCloseProgress::Done`].
+    fn close(&mut self) -> ServiceCloseProgress<Self::Step> {
+        ServiceCloseProgress::Done
     }
 
     /// Called after closing, if the home has moved to another node.
@@ -98,7 +98,7 @@ pub trait RoomOrPubsubStateMachine: Sized + Unpin + 'static {
 
 /// The stored state of a room or pubsub service that was just opened, and the handle for writing it.
 #[derive(Debug)]
-pub struct LoadedRoomOrPubsub {
+pub struct StoredServiceState {
     /// The handle through which the room or pubsub service writes to the store.
     pub handle: FencedStoreWriter,
     /// The stored state; `None` if the room or pubsub service does not exist in the store.
@@ -109,7 +109,7 @@ pub struct LoadedRoomOrPubsub {
 
 /// Whether the home of a room or pubsub service is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RoomOrPubsubIdleState {
+pub enum ServiceIdleState {
     /// The home is in use and stays open.
     InUse,
     /// The home is unused, and closes after a while without input.
@@ -119,9 +119,9 @@ pub enum RoomOrPubsubIdleState {
     Missing,
 }
 
-/// The progress of [`RoomOrPubsubStateMachine::close`].
+/// The progress of [`ServiceStateMachine::close`].
 #[derive(Debug)]
-pub enum RoomOrPubsubCloseProgress<S> {
+pub enum ServiceCloseProgress<S> {
     /// These store writes and actions must run before closing continues.
     Steps(Vec<S>),
     /// Closing is not finished; the home polls again shortly.
@@ -131,7 +131,7 @@ pub enum RoomOrPubsubCloseProgress<S> {
 }
 
 /// The outgoing stanzas and background tasks of a room or pubsub service.
-pub struct RoomOrPubsubOutput<E: RoomOrPubsubStateMachine> {
+pub struct ServiceOutput<E: ServiceStateMachine> {
     /// Stanzas to send, in order.
     pub stanzas: Vec<RoutedStanzas>,
     /// The room or pubsub service must be reloaded from the store before its next input.
@@ -139,9 +139,9 @@ pub struct RoomOrPubsubOutput<E: RoomOrPubsubStateMachine> {
     pub(super) tasks: Vec<BoxFuture<'static, Option<E::Event>>>,
 }
 
-// === impl RoomOrPubsubOutput ===
+// === impl ServiceOutput ===
 
-impl<E: RoomOrPubsubStateMachine> RoomOrPubsubOutput<E> {
+impl<E: ServiceStateMachine> ServiceOutput<E> {
     /// Runs a background task, which is cancelled if the home stops. The task's result is handled as an event.
     pub fn spawn(&mut self, task: impl Future<Output = Option<E::Event>> + Send + 'static) {
         self.tasks.push(task.boxed());
@@ -156,7 +156,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubOutput<E> {
     }
 }
 
-impl<E: RoomOrPubsubStateMachine> Default for RoomOrPubsubOutput<E> {
+impl<E: ServiceStateMachine> Default for ServiceOutput<E> {
     fn default() -> Self {
         Self {
             stanzas: Vec::new(),
@@ -166,9 +166,9 @@ impl<E: RoomOrPubsubStateMachine> Default for RoomOrPubsubOutput<E> {
     }
 }
 
-impl<E: RoomOrPubsubStateMachine> std::fmt::Debug for RoomOrPubsubOutput<E> {
+impl<E: ServiceStateMachine> std::fmt::Debug for ServiceOutput<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RoomOrPubsubOutput")
+        f.debug_struct("ServiceOutput")
             .field("stanzas", &self.stanzas.len())
             .finish_non_exhaustive()
     }

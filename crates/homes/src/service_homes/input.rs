@@ -11,7 +11,7 @@ pub(super) struct DeliverStanza(pub(super) ServiceStanza);
 #[rtype(result = "()")]
 pub(super) struct NodesChanged;
 
-pub(super) enum RoomOrPubsubActorInput<V> {
+pub(super) enum ServiceActorInput<V> {
     Stanza(ServiceStanza),
     Event(V),
     NodesChanged,

@@ -23,10 +23,10 @@ use rookery_stanza::BareJid;
 use rookery_storage::StoreAndMessageLog;
 use tokio::time::sleep;
 
-use actor::RoomOrPubsubActor;
+use actor::ServiceActor;
 pub use entity::{
-    LoadedRoomOrPubsub, RoomOrPubsubCloseProgress, RoomOrPubsubIdleState, RoomOrPubsubOutput,
-    RoomOrPubsubStateMachine, StoreFuture,
+    ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
+    StoredServiceState,
 };
 use input::{DeliverStanza, NodesChanged};
 
@@ -35,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The store, threads and routing that a running node provides to the room or pubsub service.
 #[derive(Clone, Debug)]
-pub struct RoomOrPubsubActorDeps {
+pub struct ServiceActorDeps {
     /// The store and message log of rooms and pubsub services.
     pub entities: StoreAndMessageLog,
     /// The worker threads that run the homes' actors. If empty, they run on the caller's thread.
@@ -49,21 +49,21 @@ pub struct RoomOrPubsubActorDeps {
 }
 
 /// The homes on this node of either the rooms or the pubsub domains: one actor for each that is in use.
-pub struct RoomOrPubsubActors<E: RoomOrPubsubStateMachine> {
-    environment: RoomOrPubsubActorDeps,
-    homes: Mutex<BTreeMap<BareJid, RoomOrPubsubActorEntry<E>>>,
+pub struct ServiceActors<E: ServiceStateMachine> {
+    environment: ServiceActorDeps,
+    homes: Mutex<BTreeMap<BareJid, ServiceActorEntry<E>>>,
     is_stopping: AtomicBool,
 }
 
-struct RoomOrPubsubActorEntry<E: RoomOrPubsubStateMachine> {
-    address: Addr<RoomOrPubsubActor<E>>,
+struct ServiceActorEntry<E: ServiceStateMachine> {
+    address: Addr<ServiceActor<E>>,
     /// The number of messages sent to the actor, which does not stop before it has received them all.
     sent: u64,
 }
 
-impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActors<E> {
+impl<E: ServiceStateMachine> ServiceActors<E> {
     /// Creates an empty set of homes. Each home starts when its first stanza arrives.
-    pub fn new(environment: RoomOrPubsubActorDeps) -> Arc<Self> {
+    pub fn new(environment: ServiceActorDeps) -> Arc<Self> {
         Arc::new(Self {
             environment,
             homes: Mutex::default(),
@@ -103,11 +103,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActors<E> {
         Ok(())
     }
 
-    fn start(
-        self: &Arc<Self>,
-        service: &Arc<E::Service>,
-        key: &BareJid,
-    ) -> RoomOrPubsubActorEntry<E> {
+    fn start(self: &Arc<Self>, service: &Arc<E::Service>, key: &BareJid) -> ServiceActorEntry<E> {
         let mut hash = DefaultHasher::new();
         key.hash(&mut hash);
         let arbiters = &self.environment.arbiters;
@@ -117,14 +113,14 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActors<E> {
         let (address, mailbox) = channel(E::MAX_QUEUED);
         let (homes, service, key) = (Arc::clone(self), Arc::clone(service), key.clone());
         let run = move || {
-            Context::with_receiver(mailbox).run(RoomOrPubsubActor::new(homes, service, key));
+            Context::with_receiver(mailbox).run(ServiceActor::new(homes, service, key));
         };
         match arbiters.get(at) {
             Some(arbiter) => drop(arbiter.spawn_fn(run)),
             None => run(),
         }
         let address = Addr::new(address);
-        RoomOrPubsubActorEntry { address, sent: 0 }
+        ServiceActorEntry { address, sent: 0 }
     }
 
     /// Whether the room or pubsub domain `key` has a running home on this node.
@@ -174,7 +170,7 @@ impl<E: RoomOrPubsubStateMachine> RoomOrPubsubActors<E> {
     }
 }
 
-impl<E: RoomOrPubsubStateMachine> fmt::Debug for RoomOrPubsubActors<E> {
+impl<E: ServiceStateMachine> fmt::Debug for ServiceActors<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.homes.lock().keys()).finish()
     }

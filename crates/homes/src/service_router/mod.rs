@@ -14,9 +14,9 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, InputSource, NodeId,
-    PeerEnvelope, PeerMessage, RejectedStanza, SenderCredit, ServiceHandlingNode, ServiceStanza,
-    StanzaAndByteCount, UnreachableReason,
+    ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope,
+    PeerMessage, RejectedStanza, SenderCredit, ServicePlacement, ServiceStanza, StanzaAndByteCount,
+    StanzaSourceNode, UnreachableReason,
 };
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, Jid, StanzaType};
@@ -161,9 +161,9 @@ impl ServiceRouter {
     fn key_of(&self, stanza: &ServiceStanza) -> Option<BareJid> {
         let to = stanza.stanza.to.as_ref()?;
         match self.deps.services.placement(to) {
-            ServiceHandlingNode::AnyNode => None,
-            ServiceHandlingNode::Home(key) => Some(key),
-            ServiceHandlingNode::Connection { .. } => BareJid::parse(to.domain()).ok(),
+            ServicePlacement::AnyNode => None,
+            ServicePlacement::Home(key) => Some(key),
+            ServicePlacement::Connection { .. } => BareJid::parse(to.domain()).ok(),
         }
     }
 
@@ -172,11 +172,9 @@ impl ServiceRouter {
     fn owner(&self, key: &BareJid) -> NodeId {
         let (nodes, jid): (_, &Jid) = (&self.deps.nodes, key.as_jid());
         let other = match self.deps.services.placement(jid) {
-            ServiceHandlingNode::AnyNode | ServiceHandlingNode::Connection { is_here: true } => {
-                None
-            }
-            ServiceHandlingNode::Connection { is_here: false } => nodes.component(key.domain()),
-            ServiceHandlingNode::Home(_) => nodes.home(key),
+            ServicePlacement::AnyNode | ServicePlacement::Connection { is_here: true } => None,
+            ServicePlacement::Connection { is_here: false } => nodes.component(key.domain()),
+            ServicePlacement::Home(_) => nodes.home(key),
         };
         other.unwrap_or_else(|| nodes.own_id())
     }
@@ -210,7 +208,7 @@ impl ServiceRouter {
         stanza.permit = Some(permit.counted_on(&route.in_flight));
         let sent = if owner == self.deps.nodes.own_id() {
             state.last_local += 1;
-            stanza.source = InputSource::Node {
+            stanza.source = StanzaSourceNode::Node {
                 node: owner,
                 number: state.last_local,
                 item: 0,

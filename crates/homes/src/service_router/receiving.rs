@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    FederationBlockNotice, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage,
-    RejectedStanza, ReturnedPeerMessages, RoutedPayload, ServiceStanza, UnreachableReason,
+    FederationBlockNotice, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, RejectedStanza,
+    ReturnedPeerMessages, RoutedPayload, ServiceStanza, StanzaSourceNode, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
 
@@ -44,7 +44,7 @@ impl ServiceRouter {
         envelope: PeerEnvelope,
     ) -> Result<(), Box<RejectedStanza>> {
         let (number, permit) = (envelope.number, envelope.permit);
-        let source = InputSource::Node {
+        let source = StanzaSourceNode::Node {
             node,
             number,
             item: 0,
@@ -141,16 +141,16 @@ impl ServiceRouter {
                 continue;
             };
             match std::mem::take(&mut stanza.source) {
-                InputSource::Node { node, number, .. } if node == own => {
+                StanzaSourceNode::Node { node, number, .. } if node == own => {
                     let (route, held) = self.prepare_returned(state, &key, own, stanza);
                     route.outbox.returned(number, held);
                     self.recall(state, &key);
                 }
-                source @ InputSource::Node { .. } => {
+                source @ StanzaSourceNode::Node { .. } => {
                     self.count(|it| it.forwarded(stanza.stanza.kind));
                     state.returns.return_item(&key, source, stanza.permit);
                 }
-                InputSource::Here => {
+                StanzaSourceNode::Here => {
                     let refused = self.send_to(state, &key, stanza).err();
                     state.refused.extend(refused.map(|it| *it));
                 }

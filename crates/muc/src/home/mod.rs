@@ -17,7 +17,7 @@ use crate::progress::RoomDeliveryProgress;
 use crate::room::record::RoomDeliveryProgressRecord;
 use crate::room::{
     HistoryMessage, MessageErasureRequest, MessageRetraction, ModerationRequest, Room,
-    RoomArchiveEntry, RoomEffect, RoomStateTransition,
+    RoomArchiveEntry, RoomEffect, RoomInputOutcome,
 };
 
 /// How far the timestamps that a room assigns to stanzas may run ahead of the clock, in milliseconds.
@@ -65,7 +65,7 @@ pub(crate) struct RoomWritesAndActions {
 
 /// A room loaded from the store.
 #[derive(Debug)]
-pub(crate) struct RoomReadFromStore {
+pub(crate) struct StoredRoomState {
     pub(crate) room: Room,
     /// Timestamp up to which delivery is known to be complete. Occupants may have missed the room's later stanzas.
     pub(crate) unsettled_after: u64,
@@ -168,11 +168,11 @@ impl LoadedRoom {
     /// Restores a room that was loaded from the store. Removes the clients in `gone`, whose sessions have ended, and
     /// resends the stanzas that the room's previous node may not have delivered.
     pub(crate) fn reopened(
-        stored: RoomReadFromStore,
+        stored: StoredRoomState,
         gone: &[Jid],
         holder: u64,
     ) -> (Self, Vec<RoomWritesAndActions>) {
-        let RoomReadFromStore {
+        let StoredRoomState {
             room,
             unsettled_after,
             messages_to_resend: repeated,
@@ -244,7 +244,7 @@ impl LoadedRoom {
     fn write_checkpoint(&mut self, holder: u64, into: &mut RoomWritesAndActions) {
         let checkpoint = &mut self.room.checkpoint;
         (checkpoint.occupants, checkpoint.holder) = (1, holder);
-        let mut step = RoomStateTransition::default();
+        let mut step = RoomInputOutcome::default();
         step.put_with(
             RoomDeliveryProgressRecord::KIND,
             "",
@@ -257,7 +257,7 @@ impl LoadedRoom {
     /// Removes these clients from the room, because their sessions have ended.
     pub(crate) fn remove_lost_clients(&mut self, clients: &[Jid]) -> Vec<RoomWritesAndActions> {
         let lose = |client| {
-            let mut step = RoomStateTransition::default();
+            let mut step = RoomInputOutcome::default();
             self.room.remove_lost_client(client, &mut step);
             self.wrap_step(step)
         };
@@ -294,7 +294,7 @@ impl LoadedRoom {
     }
 
     /// Converts the state machine's result into store writes and actions. Also stores the delivery progress, if due.
-    pub(crate) fn wrap_step(&mut self, decided: RoomStateTransition) -> RoomWritesAndActions {
+    pub(crate) fn wrap_step(&mut self, decided: RoomInputOutcome) -> RoomWritesAndActions {
         let message = decided.append.map(|append| PendingArchiveMessage {
             append,
             ingress: None,

@@ -80,7 +80,7 @@ fn reopened(
     newest: u64,
     after: u64,
 ) -> TestRoomHome {
-    let stored = RoomReadFromStore {
+    let stored = StoredRoomState {
         room: home.home.room,
         unsettled_after: after,
         messages_to_resend: repeated,

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::Room;
 use super::presence::{status, status_element, user};
-use super::step::RoomStateTransition;
+use super::step::RoomInputOutcome;
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -15,7 +15,7 @@ use crate::ns;
 impl Room {
     /// Announces an account's affiliation to the occupants who may see real JIDs (XEP-0045 §9.3, §10.3, §10.6). OMEMO
     /// clients update their recipient lists from these messages (XEP-0384 §5.8.1).
-    pub(super) fn announce_affiliation(&self, account: &BareJid, step: &mut RoomStateTransition) {
+    pub(super) fn announce_affiliation(&self, account: &BareJid, step: &mut RoomInputOutcome) {
         let mut item = Element::new("item", ns::USER)
             .with_attribute("affiliation", self.affiliations.of(account).as_str())
             .with_attribute("jid", account.to_string())
@@ -40,7 +40,7 @@ impl Room {
         &self,
         account: &BareJid,
         before: Affiliation,
-        after: &mut RoomStateTransition,
+        after: &mut RoomInputOutcome,
     ) {
         let now = self.affiliations.of(account);
         if account.local().is_none() {

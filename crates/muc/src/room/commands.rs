@@ -8,7 +8,7 @@ use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
 use rookery_xml::Element;
 
 use super::erasure::EraseUserMessagesCommand;
-use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
+use super::step::{EffectsAroundIqResult, RoomInputOutcome};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 
@@ -92,7 +92,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         now: u64,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let command = AdHocCommandPayload::parse(command).map_err(StanzaError::from)?;
         let Some(known) = RoomCommand::from_node(&command.node) else {
@@ -102,7 +102,7 @@ impl Room {
             return refuse(Condition::Forbidden);
         }
         let session = format!("{now:x}-{}", request.id.as_deref().unwrap_or_default());
-        let mut after = RoomStateTransition::default();
+        let mut after = RoomInputOutcome::default();
         let answer = if command.is_canceled {
             command.answer(AdHocCommandStatus::Canceled, &session, None)
         } else {
@@ -120,7 +120,7 @@ impl Room {
                     }
                 }
             } else {
-                let mut split = TwoPhaseRoomEffects {
+                let mut split = EffectsAroundIqResult {
                     main: step,
                     deferred: &mut after,
                 };

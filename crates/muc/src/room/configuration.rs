@@ -9,7 +9,7 @@ use super::lists::ActorAndReason;
 use super::presence::{self, MucPresenceAnnotations, status, status_element};
 use super::record::RoomConfigRecord;
 use super::settings::{AdminAndOwnerLists, RoomSettings};
-use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
+use super::step::{EffectsAroundIqResult, RoomInputOutcome};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -38,7 +38,7 @@ impl Room {
         query: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);
@@ -69,7 +69,7 @@ impl Room {
         &mut self,
         form: &DataForm,
         request: &Stanza,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let mut settings = self.settings.clone();
         let people = settings.apply_form(form)?;
@@ -78,8 +78,8 @@ impl Room {
         let was_locked = std::mem::take(&mut self.is_locked);
         self.write_settings(step);
         step.send(request.result_reply(None));
-        let mut after = RoomStateTransition::default();
-        let mut split = TwoPhaseRoomEffects {
+        let mut after = RoomInputOutcome::default();
+        let mut split = EffectsAroundIqResult {
             main: step,
             deferred: &mut after,
         };
@@ -148,7 +148,7 @@ impl Room {
     fn apply_settings_to_occupants(
         &mut self,
         before: &RoomSettings,
-        split: &mut TwoPhaseRoomEffects<'_>,
+        split: &mut EffectsAroundIqResult<'_>,
     ) {
         let is_moderated = self.settings.messaging.is_moderated;
         let is_closed = self.settings.access.is_members_only && !before.access.is_members_only;
@@ -172,7 +172,7 @@ impl Room {
                 self.expel(&nick, &note, split);
             } else if before.messaging.is_moderated && !is_moderated && role == Role::Visitor {
                 // Everybody has voice in a room that is not moderated.
-                let mut rest = RoomStateTransition::default();
+                let mut rest = RoomInputOutcome::default();
                 self.set_role(&nick, Role::Participant, None, &mut rest);
                 split.main.records.append(&mut rest.records);
                 split.deferred.effects.append(&mut rest.effects);
@@ -181,7 +181,7 @@ impl Room {
     }
 
     /// Notifies the occupants of a configuration change (§10.2.1).
-    fn announce_settings(&self, before: &RoomSettings, step: &mut RoomStateTransition) {
+    fn announce_settings(&self, before: &RoomSettings, step: &mut RoomInputOutcome) {
         let (was, is) = (&before.visibility, &self.settings.visibility);
         let mut codes = Vec::new();
         if was.is_logged != is.is_logged {
@@ -208,7 +208,7 @@ impl Room {
     }
 
     /// Sends status codes to all occupants.
-    pub(super) fn broadcast_codes(&self, codes: &[u16], step: &mut RoomStateTransition) {
+    pub(super) fn broadcast_codes(&self, codes: &[u16], step: &mut RoomInputOutcome) {
         if codes.is_empty() {
             return;
         }
@@ -221,7 +221,7 @@ impl Room {
     }
 
     /// Removes all occupants and destroys the room (§10.9).
-    pub fn destroy(&mut self, destroy: Option<&Element>, step: &mut RoomStateTransition) {
+    pub fn destroy(&mut self, destroy: Option<&Element>, step: &mut RoomInputOutcome) {
         let mut told = Element::new("destroy", ns::USER);
         if let Some(destroy) = destroy {
             if let Some(venue) = destroy.attribute("jid") {
@@ -249,7 +249,7 @@ impl Room {
     }
 
     /// Stores the room's configuration. Public rooms are indexed by name, so that disco#items can list them.
-    pub(super) fn write_settings(&self, step: &mut RoomStateTransition) {
+    pub(super) fn write_settings(&self, step: &mut RoomInputOutcome) {
         let is_found = self.settings.access.is_public && !self.is_locked;
         let term = is_found.then(|| SearchTerm {
             field: RoomConfigRecord::PUBLIC,

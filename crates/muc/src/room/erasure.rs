@@ -7,7 +7,7 @@ use rookery_xml::Element;
 
 use super::commands::bad_payload;
 use super::moderation::{moderated_by, notice, tombstone};
-use super::step::{MessageErasureRequest, ModerationRequest, RoomEffect, RoomStateTransition};
+use super::step::{MessageErasureRequest, ModerationRequest, RoomEffect, RoomInputOutcome};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 
@@ -44,7 +44,7 @@ impl Room {
         command: EraseUserMessagesCommand<'_>,
         from: &Jid,
         now: u64,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let own = self.affiliation(from);
         let account = command
@@ -84,7 +84,7 @@ impl Room {
         &mut self,
         rows: &[StoredMessageId],
         erasure: MessageErasureRequest,
-    ) -> Vec<RoomStateTransition> {
+    ) -> Vec<RoomInputOutcome> {
         for row in rows {
             self.remove_from_history(*row, None);
         }
@@ -101,9 +101,9 @@ impl Room {
                 },
             )
         });
-        let mut steps: Vec<RoomStateTransition> = told.collect();
+        let mut steps: Vec<RoomInputOutcome> = told.collect();
         let note = AdHocCommandPayload::note(format!("{} messages are erased", rows.len()));
-        let mut last = RoomStateTransition::default();
+        let mut last = RoomInputOutcome::default();
         last.send(
             erasure
                 .request

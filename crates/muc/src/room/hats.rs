@@ -11,7 +11,7 @@ use sha1::{Digest, Sha1};
 use super::commands::{AdHocCommandStage, RoomCommand, bad_payload};
 use super::presence::{MucPresenceAnnotations, status};
 use super::record::HatRecord;
-use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
+use super::step::{EffectsAroundIqResult, RoomInputOutcome};
 use super::{Room, refuse};
 use crate::ns;
 
@@ -127,7 +127,7 @@ impl Room {
         &mut self,
         command: RoomCommand,
         form: Option<&DataForm>,
-        split: &mut TwoPhaseRoomEffects<'_>,
+        split: &mut EffectsAroundIqResult<'_>,
     ) -> Result<AdHocCommandStage, Box<StanzaError>> {
         let form = match (command, form) {
             (RoomCommand::ListHats, _) => {
@@ -218,7 +218,7 @@ impl Room {
     }
 
     /// Unassigns all hats from a deleted account.
-    pub(super) fn unassign_all_hats(&mut self, account: &BareJid, step: &mut RoomStateTransition) {
+    pub(super) fn unassign_all_hats(&mut self, account: &BareJid, step: &mut RoomInputOutcome) {
         let hats = self.hats.0.clone().into_iter();
         for (uri, mut hat) in hats.filter(|(_, hat)| hat.wearers.contains(account)) {
             hat.wearers.remove(account);
@@ -226,7 +226,7 @@ impl Room {
         }
     }
 
-    fn write_hat(&mut self, uri: &str, hat: Hat, step: &mut RoomStateTransition) {
+    fn write_hat(&mut self, uri: &str, hat: Hat, step: &mut RoomInputOutcome) {
         let found_by = hat
             .wearers
             .iter()
@@ -237,7 +237,7 @@ impl Room {
     }
 
     /// Broadcasts the presence of these accounts with their current hats.
-    fn broadcast_hats(&self, accounts: &BTreeSet<BareJid>, after: &mut RoomStateTransition) {
+    fn broadcast_hats(&self, accounts: &BTreeSet<BareJid>, after: &mut RoomInputOutcome) {
         let there = self.occupants.iter();
         for occupant in there.filter(|it| accounts.contains(&it.account)) {
             if let Some(client) = occupant.displayed_client() {

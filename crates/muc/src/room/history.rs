@@ -7,7 +7,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, date};
 use rookery_xml::Element;
 
 use super::Room;
-use super::step::RoomStateTransition;
+use super::step::RoomInputOutcome;
 use crate::{MAX_ANSWER_BYTES, ns};
 
 /// The most recent messages of a room, in their broadcast form, which are sent to joining users.
@@ -101,8 +101,8 @@ impl Room {
 
     /// Resends messages whose delivery a node crash may have interrupted. Each goes to the clients that were in the
     /// room when it was first sent. A session that already has the message drops the duplicate.
-    pub(crate) fn resend_messages(&self, last: Vec<HistoryMessage>) -> RoomStateTransition {
-        let mut step = RoomStateTransition::default();
+    pub(crate) fn resend_messages(&self, last: Vec<HistoryMessage>) -> RoomInputOutcome {
+        let mut step = RoomInputOutcome::default();
         for HistoryMessage { stanza, received } in last {
             let clients = self.occupants.clients();
             let there = clients.filter(|(_, client)| client.joined_at < received);

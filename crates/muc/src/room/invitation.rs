@@ -5,7 +5,7 @@ use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::presence::user;
-use super::step::RoomStateTransition;
+use super::step::RoomInputOutcome;
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -19,7 +19,7 @@ impl Room {
         &mut self,
         stanza: &Stanza,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         if let Ok(Some(x)) = stanza.child("x", ns::USER) {
             let invitations: Vec<&Element> = x
@@ -45,7 +45,7 @@ impl Room {
         stanza: &Stanza,
         from: &Jid,
         invitations: &[&Element],
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let inviter = self.occupant(from)?.clone();
         let affiliation = self.affiliations.of(&inviter.account);
@@ -108,7 +108,7 @@ impl Room {
         stanza: &Stanza,
         from: &Jid,
         decline: &Element,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let Some(Ok(inviter)) = decline.attribute("to").map(Jid::parse) else {
             return refuse(Condition::JidMalformed);

@@ -4,7 +4,7 @@ use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery};
 use rookery_stanza::payload::command::AdHocCommandPayload;
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns as names};
 
-use super::step::{RoomEffect, RoomStateTransition};
+use super::step::{RoomEffect, RoomInputOutcome};
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -13,7 +13,7 @@ impl Room {
     pub(super) fn handle_iq(
         &mut self,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let IncomingRoomStanza { stanza, from, .. } = incoming;
         if incoming.to.is_full() {
@@ -67,7 +67,7 @@ impl Room {
         &self,
         stanza: &Stanza,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         if !self.discloses_archive_to(from) {
             return refuse(Condition::Forbidden);
@@ -84,7 +84,7 @@ impl Room {
     fn iq_to_occupant(
         &self,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let IncomingRoomStanza { stanza, from, .. } = incoming;
         let is_request = stanza.kind.is_request();
@@ -144,7 +144,7 @@ impl Room {
     fn forward_bare_jid_response(
         &self,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let IncomingRoomStanza { stanza, from, .. } = incoming;
         if let Some(occupant) = self.occupants.of_account(&from.bare()).next()
@@ -155,13 +155,7 @@ impl Room {
     }
 
     /// Forwards a response to the client that sent the request.
-    fn forward_response(
-        &self,
-        stanza: &Stanza,
-        from: &Jid,
-        to: &Jid,
-        step: &mut RoomStateTransition,
-    ) {
+    fn forward_response(&self, stanza: &Stanza, from: &Jid, to: &Jid, step: &mut RoomInputOutcome) {
         let Some((marked, id)) = stanza.id.as_deref().and_then(|id| id.split_once('-')) else {
             return;
         };

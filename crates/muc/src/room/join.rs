@@ -10,7 +10,7 @@ use super::presence::{
     self, MucPresenceAnnotations, OccupantPresenceDetails, PresenceRecipient, status,
 };
 use super::record::{OccupantRecord, RoomDeliveryProgressRecord};
-use super::step::{RoomEffect, RoomStateTransition};
+use super::step::{RoomEffect, RoomInputOutcome};
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -31,7 +31,7 @@ impl Room {
     pub(super) fn handle_available_presence(
         &mut self,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let IncomingRoomStanza {
             stanza,
@@ -82,7 +82,7 @@ impl Room {
     fn add_client(
         &mut self,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> bool {
         let IncomingRoomStanza {
             stanza,
@@ -191,7 +191,7 @@ impl Room {
         to: &Jid,
         history: HistoryLimits,
         codes: &[u16],
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         self.send_occupant_list(to, codes, step);
         step.effects.push(RoomEffect::History(to.clone(), history));
@@ -200,8 +200,8 @@ impl Room {
 
     /// Broadcasts again the presence of clients that joined after this timestamp. The node that hosted the room before
     /// may have crashed before it announced these joins.
-    pub(crate) fn replay_joins(&mut self, after: u64) -> RoomStateTransition {
-        let mut step = RoomStateTransition::default();
+    pub(crate) fn replay_joins(&mut self, after: u64) -> RoomInputOutcome {
+        let mut step = RoomInputOutcome::default();
         let mut recent: Vec<_> = self.occupants.clients().collect();
         recent.retain(|(_, client)| client.joined_at > after);
         recent.sort_by_key(|(_, client)| client.joined_at);
@@ -232,7 +232,7 @@ impl Room {
         Some(replayed.swap_remove(index).joined_at)
     }
 
-    fn send_occupant_list(&self, to: &Jid, codes: &[u16], step: &mut RoomStateTransition) {
+    fn send_occupant_list(&self, to: &Jid, codes: &[u16], step: &mut RoomInputOutcome) {
         let Some(own) = self.occupants.of(to) else {
             return;
         };
@@ -273,7 +273,7 @@ impl Room {
         &mut self,
         occupant: &Occupant,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let IncomingRoomStanza {
             stanza,
@@ -306,7 +306,7 @@ impl Room {
 pub(super) fn write_occupant(
     occupant: &Occupant,
     client: &OccupantClient,
-    step: &mut RoomStateTransition,
+    step: &mut RoomInputOutcome,
 ) {
     let record = OccupantRecord::of(occupant, client);
     step.put(OccupantRecord::KIND, client.jid.as_str(), &record);

@@ -8,7 +8,7 @@ use super::presence::{
     self, MucPresenceAnnotations, OccupantPresenceDetails, PresenceRecipient, status,
 };
 use super::record::{OccupantRecord, RoomDeliveryProgressRecord};
-use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
+use super::step::{EffectsAroundIqResult, RoomInputOutcome};
 use crate::affiliation::Affiliation;
 
 impl Room {
@@ -17,7 +17,7 @@ impl Room {
         &mut self,
         from: &Jid,
         goodbye: Stanza,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         self.remove_client(
             from,
@@ -32,7 +32,7 @@ impl Room {
         &mut self,
         from: &Jid,
         stanza: &Stanza,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let error = stanza.child("error", names::CLIENT).ok().flatten();
         match error.map(|error| StanzaError::parse(&error).condition) {
@@ -57,7 +57,7 @@ impl Room {
     }
 
     /// Removes a client that has disappeared without sending unavailable presence.
-    pub fn remove_lost_client(&mut self, client: &Jid, step: &mut RoomStateTransition) {
+    pub fn remove_lost_client(&mut self, client: &Jid, step: &mut RoomInputOutcome) {
         let note = MucPresenceAnnotations {
             codes: vec![status::REMOVED_BY_ERROR],
             ..MucPresenceAnnotations::default()
@@ -70,7 +70,7 @@ impl Room {
         from: &Jid,
         goodbye: Stanza,
         note: &MucPresenceAnnotations,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let Some((left, client)) = self.occupants.remove(from) else {
             return; // §17.2, rule 5
@@ -83,8 +83,8 @@ impl Room {
         if left.clients.is_empty() {
             let mut occupant = left;
             occupant.clients.push(last);
-            let mut rest = RoomStateTransition::default();
-            let mut split = TwoPhaseRoomEffects {
+            let mut rest = RoomInputOutcome::default();
+            let mut split = EffectsAroundIqResult {
                 main: step,
                 deferred: &mut rest,
             };
@@ -106,7 +106,7 @@ impl Room {
     }
 
     /// Destroys an empty room if it is temporary (§7.14), or if its owner left without configuring it (§10.1.3).
-    pub(super) fn destroy_if_empty(&self, from: &Jid, step: &mut RoomStateTransition) {
+    pub(super) fn destroy_if_empty(&self, from: &Jid, step: &mut RoomInputOutcome) {
         if !self.occupants.is_empty() {
             return;
         }

@@ -9,7 +9,7 @@ use super::join::write_occupant;
 use super::occupants::Occupant;
 use super::presence::{MucPresenceAnnotations, status};
 use super::record::AffiliationRecord;
-use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
+use super::step::{EffectsAroundIqResult, RoomInputOutcome};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -94,7 +94,7 @@ impl Room {
         query: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let actor = self.occupants.of(from).map(|it| it.nick().to_owned());
         let items = query.children().filter(|it| it.is("item", ns::ADMIN));
@@ -119,8 +119,8 @@ impl Room {
                 }
             }
         }
-        let mut after = RoomStateTransition::default();
-        let mut split = TwoPhaseRoomEffects {
+        let mut after = RoomInputOutcome::default();
+        let mut split = EffectsAroundIqResult {
             main: step,
             deferred: &mut after,
         };
@@ -192,7 +192,7 @@ impl Room {
         account: &BareJid,
         mut entry: AffiliationEntry,
         decision: &ActorAndReason,
-        split: &mut TwoPhaseRoomEffects<'_>,
+        split: &mut EffectsAroundIqResult<'_>,
     ) {
         let before = self.affiliations.of(account);
         entry.reason = None;
@@ -228,7 +228,7 @@ impl Room {
         nick: &str,
         before: Affiliation,
         decision: &ActorAndReason,
-        split: &mut TwoPhaseRoomEffects<'_>,
+        split: &mut EffectsAroundIqResult<'_>,
     ) {
         let Some(occupant) = self.occupants.named(nick) else {
             return;
@@ -260,7 +260,7 @@ impl Room {
         } else {
             occupant.role.max(usual)
         };
-        let mut rest = RoomStateTransition::default();
+        let mut rest = RoomInputOutcome::default();
         self.occupants.set_role(nick, role);
         if let Some(occupant) = self.occupants.named(nick) {
             for client in &occupant.clients {
@@ -282,7 +282,7 @@ impl Room {
         &mut self,
         account: &BareJid,
         entry: AffiliationEntry,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let kind = AffiliationRecord::KIND;
         if entry == AffiliationEntry::default() {

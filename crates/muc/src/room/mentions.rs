@@ -10,7 +10,7 @@ use rookery_xml::Element;
 
 use super::Room;
 use super::occupants::Occupant;
-use super::step::{RoomEffect, RoomStateTransition};
+use super::step::{RoomEffect, RoomInputOutcome};
 
 const MENTIONS: &str = "urn:xmpp:mmn:0";
 /// The namespace of references (XEP-0372), with which clients mark mentions.
@@ -24,7 +24,7 @@ impl Room {
         &self,
         message: &Stanza,
         sender: &Occupant,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         if !self.settings.messaging.forwards_mentions || !message.has("body", names::CLIENT) {
             return;

@@ -11,7 +11,7 @@ use rookery_stanza::{
 
 use super::occupants::Occupant;
 use super::presence::{is_reserved_namespace, occupant_id, user};
-use super::step::{MessageRetraction, RoomArchiveEntry, RoomEffect, RoomStateTransition};
+use super::step::{MessageRetraction, RoomArchiveEntry, RoomEffect, RoomInputOutcome};
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 
@@ -27,7 +27,7 @@ impl Room {
     pub(super) fn handle_message(
         &mut self,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let IncomingRoomStanza {
             stanza,
@@ -53,7 +53,7 @@ impl Room {
         stanza: &Stanza,
         from: &Jid,
         now: u64,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let sender = self.occupant(from)?.clone();
         let is_subject = stanza.has("subject", names::CLIENT)
@@ -85,7 +85,7 @@ impl Room {
         message: Stanza,
         sender: &Occupant,
         is_archived: bool,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         if is_archived {
             step.append = Some(self.archived(&message, sender));

@@ -1,4 +1,4 @@
-//! A room as a pure state machine: each stanza yields a [`RoomStateTransition`] with writes and effects.
+//! A room as a pure state machine: each stanza yields a [`RoomInputOutcome`] with writes and effects.
 //!
 //! Each concern has its own file:
 //!
@@ -69,7 +69,7 @@ use occupants::{Occupant, Occupants};
 pub use settings::RoomSettings;
 pub use step::{
     MessageErasureRequest, MessageRetraction, ModerationRequest, RoomArchiveEntry, RoomEffect,
-    RoomStateTransition,
+    RoomInputOutcome,
 };
 use subject::RoomSubject;
 
@@ -177,7 +177,7 @@ impl Room {
         &mut self,
         owner: &BareJid,
         name: Option<String>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let owned = affiliations::AffiliationEntry {
             affiliation: Affiliation::Owner,
@@ -241,8 +241,8 @@ impl Room {
 
     /// Handles a stanza addressed to the room or to an occupant. `session` is the sender's session id, and `now` is in
     /// unix milliseconds.
-    pub fn handle(&mut self, stanza: Stanza, session: u64, now: u64) -> RoomStateTransition {
-        let mut step = RoomStateTransition::default();
+    pub fn handle(&mut self, stanza: Stanza, session: u64, now: u64) -> RoomInputOutcome {
+        let mut step = RoomInputOutcome::default();
         let (Some(from), Some(to)) = (stanza.from.clone(), stanza.to.clone()) else {
             return step;
         };
@@ -268,7 +268,7 @@ impl Room {
         &mut self,
         kind: PresenceType,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let IncomingRoomStanza { stanza, from, .. } = incoming;
         match kind {
@@ -297,7 +297,7 @@ impl Room {
     }
 
     /// Answers a stanza with an error.
-    fn refuse(&self, stanza: &Stanza, error: StanzaError, step: &mut RoomStateTransition) {
+    fn refuse(&self, stanza: &Stanza, error: StanzaError, step: &mut RoomInputOutcome) {
         let error = match stanza.kind {
             StanzaType::Iq(_) => error,
             _ => error.with_by(self.jid.to_jid()),

@@ -5,7 +5,7 @@ use rookery_stanza::{BareJid, Condition, Jid, MessageType, Stanza, StoredMessage
 use rookery_xml::Element;
 
 use super::presence::occupant_id;
-use super::step::{MessageRetraction, ModerationRequest, RoomEffect, RoomStateTransition};
+use super::step::{MessageRetraction, ModerationRequest, RoomEffect, RoomInputOutcome};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
@@ -17,7 +17,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         now: u64,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let moderator = self.occupant(from)?;
         if moderator.role != Role::Moderator {
@@ -68,8 +68,8 @@ impl Room {
         &mut self,
         row: StoredMessageId,
         moderation: ModerationRequest,
-    ) -> RoomStateTransition {
-        let mut step = RoomStateTransition::default();
+    ) -> RoomInputOutcome {
+        let mut step = RoomInputOutcome::default();
         self.remove_from_history(row, None);
         step.append = Some(super::RoomArchiveEntry {
             stanza: moderation.notice.clone(),

@@ -7,7 +7,7 @@ use super::occupants::{Occupant, OccupantClient};
 use super::presence::{
     self, MucPresenceAnnotations, OccupantPresenceDetails, PresenceRecipient, status,
 };
-use super::step::RoomStateTransition;
+use super::step::RoomInputOutcome;
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 
 impl Room {
@@ -31,7 +31,7 @@ impl Room {
         &mut self,
         incoming: IncomingRoomStanza<'_>,
         is_joining: bool,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let IncomingRoomStanza {
             stanza,
@@ -86,7 +86,7 @@ impl Room {
         &self,
         before: &Occupant,
         note: &MucPresenceAnnotations,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let Some(client) = before.displayed_client() else {
             return;

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::Room;
 use super::occupants::{Occupant, OccupantClient};
-use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
+use super::step::{EffectsAroundIqResult, RoomInputOutcome};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -162,7 +162,7 @@ impl Room {
         occupant: &Occupant,
         client: &OccupantClient,
         note: &MucPresenceAnnotations,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         self.announce_to_others(occupant, client, note, step);
         self.announce_to_self(occupant, client, note, step);
@@ -173,7 +173,7 @@ impl Room {
         occupant: &Occupant,
         client: &OccupantClient,
         note: &MucPresenceAnnotations,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let source = OccupantPresenceDetails::present(occupant, client);
         let own = self.presence(source, note, PresenceRecipient::Own);
@@ -185,7 +185,7 @@ impl Room {
         occupant: &Occupant,
         client: &OccupantClient,
         note: &MucPresenceAnnotations,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         if !self.is_announced(occupant.role) {
             return;
@@ -199,7 +199,7 @@ impl Room {
         &self,
         source: OccupantPresenceDetails<'_>,
         note: &MucPresenceAnnotations,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let others = self.occupants.clients();
         let others = others.filter(|(it, _)| it.address != source.occupant.address);
@@ -222,7 +222,7 @@ impl Room {
         occupant: &Occupant,
         goodbye: &Stanza,
         note: &MucPresenceAnnotations,
-        split: &mut TwoPhaseRoomEffects<'_>,
+        split: &mut EffectsAroundIqResult<'_>,
     ) {
         for client in &occupant.clients {
             let last = OccupantClient {

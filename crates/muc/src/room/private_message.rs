@@ -3,7 +3,7 @@
 use rookery_stanza::{Condition, MessageType, StanzaType};
 use rookery_xml::Element;
 
-use super::step::RoomStateTransition;
+use super::step::RoomInputOutcome;
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::ns;
 
@@ -11,7 +11,7 @@ impl Room {
     pub(super) fn private_message(
         &mut self,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let IncomingRoomStanza { stanza, from, .. } = incoming;
         if stanza.kind == StanzaType::Message(MessageType::Groupchat) {

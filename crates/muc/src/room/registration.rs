@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::lists::ActorAndReason;
-use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
+use super::step::{EffectsAroundIqResult, RoomInputOutcome};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -67,7 +67,7 @@ impl Room {
         query: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let account = from.bare();
         let affiliation = self.affiliations.of(&account);
@@ -124,7 +124,7 @@ impl Room {
         account: &BareJid,
         registration: MemberRegistration<'_>,
         is_by_others: bool,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let MemberRegistration { nick, notifies_all } = registration;
         let entry = self.affiliations.get(account);
@@ -134,8 +134,8 @@ impl Room {
             notifies_all,
             ..entry
         };
-        let mut after = RoomStateTransition::default();
-        let mut split = TwoPhaseRoomEffects {
+        let mut after = RoomInputOutcome::default();
+        let mut split = EffectsAroundIqResult {
             main: step,
             deferred: &mut after,
         };
@@ -152,7 +152,7 @@ impl Room {
         &mut self,
         account: &BareJid,
         request: &Stanza,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let entry = self.affiliations.get(account);
         if entry.affiliation < Affiliation::Member {
@@ -169,8 +169,8 @@ impl Room {
             notifies_all: false,
             ..entry
         };
-        let mut after = RoomStateTransition::default();
-        let mut split = TwoPhaseRoomEffects {
+        let mut after = RoomInputOutcome::default();
+        let mut split = EffectsAroundIqResult {
             main: step,
             deferred: &mut after,
         };
@@ -189,7 +189,7 @@ impl Room {
         &self,
         account: &BareJid,
         registration: MemberRegistration<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let MemberRegistration { nick, notifies_all } = registration;
         let field = |name, kind, label| FormField::new(name).with_type(kind).with_label(label);
@@ -220,7 +220,7 @@ impl Room {
         &mut self,
         form: &DataForm,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         if self.affiliation(from) < Affiliation::Admin {
             return refuse(Condition::Forbidden);

@@ -5,7 +5,7 @@ use rookery_storage::removal;
 
 use super::Room;
 use super::affiliations::AffiliationEntry;
-use super::step::RoomStateTransition;
+use super::step::RoomInputOutcome;
 
 impl Room {
     /// Handles the internal stanza by which a local XMPP domain reports that one of its accounts was deleted.
@@ -13,7 +13,7 @@ impl Room {
         &mut self,
         from: &Jid,
         notice: &Stanza,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let item = notice.child("item", names::ROSTER).ok().flatten();
         let account = item.and_then(|item| BareJid::parse(item.attribute("jid")?).ok());
@@ -24,15 +24,15 @@ impl Room {
     }
 
     /// Removes the accounts that were deleted while the room was not loaded.
-    pub(crate) fn remove_deleted_accounts(&mut self) -> RoomStateTransition {
-        let mut step = RoomStateTransition::default();
+    pub(crate) fn remove_deleted_accounts(&mut self) -> RoomInputOutcome {
+        let mut step = RoomInputOutcome::default();
         for account in std::mem::take(&mut self.deleted_accounts) {
             self.remove_account(&account, &mut step);
         }
         step
     }
 
-    fn remove_account(&mut self, account: &BareJid, step: &mut RoomStateTransition) {
+    fn remove_account(&mut self, account: &BareJid, step: &mut RoomInputOutcome) {
         if self.affiliations.get(account) != AffiliationEntry::default() {
             let before = self.affiliations.of(account);
             self.write_affiliation(account, AffiliationEntry::default(), step);

@@ -8,7 +8,7 @@ use super::lists::ActorAndReason;
 use super::occupants::Occupant;
 use super::presence::{self, MucPresenceAnnotations, status};
 use super::record::OccupantRecord;
-use super::step::{RoomStateTransition, TwoPhaseRoomEffects};
+use super::step::{EffectsAroundIqResult, RoomInputOutcome};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -75,7 +75,7 @@ impl Room {
         nick: &str,
         role: Role,
         reason: Option<String>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         self.occupants.set_role(nick, role);
         let Some(occupant) = self.occupants.named(nick).cloned() else {
@@ -104,7 +104,7 @@ impl Room {
         &mut self,
         nick: &str,
         note: &MucPresenceAnnotations,
-        split: &mut TwoPhaseRoomEffects<'_>,
+        split: &mut EffectsAroundIqResult<'_>,
     ) -> Option<Occupant> {
         let occupant = self.occupants.remove_all(nick)?;
         for client in &occupant.clients {
@@ -121,7 +121,7 @@ impl Room {
         nick: &str,
         role: Role,
         decision: &ActorAndReason,
-        split: &mut TwoPhaseRoomEffects<'_>,
+        split: &mut EffectsAroundIqResult<'_>,
     ) {
         if role == Role::None {
             let note = MucPresenceAnnotations {
@@ -131,7 +131,7 @@ impl Room {
             self.expel(nick, &note, split);
             return;
         }
-        let mut rest = RoomStateTransition::default();
+        let mut rest = RoomInputOutcome::default();
         self.set_role(nick, role, decision.reason.clone(), &mut rest);
         split.main.records.append(&mut rest.records);
         split.deferred.effects.append(&mut rest.effects);

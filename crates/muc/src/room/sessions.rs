@@ -9,7 +9,7 @@ use rookery_stanza::Jid;
 
 use super::join::{RESENT_JOIN_WINDOW_MS, write_occupant};
 use super::occupants::OccupantClient;
-use super::step::{RoomEffect, RoomStateTransition};
+use super::step::{RoomEffect, RoomInputOutcome};
 use super::{IncomingRoomStanza, Room};
 
 /// A session that was replaced in the room by another session with the same full JID, and has not
@@ -55,7 +55,7 @@ impl Room {
     pub(super) fn remove_session(
         &mut self,
         presence: IncomingRoomStanza<'_>,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> bool {
         let IncomingRoomStanza {
             from, session, now, ..
@@ -75,7 +75,7 @@ impl Room {
 
     /// Makes a previously replaced session the client's session in the room again, and schedules a
     /// check that it is still alive. Returns false if the JID is not in the room.
-    fn restore_session(&mut self, jid: &Jid, session: u64, step: &mut RoomStateTransition) -> bool {
+    fn restore_session(&mut self, jid: &Jid, session: u64, step: &mut RoomInputOutcome) -> bool {
         let Some((occupant, client)) = self.occupants.of(jid).zip(self.client(jid)) else {
             return false;
         };

@@ -8,7 +8,7 @@ use super::history::HistoryLimits;
 
 /// The result of one input to a room. The actions in `effects` are performed only after the writes are durable.
 #[derive(Debug, Default)]
-pub struct RoomStateTransition {
+pub struct RoomInputOutcome {
     /// Changes to the room's records.
     pub records: Vec<AccountRecordWrite>,
     /// A message to append to the room's archive.
@@ -104,19 +104,19 @@ pub struct MessageErasureRequest {
     pub response_payload: rookery_xml::Element,
 }
 
-/// A [`RoomStateTransition`] whose effects are collected in two lists, so that the caller can send an IQ result
+/// A [`RoomInputOutcome`] whose effects are collected in two lists, so that the caller can send an IQ result
 /// between them (XEP-0045 §8.2).
 #[derive(Debug)]
-pub(crate) struct TwoPhaseRoomEffects<'a> {
+pub(crate) struct EffectsAroundIqResult<'a> {
     /// Receives all writes, and the effects that are performed first.
-    pub(crate) main: &'a mut RoomStateTransition,
+    pub(crate) main: &'a mut RoomInputOutcome,
     /// Receives the effects that the caller appends to `main` afterwards.
-    pub(crate) deferred: &'a mut RoomStateTransition,
+    pub(crate) deferred: &'a mut RoomInputOutcome,
 }
 
-// === impl RoomStateTransition ===
+// === impl RoomInputOutcome ===
 
-impl RoomStateTransition {
+impl RoomInputOutcome {
     pub(crate) fn send(&mut self, stanza: Stanza) {
         self.effects.push(RoomEffect::Send(stanza));
     }

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::occupants::Occupant;
 use super::record::SubjectRecord;
-use super::step::{RoomEffect, RoomStateTransition};
+use super::step::{RoomEffect, RoomInputOutcome};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 
@@ -25,7 +25,7 @@ impl Room {
         stanza: &Stanza,
         sender: &Occupant,
         now: u64,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let is_free = self.settings.messaging.anybody_changes_subject;
         let needed = if is_free {

@@ -264,7 +264,7 @@ fn a_room_round_trips_through_its_records() {
     let mut fixture = TestRoom::new();
     fixture.send_as(0, &action((0, 0, 0)));
     let room = &fixture.home.room;
-    let mut step = RoomStateTransition::default();
+    let mut step = RoomInputOutcome::default();
     room.write_settings(&mut step);
     let (occupant, client) = room.occupants.clients().next().unwrap();
     write_occupant(occupant, client, &mut step);

@@ -7,7 +7,7 @@ use sha1::{Digest, Sha1};
 
 use super::presence::status;
 use super::record::RoomVCardRecord;
-use super::step::RoomStateTransition;
+use super::step::RoomInputOutcome;
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -38,7 +38,7 @@ impl Room {
         card: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);

@@ -3,7 +3,7 @@
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
-use super::step::RoomStateTransition;
+use super::step::RoomInputOutcome;
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
@@ -19,7 +19,7 @@ impl Room {
         &mut self,
         stanza: &Stanza,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> Result<bool, Box<StanzaError>> {
         let form = stanza.child("x", names::DATA_FORMS).ok().flatten();
         let Some(form) = form.as_ref().and_then(DataForm::parse) else {
@@ -40,7 +40,7 @@ impl Room {
         &self,
         form: &DataForm,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let asker = self.occupant(from)?;
         if form.value(ROLE) != Some(Role::Participant.as_str()) {
@@ -72,7 +72,7 @@ impl Room {
         &self,
         form: DataForm,
         can_decide: impl Fn(Role, crate::Affiliation) -> bool,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) {
         let message = Stanza::message(MessageType::Normal).with_from(self.jid.to_jid());
         let message = message.with_payload(form.to_element());
@@ -85,7 +85,7 @@ impl Room {
         &mut self,
         form: &DataForm,
         from: &Jid,
-        step: &mut RoomStateTransition,
+        step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         if self.role(from) != Role::Moderator {
             return refuse(Condition::Forbidden);

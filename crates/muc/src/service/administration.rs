@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::{MucService, RoomContext};
 use crate::affiliation::Affiliation;
 use crate::ns;
-use crate::room::{Room, RoomStateTransition, erasure, record};
+use crate::room::{Room, RoomInputOutcome, erasure, record};
 
 /// How often to read the store to see whether a room has carried out an operator's request.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -122,7 +122,7 @@ impl MucService {
             return Err(RoomAdminError::NoDomain(room.domain().to_owned()));
         }
         let mut new = Room::new(room.clone(), Arc::clone(&context.shared_config));
-        let mut step = RoomStateTransition::default();
+        let mut step = RoomInputOutcome::default();
         new.create_persistent(owner, name, &mut step);
         let store: &dyn AccountDataStore = &*context.store.store;
         let created = store.create_entities(vec![(room.clone(), StoredEntityKind::Room)]);

@@ -2,7 +2,7 @@
 
 use rookery_archive::ArchiveQuery;
 use rookery_archive::query::{
-    ArchiveOwnerAndRequester, ArchiveQueryLimits, ArchiveQueryStep, ArchiveResults,
+    ArchiveOwnerAndRequester, ArchiveQueryLimits, ArchiveQueryStep, ArchiveResultIter,
     ArchiveStoreRead, ArchiveStoreReadResult, metadata,
 };
 use rookery_delivery::{RoutedPayload, RoutedStanzas};
@@ -63,7 +63,7 @@ async fn answer(
     };
     let (mut query, mut question) =
         ArchiveQuery::new(query, parties, &ArchiveQueryLimits::default())?;
-    let mut found: ArchiveResults = loop {
+    let mut found: ArchiveResultIter = loop {
         let answer = read_log(context, room, question, sees_jids)
             .await
             .map_err(refusal)?;

@@ -1,4 +1,4 @@
-//! Implements [`RoomOrPubsubStateMachine`] for a room. The actor type that rooms and pubsub domains share then queues the
+//! Implements [`ServiceStateMachine`] for a room. The actor type that rooms and pubsub domains share then queues the
 //! room's inputs, stores its writes and sends its stanzas.
 
 use std::hash::{BuildHasher, RandomState};
@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rookery_delivery::{BindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    LoadedRoomOrPubsub, RoomOrPubsubCloseProgress, RoomOrPubsubIdleState, RoomOrPubsubOutput,
-    RoomOrPubsubStateMachine, StoreFuture,
+    ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
+    StoredServiceState,
 };
 use rookery_stanza::{
     BareJid, Condition, Jid, MessageType, PresenceType, Stanza, StanzaDedupId, StanzaError,
@@ -85,7 +85,7 @@ impl RoomActorState {
     fn start(
         &self,
         out: RoomActionAfterWrite,
-        output: &mut RoomOrPubsubOutput<Self>,
+        output: &mut ServiceOutput<Self>,
     ) -> Option<RoutedPayload> {
         let task = || (Arc::clone(&self.context), self.handle.entity().clone());
         match out {
@@ -128,13 +128,13 @@ impl RoomActorState {
     }
 
     /// Looks up the sessions of these clients, so that the room can remove those whose sessions have ended.
-    fn check_sessions(&self, clients: Vec<Jid>, output: &mut RoomOrPubsubOutput<Self>) {
+    fn check_sessions(&self, clients: Vec<Jid>, output: &mut ServiceOutput<Self>) {
         let bound = self.context.inlet.bind_statuses(clients.clone());
         output.spawn(bound.map(|bound| Some(RoomActorEvent::Sessions(clients, bound))));
     }
 }
 
-impl RoomOrPubsubStateMachine for RoomActorState {
+impl ServiceStateMachine for RoomActorState {
     type Service = RoomContext;
     type Event = RoomActorEvent;
     type Step = RoomWritesAndActions;
@@ -151,7 +151,7 @@ impl RoomOrPubsubStateMachine for RoomActorState {
 
     fn open(
         context: Arc<RoomContext>,
-        opened: LoadedRoomOrPubsub,
+        opened: StoredServiceState,
     ) -> StoreFuture<(Self, Vec<RoomWritesAndActions>)> {
         Box::pin(async move {
             let (home, steps) = opening::reopen(&context, &opened).await?.unzip();
@@ -205,7 +205,7 @@ impl RoomOrPubsubStateMachine for RoomActorState {
 
     /// Looks up the occupants' sessions after a cluster membership change, because some may have ended with their
     /// nodes.
-    fn nodes_changed(&mut self, output: &mut RoomOrPubsubOutput<Self>) {
+    fn nodes_changed(&mut self, output: &mut ServiceOutput<Self>) {
         self.closing_since = None;
         if let Some(home) = &self.home {
             self.check_sessions(home.room.clients(), output);
@@ -236,7 +236,7 @@ impl RoomOrPubsubStateMachine for RoomActorState {
         &mut self,
         step: RoomWritesAndActions,
         cause: Option<&ServiceStanza>,
-        output: &mut RoomOrPubsubOutput<Self>,
+        output: &mut ServiceOutput<Self>,
     ) {
         let permit = cause.and_then(|cause| cause.permit.clone());
         let Some(home) = &mut self.home else {
@@ -283,7 +283,7 @@ impl RoomOrPubsubStateMachine for RoomActorState {
         _: &RoomContext,
         mut arrived: ServiceStanza,
         _: &StoreError,
-        output: &mut RoomOrPubsubOutput<Self>,
+        output: &mut ServiceOutput<Self>,
     ) -> Option<ServiceStanza> {
         let kind = arrived.stanza.kind;
         if kind.is_error() || kind == StanzaType::Presence(PresenceType::Unavailable) {
@@ -305,30 +305,30 @@ impl RoomOrPubsubStateMachine for RoomActorState {
         Some(arrived)
     }
 
-    fn usage(&self) -> RoomOrPubsubIdleState {
+    fn usage(&self) -> ServiceIdleState {
         match &self.home {
-            None => RoomOrPubsubIdleState::Missing,
-            Some(home) if home.room.occupants() == 0 => RoomOrPubsubIdleState::Idle,
-            Some(_) => RoomOrPubsubIdleState::InUse,
+            None => ServiceIdleState::Missing,
+            Some(home) if home.room.occupants() == 0 => ServiceIdleState::Idle,
+            Some(_) => ServiceIdleState::InUse,
         }
     }
 
     /// Waits until the room's stanzas are delivered, and records that in the store. The node that loads the room next
     /// then has nothing to resend.
-    fn close(&mut self) -> RoomOrPubsubCloseProgress<RoomWritesAndActions> {
+    fn close(&mut self) -> ServiceCloseProgress<RoomWritesAndActions> {
         let Some(home) = self.home.as_mut().filter(|home| home.holds_checkpoint()) else {
-            return RoomOrPubsubCloseProgress::Done;
+            return ServiceCloseProgress::Done;
         };
         let now = self.context.shared.clock.now();
         if home.is_settled() || now - *self.closing_since.get_or_insert(now) >= SETTLE_TIMEOUT {
-            RoomOrPubsubCloseProgress::Steps(vec![home.checkpoint(true)])
+            ServiceCloseProgress::Steps(vec![home.checkpoint(true)])
         } else {
-            RoomOrPubsubCloseProgress::Wait
+            ServiceCloseProgress::Wait
         }
     }
 
     fn moved(self) {
-        if self.usage() == RoomOrPubsubIdleState::InUse {
+        if self.usage() == ServiceIdleState::InUse {
             self.context.wake(self.handle.entity());
         }
     }

@@ -14,10 +14,10 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterNodes, DomainService, FlowControlPermit, RejectedStanza, SenderCredit,
-    ServiceHandlingNode, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount, UnreachableReason,
+    ClusterNodes, DomainService, FlowControlPermit, RejectedStanza, SenderCredit, ServicePlacement,
+    ServiceStanza, ServiceStanzaSink, StanzaAndByteCount, UnreachableReason,
 };
-use rookery_homes::{RoomOrPubsubActorDeps, RoomOrPubsubActors};
+use rookery_homes::{ServiceActorDeps, ServiceActors};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::Jid;
 use rookery_storage::StoreAndMessageLog;
@@ -72,7 +72,7 @@ struct MucSharedState {
 /// The state of the MUC service that exists only once it accepts stanzas.
 struct RunningMucService {
     context: Arc<RoomContext>,
-    homes: Arc<RoomOrPubsubActors<RoomActorState>>,
+    homes: Arc<ServiceActors<RoomActorState>>,
 }
 
 /// The dependencies that all rooms of a running node share.
@@ -120,7 +120,7 @@ impl MucService {
 
     /// Starts to accept stanzas. `scope` runs the tasks that answer requests to the MUC domain. `secret` is the
     /// cluster-wide key from which occupant ids are derived.
-    pub fn open(&self, environment: RoomOrPubsubActorDeps, scope: TaskScope, secret: Vec<u8>) {
+    pub fn open(&self, environment: ServiceActorDeps, scope: TaskScope, secret: Vec<u8>) {
         let StoreAndMessageLog { store, log } = environment.entities.clone();
         let config = self.shared.config.clone();
         let context = Arc::new(RoomContext {
@@ -131,7 +131,7 @@ impl MucService {
             scope,
             shared_config: Arc::new(SharedRoomConfig { config, secret }),
         });
-        let homes = RoomOrPubsubActors::new(environment);
+        let homes = ServiceActors::new(environment);
         let running = self
             .running
             .get_or_init(|| RunningMucService { context, homes });
@@ -198,10 +198,10 @@ impl DomainService for MucService {
         running.homes.deliver(&running.context, to.bare(), outward)
     }
 
-    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
+    fn placement(&self, to: &Jid) -> ServicePlacement {
         match to.local() {
-            Some(_) => ServiceHandlingNode::Home(to.bare()),
-            None => ServiceHandlingNode::AnyNode,
+            Some(_) => ServicePlacement::Home(to.bare()),
+            None => ServicePlacement::AnyNode,
         }
     }
 

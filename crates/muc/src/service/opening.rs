@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{BindStatus, NodeId};
-use rookery_homes::LoadedRoomOrPubsub;
+use rookery_homes::StoredServiceState;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use tokio::time::sleep;
@@ -45,7 +45,7 @@ pub(super) async fn await_former_home(
 /// that resend to the occupants any stanzas they may have missed.
 pub(super) async fn reopen(
     context: &RoomContext,
-    opened: &LoadedRoomOrPubsub,
+    opened: &StoredServiceState,
 ) -> Result<Option<(LoadedRoom, Vec<RoomWritesAndActions>)>, StoreError> {
     let Some(state) = &opened.state else {
         return Ok(None);

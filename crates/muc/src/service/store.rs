@@ -11,7 +11,7 @@ use rookery_storage::message_log::{
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{AccountDataStore, FencedStoreWriter, RecordUpdateOutcome, StoreError};
 
-use crate::home::{PendingArchiveMessage, RoomReadFromStore, RoomStoreWrite};
+use crate::home::{PendingArchiveMessage, RoomStoreWrite, StoredRoomState};
 use crate::ns;
 use crate::room::record::RoomDeliveryProgressRecord;
 use crate::room::{HistoryMessage, Room};
@@ -69,7 +69,7 @@ impl RoomStore {
         &self,
         mut loaded: Room,
         now: u64,
-    ) -> Result<RoomReadFromStore, StoreError> {
+    ) -> Result<StoredRoomState, StoreError> {
         let room = loaded.jid().clone();
         let checkpoint = &loaded.checkpoint;
         let (unsettled_after, max_replay) = if checkpoint.holder == 0 {
@@ -109,7 +109,7 @@ impl RoomStore {
                 repeated.push(HistoryMessage { stanza, received });
             }
         }
-        Ok(RoomReadFromStore {
+        Ok(StoredRoomState {
             room: loaded,
             unsettled_after,
             messages_to_resend: repeated,

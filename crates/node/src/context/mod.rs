@@ -9,7 +9,7 @@ use rookery_delivery::{DomainService, DomainServices};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_features::archive::retention;
 use rookery_files::UploadManager;
-use rookery_homes::RoomOrPubsubActorDeps;
+use rookery_homes::ServiceActorDeps;
 use rookery_lifecycle::{Clock, DrainSignal, ListenError, ReloadableSettings};
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_muc::MucService;
@@ -360,7 +360,7 @@ impl NodeContext {
         cluster: Option<&ClusterMembership>,
     ) -> Result<(), NodeError> {
         federation::open(self, certificates, router, cluster)?;
-        let environment = RoomOrPubsubActorDeps {
+        let environment = ServiceActorDeps {
             entities: StoreAndMessageLog {
                 store: stores.store(),
                 log: stores.log(),

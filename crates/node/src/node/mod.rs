@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use rookery_admin::{AdminOperations, SessionControl};
 use rookery_c2s::RunningClientListeners;
 use rookery_cluster::ClusterSessionTransfer;
-use rookery_delivery::{AccountHomes, SessionRestorePeers};
+use rookery_delivery::{AccountHomes, RestartClusterView};
 use rookery_lifecycle::{DrainTrigger, NodeWaitStatus};
 use rookery_shards::{AccountRouter, SessionSaver};
 use rookery_stanza::{BareJid, Stanza};
@@ -264,7 +264,7 @@ impl ServerNode {
     }
 }
 
-fn peers(others: ClusterSessionTransfer) -> Arc<dyn SessionRestorePeers> {
+fn peers(others: ClusterSessionTransfer) -> Arc<dyn RestartClusterView> {
     Arc::new(others)
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid, StanzaError};
 use rookery_storage::AccountRecordWrite;
-use rookery_storage::records::{AccountRecords, to_stanza_error};
+use rookery_storage::records::{QuotaLimitedRecordStore, to_stanza_error};
 use rookery_xml::Element;
 
 use super::editing::{ItemEditOutcome, PubsubItemEditor};
@@ -84,7 +84,7 @@ impl PubsubNodeChange {
     /// The item does not exist or belongs to another publisher, the node is full, or the store failed.
     pub async fn prepare(
         mut self,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
     ) -> Result<(Vec<AccountRecordWrite>, PubsubChangeResult), StanzaError> {
         let ItemEditOutcome { mut writes, events } = self.change_items(records).await?;
         match &self.node {
@@ -168,7 +168,7 @@ impl PubsubNodeChange {
     /// Applies the change to the items and to the node's last item.
     async fn change_items(
         &mut self,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
     ) -> Result<ItemEditOutcome, StanzaError> {
         let items = std::mem::replace(&mut self.items, ItemsChange::Untouched);
         if self.node.is_some() && matches!(items, ItemsChange::Untouched) {

@@ -4,7 +4,7 @@ use rookery_stanza::payload::result_set::{
     PageBounds, PagePosition, ResultSetReply, ResultSetRequest,
 };
 use rookery_stanza::{BareJid, StanzaError, ns};
-use rookery_storage::records::{AccountRecords, to_stanza_error};
+use rookery_storage::records::{QuotaLimitedRecordStore, to_stanza_error};
 use rookery_xml::Element;
 
 use super::{PubsubAction, PubsubRequestProcessor};
@@ -122,7 +122,10 @@ impl PubsubItemQuery {
     ///
     /// # Errors
     /// The store fails, or there is no such page.
-    pub async fn perform(self, records: &AccountRecords) -> Result<Option<Element>, StanzaError> {
+    pub async fn perform(
+        self,
+        records: &QuotaLimitedRecordStore,
+    ) -> Result<Option<Element>, StanzaError> {
         let failed = |error| to_stanza_error(&error);
         let (address, node) = (&self.address, &*self.node);
         if let ItemSelection::Ids(ids) = &self.selection {
@@ -184,7 +187,7 @@ impl PubsubItemQuery {
     /// Reads items in the order of `ids`, until the size limit of one response is reached.
     async fn read_fitting(
         &self,
-        records: &AccountRecords,
+        records: &QuotaLimitedRecordStore,
         ids: &[&str],
     ) -> Result<Vec<PubsubItem>, StanzaError> {
         let (mut items, mut bytes) = (Vec::new(), 0);

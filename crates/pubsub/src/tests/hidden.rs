@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 use rookery_storage::{AccountStore as _, ScramCredentials, WriteFencingToken};
 use rookery_xml::Element;
 
@@ -68,7 +68,7 @@ struct TestNode {
     profile: PubsubServiceKind,
     address: BareJid,
     nodes: PubsubNodeMap,
-    records: AccountRecords,
+    records: QuotaLimitedRecordStore,
     roster: ModelRoster,
     model: Model,
     steps: u64,
@@ -138,7 +138,7 @@ impl TestNode {
             profile,
             address,
             nodes: PubsubNodeMap::default(),
-            records: AccountRecords::new(Arc::new(store), u64::MAX),
+            records: QuotaLimitedRecordStore::new(Arc::new(store), u64::MAX),
             roster: ModelRoster::default(),
             model: Model {
                 access: "open",

@@ -59,7 +59,7 @@ pub(super) struct SnapshotMemberProto {
     pub(super) min: u32,
     #[prost(uint32, tag = "5")]
     pub(super) max: u32,
-    #[prost(enumeration = "MemberStateMessage", tag = "6")]
+    #[prost(enumeration = "MemberStateProto", tag = "6")]
     pub(super) standing: i32,
     /// Id of the member's live process; 0 if the member is down.
     #[prost(uint32, tag = "7")]
@@ -70,7 +70,7 @@ pub(super) struct SnapshotMemberProto {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-pub(super) enum MemberStateMessage {
+pub(super) enum MemberStateProto {
     Joining = 0,
     Serving = 1,
     Draining = 2,
@@ -156,9 +156,9 @@ impl SnapshotRoomProto {
 impl SnapshotMemberProto {
     pub(super) fn of(id: MemberId, member: &ClusterMember) -> Self {
         let standing = match member.state {
-            MemberState::Joining => MemberStateMessage::Joining,
-            MemberState::Serving => MemberStateMessage::Serving,
-            MemberState::Draining => MemberStateMessage::Draining,
+            MemberState::Joining => MemberStateProto::Joining,
+            MemberState::Serving => MemberStateProto::Serving,
+            MemberState::Draining => MemberStateProto::Draining,
         };
         Self {
             id: id.0,
@@ -187,7 +187,7 @@ impl TryFrom<SnapshotHeaderProto> for TableSnapshotHeader {
         };
         for member in message.members {
             let id = MemberId(member.id);
-            let standing = MemberStateMessage::try_from(member.standing)
+            let standing = MemberStateProto::try_from(member.standing)
                 .map_err(|_| SnapshotDecodeError::Field("standing"))?;
             let run = (member.run != 0).then_some(LiveNodeProcess {
                 run_id: NodeProcessId(member.run),
@@ -228,12 +228,12 @@ impl TryFrom<SnapshotHeaderProto> for TableSnapshotHeader {
     }
 }
 
-impl From<MemberStateMessage> for MemberState {
-    fn from(message: MemberStateMessage) -> Self {
+impl From<MemberStateProto> for MemberState {
+    fn from(message: MemberStateProto) -> Self {
         match message {
-            MemberStateMessage::Joining => Self::Joining,
-            MemberStateMessage::Serving => Self::Serving,
-            MemberStateMessage::Draining => Self::Draining,
+            MemberStateProto::Joining => Self::Joining,
+            MemberStateProto::Serving => Self::Serving,
+            MemberStateProto::Draining => Self::Draining,
         }
     }
 }

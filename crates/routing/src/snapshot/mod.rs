@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use prost::{DecodeError, Message};
 use rookery_stanza::BareJid;
 
-use crate::claims::{ComponentRoutes, RoomOwnership, RoomOwnershipTable, RoomPartition};
+use crate::claims::{ComponentRoutes, RoomOwnership, RoomOwnershipPartition, RoomOwnershipTable};
 use crate::members::{ClusterMembers, NodeProcessId};
 use crate::sessions::{DomainNames, SessionRef, SessionRoute, SessionTable, SessionTablePartition};
 use crate::table::ClusterRoutingTable;
@@ -31,7 +31,7 @@ pub struct RoutingTableSnapshot {
     components: Arc<ComponentRoutes>,
     shards: Vec<Arc<SessionTablePartition>>,
     domains: DomainNames,
-    rooms: Vec<Arc<RoomPartition>>,
+    rooms: Vec<Arc<RoomOwnershipPartition>>,
 }
 
 /// Rebuilds a routing table from the frames of a snapshot.

@@ -23,7 +23,7 @@ use crate::inbound::StreamReceiveHalf;
 use crate::metrics::S2sConnectOutcome;
 use crate::outbound::{SendQueuedStanzasRequest, StreamSendHalf};
 use crate::socket::{BufferedTlsSocket, S2sSocketEvent};
-use crate::stream::{DialbackClaim, S2sStream, S2sStreamEffect, StreamManagementElement};
+use crate::stream::{DialbackRequest, S2sStream, S2sStreamEffect, StreamManagementElement};
 
 /// A channel to an s2s connection's task. It is created on demand, because it is large and most connections need none.
 type LazyChannel<T> = Option<(mpsc::Sender<T>, mpsc::Receiver<T>)>;
@@ -49,7 +49,7 @@ pub(crate) struct S2sConnection {
     peer_acked_count: u32,
     /// A pending `<resume/>`: the stream id, and how many of our stanzas the peer has handled on it.
     pending_resume: Option<(String, u32)>,
-    verdicts: LazyChannel<(DialbackClaim, DialbackVerdict)>,
+    verdicts: LazyChannel<(DialbackRequest, DialbackVerdict)>,
     /// The deadline for the peer to authenticate or, while the stream is closing, to close its side.
     deadline: Option<Instant>,
     /// When a write last made progress, or the write buffer was last empty.
@@ -381,7 +381,7 @@ impl S2sConnection {
     }
 
     /// Starts to verify a dialback key with the authoritative server of the claimed domain.
-    fn verify(&mut self, claim: DialbackClaim) {
+    fn verify(&mut self, claim: DialbackRequest) {
         let (verdicts, _) = self.verdicts.get_or_insert_with(|| mpsc::channel(16));
         let (context, verdicts) = (Arc::clone(&self.context), verdicts.clone());
         let peer = self.socket.peer.map(|peer| peer.ip());

@@ -17,7 +17,7 @@ const MAX_PAIRS: usize = 1000;
 
 /// A peer's dialback request to send as the domain `remote`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DialbackClaim {
+pub(crate) struct DialbackRequest {
     pub(crate) remote: String,
     pub(crate) local: String,
     pub(crate) key: String,
@@ -98,7 +98,7 @@ impl S2sStream {
         } else {
             None
         };
-        let claim = DialbackClaim {
+        let claim = DialbackRequest {
             remote,
             local,
             key: result.text().trim().to_owned(),
@@ -129,7 +129,7 @@ impl S2sStream {
     /// Applies the result of verifying the peer's dialback key, and sends that result to the peer.
     pub(crate) fn apply_verdict(
         &mut self,
-        claim: &DialbackClaim,
+        claim: &DialbackRequest,
         verdict: DialbackVerdict,
         effects: &mut Vec<S2sStreamEffect>,
     ) {
@@ -139,7 +139,7 @@ impl S2sStream {
         }
         let is_alone = self.pairs.is_empty();
         if verdict != DialbackVerdict::Valid {
-            let DialbackClaim { remote, local, .. } = claim;
+            let DialbackRequest { remote, local, .. } = claim;
             let reason = self.dialback_refusal(claim, verdict);
             let cause = format!("dialback from {remote} to {local} refused: {reason}");
             self.report(cause, effects);
@@ -165,7 +165,7 @@ impl S2sStream {
         }
     }
 
-    fn dialback_refusal(&self, claim: &DialbackClaim, verdict: DialbackVerdict) -> String {
+    fn dialback_refusal(&self, claim: &DialbackRequest, verdict: DialbackVerdict) -> String {
         if !self.policy.is_local(&claim.local) {
             "the domain is not served here".to_owned()
         } else if self.certificate_check.is_none() {

@@ -22,7 +22,7 @@ use crate::header::{self, PeerStreamHeader};
 use crate::pair::{DomainPair, DomainPairSet};
 use crate::policy::FederationPolicy;
 
-pub(crate) use authentication::{DialbackClaim, addresses};
+pub(crate) use authentication::{DialbackRequest, addresses};
 pub(crate) use management::StreamManagementElement;
 pub(crate) use piggybacking::verdict;
 
@@ -38,7 +38,7 @@ pub(crate) enum S2sStreamEffect {
     /// Start TLS after the pending bytes are sent.
     StartTls,
     /// Verify this dialback key with the authoritative server.
-    Verify(DialbackClaim),
+    Verify(DialbackRequest),
     Stanza(Stanza),
     /// A stanza that is rejected without closing the stream.
     Fault(Box<InvalidStanza>),

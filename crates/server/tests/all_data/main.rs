@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use rookery_backup::{BackupReader, RestoreScope, RestoreTarget, restore};
-use rookery_storage::backup::{AccountBackup, ExportAccounts};
+use rookery_storage::backup::{AccountBackup, AccountExportStore};
 use rookery_storage::kinds;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;

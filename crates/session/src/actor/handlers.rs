@@ -5,7 +5,7 @@ use super::{
 };
 use crate::link::{
     ClientInputBatch, ConnectionClosed, MessagesWrittenToSocket, NonStanzaInputWithIndex,
-    SessionToConnection,
+    SessionToConnectionMessage,
 };
 use actix::Handler;
 
@@ -105,7 +105,7 @@ impl Handler<CloseSession> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, CloseSession(reason): CloseSession, ctx: &mut Self::Context) {
-        self.end(SessionToConnection::Close(reason), ctx);
+        self.end(SessionToConnectionMessage::Close(reason), ctx);
     }
 }
 

@@ -23,7 +23,7 @@ use crate::context::SessionContext;
 use crate::ending::InFlightStanzas;
 use crate::link::{
     ConnectionId, NonzaOrRejectedStanza, SessionBindRequest, SessionBindSuccess,
-    SessionToConnection,
+    SessionToConnectionMessage,
 };
 use crate::managed::StreamManagementDriver;
 use crate::metrics::SessionLimitLabel;
@@ -79,7 +79,7 @@ pub struct SessionActor {
 #[derive(Debug)]
 pub(crate) enum SessionConnectionState {
     /// The client is connected.
-    Connected(Recipient<SessionToConnection>),
+    Connected(Recipient<SessionToConnectionMessage>),
     /// The connection was lost, and the client may resume.
     Detached,
     /// The connection is closing its stream, after which the session ends.
@@ -112,7 +112,7 @@ impl SessionActor {
     pub fn launch(
         session: SessionId,
         wanted: SessionBindRequest,
-        connection: Recipient<SessionToConnection>,
+        connection: Recipient<SessionToConnectionMessage>,
         budget: Arc<SessionQueueByteLimit>,
         shared: Arc<SessionContext>,
     ) -> Addr<Self> {
@@ -182,7 +182,7 @@ impl SessionActor {
             })
         });
         let is_bound = answer.is_ok();
-        self.send_to_connection(SessionToConnection::Bound(answer));
+        self.send_to_connection(SessionToConnectionMessage::Bound(answer));
         if !is_bound || matches!(self.attachment, SessionConnectionState::Ended) {
             // The bind failed, or the connection closed while the bind was pending.
             self.finish(Vec::new(), ctx);
@@ -193,7 +193,7 @@ impl SessionActor {
     ///
     /// The connection's mailbox cannot grow without bound. Stanzas are limited by `session.max_outgoing_bytes`.
     /// Replies are limited because the server stops reading from a client that does not read.
-    pub(crate) fn send_to_connection(&mut self, message: SessionToConnection) {
+    pub(crate) fn send_to_connection(&mut self, message: SessionToConnectionMessage) {
         let SessionConnectionState::Connected(connection) = &self.attachment else {
             return;
         };
@@ -216,7 +216,7 @@ impl SessionActor {
         };
         // The connection has stopped. Keep these stanzas until `ConnectionClosed` hands back the older unsent ones, so
         // that they stay in order.
-        if let SessionToConnection::Deliver(batch) = refused {
+        if let SessionToConnectionMessage::Deliver(batch) = refused {
             self.undelivered.extend(batch);
         }
     }
@@ -295,7 +295,7 @@ impl SessionActor {
             let limited = &self.shared.metrics.limited;
             limited.of(SessionLimitLabel::OutgoingBytes).increment();
             self.end(
-                SessionToConnection::Close(SessionCloseReason::SlowConsumer),
+                SessionToConnectionMessage::Close(SessionCloseReason::SlowConsumer),
                 ctx,
             );
         }
@@ -379,7 +379,7 @@ impl SessionActor {
                 );
             }
             (_, Some(_)) => self.send_and_retain(batch, ctx),
-            (_, None) => self.send_to_connection(SessionToConnection::Deliver(batch)),
+            (_, None) => self.send_to_connection(SessionToConnectionMessage::Deliver(batch)),
         }
     }
 

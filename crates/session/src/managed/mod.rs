@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix::{AsyncContext, Context, SpawnHandle, StreamHandler};
 use futures_util::stream;
-use rookery_delivery::{AcknowledgeableStanzas, FlowControlPermit, SessionDelivery};
+use rookery_delivery::{CompletedStanzaNumbers, FlowControlPermit, SessionDelivery};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaType, StreamCondition, StreamError, ns};
 use rookery_telemetry::Gauge;
@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use crate::actor::{SessionActor, SessionConnectionState};
 use crate::detached::DetachedSessionState;
-use crate::link::{ResumeRefusal, SessionTakeoverRequest, SessionToConnection};
-use crate::room_push::PushAndRoomJoinFlags;
+use crate::link::{ResumeRefusal, SessionTakeoverRequest, SessionToConnectionMessage};
+use crate::room_push::RoomPushTracker;
 use crate::stream_management::{
     DetachedSessionEndReason, ResumeResult, ResumedSessionOrigin, ResumptionId, SmClientElement,
     SmEnableRequest, SmFailure, SmResumptionOffer, SmServerElement, StreamManagement,
@@ -36,7 +36,7 @@ const ACK_DELAY: Duration = Duration::from_millis(100);
 pub(crate) struct StreamManagementDriver {
     pub(crate) core: StreamManagement,
     /// Reports which of the client's stanzas have been delivered, stored or bounced.
-    settlements: Arc<AcknowledgeableStanzas>,
+    settlements: Arc<CompletedStanzaNumbers>,
     settling: SpawnHandle,
     /// The timer for stream management's next deadline, if there is one.
     timer: Option<(Instant, SpawnHandle)>,
@@ -48,7 +48,7 @@ pub(crate) struct StreamManagementDriver {
     pub(crate) transfer: Option<OutgoingSessionMove>,
     /// A resume request that waits until the old connection's stanzas are delivered, stored or bounced.
     pub(crate) takeover: Option<SessionTakeoverRequest>,
-    pub(crate) room_push: PushAndRoomJoinFlags,
+    pub(crate) room_push: RoomPushTracker,
     mode: Gauge,
 }
 
@@ -184,7 +184,7 @@ impl SessionActor {
         };
         let mode = shared.stream_management.streams.of(mode).clone();
         mode.add(1);
-        let settlements = AcknowledgeableStanzas::new();
+        let settlements = CompletedStanzaNumbers::new();
         let settled = stream::unfold(Arc::clone(&settlements), |settlements| async {
             let numbers = settlements.next().await;
             Some((HandledStanzaNumbers(numbers), settlements))
@@ -198,7 +198,7 @@ impl SessionActor {
             detached: None,
             transfer: None,
             takeover: None,
-            room_push: PushAndRoomJoinFlags::default(),
+            room_push: RoomPushTracker::default(),
             mode,
         }));
     }
@@ -213,7 +213,7 @@ impl SessionActor {
                 StreamManagementEffect::Reply(reply) => self.reply(&reply),
                 StreamManagementEffect::Confirmed(stanzas) => self.acknowledged(&stanzas, ctx),
                 StreamManagementEffect::Fail(error) => {
-                    self.end(SessionToConnection::Fail(error), ctx);
+                    self.end(SessionToConnectionMessage::Fail(error), ctx);
                 }
             }
         }
@@ -221,7 +221,7 @@ impl SessionActor {
 
     pub(crate) fn reply(&mut self, reply: &SmServerElement) {
         let bytes = reply.to_element().to_bytes(ns::CLIENT);
-        self.send_to_connection(SessionToConnection::Reply(bytes));
+        self.send_to_connection(SessionToConnectionMessage::Reply(bytes));
     }
 
     /// Frees the stanzas that the client acknowledged, and tells the account's actor which stored messages they
@@ -308,7 +308,7 @@ impl SessionActor {
         self.shared.stream_management.queue_limit.increment();
         let error = StreamError::new(StreamCondition::PolicyViolation)
             .with_text("too many stanzas sent to this client are unacknowledged");
-        self.end(SessionToConnection::Fail(Box::new(error)), ctx);
+        self.end(SessionToConnectionMessage::Fail(Box::new(error)), ctx);
     }
 
     /// Sends stanzas that are already in the unacknowledged queue, followed by `<r/>` if one is due.
@@ -321,7 +321,7 @@ impl SessionActor {
         let managed = self.managed.as_mut();
         let request = managed.and_then(|managed| managed.core.flushed(now));
         if !batch.is_empty() {
-            self.send_to_connection(SessionToConnection::DeliverRetained(batch));
+            self.send_to_connection(SessionToConnectionMessage::DeliverRetained(batch));
         }
         if let Some(request) = request {
             self.reply(&request);

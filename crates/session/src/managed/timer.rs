@@ -2,7 +2,7 @@
 
 use super::SessionActixContext;
 use crate::actor::{SessionActor, SessionConnectionState};
-use crate::link::SessionToConnection;
+use crate::link::SessionToConnectionMessage;
 use crate::stream_management::{AckTimerAction, SmServerElement};
 use actix::AsyncContext;
 
@@ -58,7 +58,7 @@ impl SessionActor {
                     "acknowledgement request timed out; closing the connection"
                 );
                 self.shared.stream_management.ack_timeouts.increment();
-                self.send_to_connection(SessionToConnection::Abandon);
+                self.send_to_connection(SessionToConnectionMessage::Abandon);
                 return;
             }
         }

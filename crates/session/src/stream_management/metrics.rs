@@ -5,7 +5,7 @@ use rookery_telemetry::{
     MaxGauge, MetricRegistry, label,
 };
 
-use super::resumption::{PreviousStream, ResumeRequester};
+use super::resumption::{ResumeLookupResult, ResumeRequester};
 
 label! {
     /// Whether a stream uses XEP-0198 for acknowledgements only or also for resumption, as a metric label.
@@ -177,17 +177,18 @@ impl StreamManagementMetrics {
 
 impl ResumeResult {
     /// The metric label that says why [`may_resume`](super::may_resume) refused a client's request to resume.
-    pub(crate) fn refused(asker: ResumeRequester<'_>, former: PreviousStream<'_>) -> Self {
+    pub(crate) fn refused(asker: ResumeRequester<'_>, former: ResumeLookupResult<'_>) -> Self {
         match former {
             _ if asker.bound || asker.account.is_none() => Self::OutOfOrder,
-            PreviousStream::Unknown => Self::NotFound,
-            PreviousStream::Resumable { account } | PreviousStream::Expired { account, .. }
+            ResumeLookupResult::Unknown => Self::NotFound,
+            ResumeLookupResult::Resumable { account }
+            | ResumeLookupResult::Expired { account, .. }
                 if asker.account != Some(account) =>
             {
                 Self::WrongUser
             }
-            PreviousStream::Expired { .. } => Self::Expired,
-            PreviousStream::Resumable { .. } => Self::Ok,
+            ResumeLookupResult::Expired { .. } => Self::Expired,
+            ResumeLookupResult::Resumable { .. } => Self::Ok,
         }
     }
 }

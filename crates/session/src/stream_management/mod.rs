@@ -36,7 +36,7 @@ pub use outbound::{
     UnacknowledgedStanza,
 };
 pub(crate) use record::UnackedStanzaProto;
-pub use resumption::{PreviousStream, ResumeRequester, ResumptionId, may_resume};
+pub use resumption::{ResumeLookupResult, ResumeRequester, ResumptionId, may_resume};
 
 /// The stream management of one session.
 #[derive(Clone, Debug, Default)]

@@ -21,7 +21,7 @@ pub struct ResumeRequester<'a> {
 
 /// What this node knows about the stream that a client asks to resume.
 #[derive(Clone, Copy, Debug)]
-pub enum PreviousStream<'a> {
+pub enum ResumeLookupResult<'a> {
     /// No stream has this id.
     Unknown,
     /// The stream has ended, because it was not resumed in time.
@@ -68,22 +68,25 @@ impl fmt::Debug for ResumptionId {
 /// # Errors
 /// `unexpected-request` before authentication, and when a resource is bound; `item-not-found` when there is
 /// no such stream of the account, with the last count if there was one.
-pub fn may_resume(asker: ResumeRequester<'_>, former: PreviousStream<'_>) -> Result<(), SmFailure> {
+pub fn may_resume(
+    asker: ResumeRequester<'_>,
+    former: ResumeLookupResult<'_>,
+) -> Result<(), SmFailure> {
     let Some(asker_account) = asker.account.filter(|_| !asker.bound) else {
         return Err(SmFailure::OUT_OF_ORDER);
     };
     let not_found = SmFailure::new(Condition::ItemNotFound);
     match former {
-        PreviousStream::Resumable { account } if account == asker_account => Ok(()),
-        PreviousStream::Expired { account, handled } if account == asker_account => {
+        ResumeLookupResult::Resumable { account } if account == asker_account => Ok(()),
+        ResumeLookupResult::Expired { account, handled } if account == asker_account => {
             Err(SmFailure {
                 handled: Some(handled),
                 ..not_found
             })
         }
-        PreviousStream::Resumable { .. }
-        | PreviousStream::Expired { .. }
-        | PreviousStream::Unknown => Err(not_found),
+        ResumeLookupResult::Resumable { .. }
+        | ResumeLookupResult::Expired { .. }
+        | ResumeLookupResult::Unknown => Err(not_found),
     }
 }
 
@@ -110,8 +113,8 @@ mod tests {
             account: None,
             bound: false,
         };
-        let own = PreviousStream::Resumable { account: &romeo };
-        let expired = PreviousStream::Expired {
+        let own = ResumeLookupResult::Resumable { account: &romeo };
+        let expired = ResumeLookupResult::Expired {
             account: &romeo,
             handled: 7,
         };
@@ -127,17 +130,22 @@ mod tests {
                     ..not_found
                 }),
             ),
-            ("unknown", unbound, PreviousStream::Unknown, Err(not_found)),
+            (
+                "unknown",
+                unbound,
+                ResumeLookupResult::Unknown,
+                Err(not_found),
+            ),
             (
                 "another's",
                 unbound,
-                PreviousStream::Resumable { account: &juliet },
+                ResumeLookupResult::Resumable { account: &juliet },
                 Err(not_found),
             ),
             (
                 "another's, over",
                 unbound,
-                PreviousStream::Expired {
+                ResumeLookupResult::Expired {
                     account: &juliet,
                     handled: 7,
                 },

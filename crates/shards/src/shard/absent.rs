@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_accounts::AccountEnv;
+use rookery_accounts::SharedAccountContext;
 use rookery_delivery::{RoutedPayload, RoutedStanzas};
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
@@ -60,7 +60,7 @@ impl StoreJobBatcher {
         &mut self,
         account: &BareJid,
         from: Jid,
-        rules: &AccountEnv,
+        rules: &SharedAccountContext,
     ) {
         let is_here = rules.hosts.get(account.domain()).is_some();
         if is_here && account.local().is_some() && !self.existence_checks.known.has(account) {
@@ -101,7 +101,7 @@ impl StoreJobBatcher {
     pub(super) fn notify_contacts_if_removed(
         &self,
         account: BareJid,
-        rules: &AccountEnv,
+        rules: &SharedAccountContext,
         clock: &Clock,
     ) {
         let removal = RemovalNotifier {

@@ -12,7 +12,7 @@ use rookery_storage::message_log::{AppendOutcome, NewMessageRow};
 use rookery_telemetry::TraceSpan;
 use tokio::time::timeout;
 
-use super::message::{StoreJobFinished, StoreJobsFinished};
+use super::message::{AccountStoreJobResult, StoreJobsFinished};
 use super::slots::AccountSlotIndex;
 use super::store_jobs::{STORE_TIMEOUT, StoreJobBatcher};
 
@@ -136,7 +136,7 @@ fn split_results(
             Some(rows) => StoreJobResults::appended(rows.take(part.count).collect()),
             None => StoreJobResults::unknown(),
         };
-        StoreJobFinished {
+        AccountStoreJobResult {
             slot_index: part.slot_index,
             number: part.number,
             answers,

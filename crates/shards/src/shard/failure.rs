@@ -2,8 +2,8 @@
 //! unavailable presence.
 
 use rookery_accounts::{
-    Account, AccountEffect, AccountEffects, AccountInput, AccountWrite, InputOrigin,
-    StepsAwaitingStore,
+    Account, AccountEffect, AccountEffects, AccountInput, AccountWrite, ActionsAwaitingStore,
+    InputOrigin,
 };
 use rookery_delivery::{FlowControlPermit, SessionCloseReason, SessionId};
 use rookery_stanza::{BareJid, Condition, StanzaError};
@@ -20,7 +20,7 @@ impl WorkerLocalAccounts {
         place: AccountSlotIndex,
         input: Option<AccountInput>,
         permit: Option<FlowControlPermit>,
-        steps: StepsAwaitingStore,
+        steps: ActionsAwaitingStore,
     ) {
         self.metrics
             .restarts
@@ -55,7 +55,7 @@ impl WorkerLocalAccounts {
         if let Some(input) = input {
             self.refuse(input, Condition::InternalServerError, permit.as_ref());
         }
-        self.process_queue(place, None, StepsAwaitingStore::new());
+        self.process_queue(place, None, ActionsAwaitingStore::new());
     }
 
     fn end_sessions(

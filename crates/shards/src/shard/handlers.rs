@@ -15,13 +15,13 @@ use super::message::{
 };
 use super::sessions::{BindReply, BindingSession};
 use super::{
-    AccountWorkerActor, BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions,
-    CountSessions, FindSessionByJid, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged,
+    AccountWorkerActor, BindSession, CloseAccount, CloseAllSessions, CountSessions,
+    FindSessionByJid, HasPendingClusterWork, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged,
     PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached,
     SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession,
     TICK_INTERVAL, UnbindSession,
 };
-use crate::metrics::MeasuredQueue;
+use crate::metrics::QueueKindLabel;
 
 /// The delay before stanzas are resent to another worker thread whose mailbox was full.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
@@ -58,7 +58,7 @@ impl AccountWorkerActor {
         context: &mut Context<Self>,
         work: impl FnOnce(&mut Self),
     ) {
-        self.local.metrics.waiting.of(MeasuredQueue::Shard).add(-1);
+        self.local.metrics.waiting.of(QueueKindLabel::Shard).add(-1);
         self.handle_with(context, work);
     }
 
@@ -84,7 +84,7 @@ impl AccountWorkerActor {
     fn yield_if_busy(&mut self, context: &mut Context<Self>) {
         self.handled += 1;
         if self.handled
-            >= messages_per_turn(self.local.metrics.waiting.of(MeasuredQueue::Shard).get())
+            >= messages_per_turn(self.local.metrics.waiting.of(QueueKindLabel::Shard).get())
         {
             self.handled = 0;
             context.wait(wrap_future(yield_now()));
@@ -437,10 +437,10 @@ impl Handler<FindSessionByJid> for AccountWorkerActor {
     }
 }
 
-impl Handler<CheckPendingPeerWork> for AccountWorkerActor {
+impl Handler<HasPendingClusterWork> for AccountWorkerActor {
     type Result = bool;
 
-    fn handle(&mut self, _: CheckPendingPeerWork, _: &mut Self::Context) -> bool {
+    fn handle(&mut self, _: HasPendingClusterWork, _: &mut Self::Context) -> bool {
         let remote = self.local.remote.as_ref();
         remote.is_some_and(|remote| remote.is_sending())
     }

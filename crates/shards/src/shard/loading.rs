@@ -1,6 +1,6 @@
 //! Handles the result of loading an account from the store.
 
-use rookery_accounts::{AccountContext, AccountInput, StepsAwaitingStore};
+use rookery_accounts::{AccountContext, AccountInput, ActionsAwaitingStore};
 use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
 use rookery_storage::EntityOpenOutcome;
@@ -38,7 +38,7 @@ impl WorkerLocalAccounts {
             }
             Ok(Ok((stored, debt))) => {
                 slot.home.loaded(stored, debt);
-                self.process_queue(place, None, StepsAwaitingStore::new());
+                self.process_queue(place, None, ActionsAwaitingStore::new());
             }
             Err(error) => {
                 tracing::warn!(%account, %error, "cannot load an account from the store; its queued stanzas bounce");

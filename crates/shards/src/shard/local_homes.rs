@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use rookery_accounts::{AccountActionsAndWrites, AccountEnv};
+use rookery_accounts::{AccountActionsAndWrites, SharedAccountContext};
 use rookery_delivery::SessionCloseReason;
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
@@ -19,13 +19,13 @@ use super::sessions::ShardSessions;
 use super::slots::LoadedAccountTable;
 use super::store_jobs::StoreJobBatcher;
 use super::tasks::ShardTaskSpawner;
-use crate::homes::AccountWorkerDirectory;
+use crate::homes::AccountWorkerAddresses;
 use crate::metrics::RouterMetrics;
 
 /// The accounts that one worker thread runs and whose home is on this node, with their dependencies.
 pub(super) struct WorkerLocalAccounts {
-    pub(super) env: Arc<AccountEnv>,
-    pub(super) shards: Arc<AccountWorkerDirectory>,
+    pub(super) env: Arc<SharedAccountContext>,
+    pub(super) shards: Arc<AccountWorkerAddresses>,
     pub(super) clock: Clock,
     pub(super) metrics: RouterMetrics,
     pub(super) numbers: UniqueNumberGenerator,

@@ -91,11 +91,11 @@ pub(crate) struct AccountLoaded {
 /// The results of finished store jobs.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct StoreJobsFinished(pub(super) Vec<StoreJobFinished>);
+pub(crate) struct StoreJobsFinished(pub(super) Vec<AccountStoreJobResult>);
 
 /// The result of one store job.
 #[derive(Debug)]
-pub(super) struct StoreJobFinished {
+pub(super) struct AccountStoreJobResult {
     /// The index of the job's account in the table of loaded accounts.
     pub(super) slot_index: AccountSlotIndex,
     /// The job's unique number. If the account was unloaded and another has its index now, that one ignores the
@@ -190,7 +190,7 @@ pub(crate) struct CountSessions;
 /// Asks a shard whether it has stanzas or home moves that wait for other nodes.
 #[derive(Debug, Message)]
 #[rtype(result = "bool")]
-pub(crate) struct CheckPendingPeerWork;
+pub(crate) struct HasPendingClusterWork;
 
 impl ShardStanzaBatch {
     /// The number of `<message/>` stanzas in the batch.
@@ -202,7 +202,7 @@ impl ShardStanzaBatch {
 impl StoreJobsFinished {
     /// The result of a single job.
     pub(super) fn one(place: AccountSlotIndex, number: u64, answers: StoreJobResults) -> Self {
-        Self(vec![StoreJobFinished {
+        Self(vec![AccountStoreJobResult {
             slot_index: place,
             number,
             answers,

@@ -4,7 +4,7 @@
 //! Calls go downwards:
 //!
 //! * [`AccountWorkerActor`]: the mailbox, timers and metrics;
-//! * `HomeRoutingProtocol`: finds the home of an input, and moves homes between nodes;
+//! * `AccountHomeRouter`: finds the home of an input, and moves homes between nodes;
 //! * `WorkerLocalAccounts`: runs the accounts whose home is here, with
 //!   * `LoadedAccountTable`: the accounts in memory;
 //!   * `ShardSessions`: the ports and batches of sessions;
@@ -42,22 +42,22 @@ use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::AccountEnv;
+use rookery_accounts::SharedAccountContext;
 use rookery_delivery::{ClusterNodes, RoutedStanzas};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_storage::StoreAndMessageLog;
 
-use crate::homes::AccountWorkerDirectory;
-use crate::metrics::{MeasuredQueue, RouterMetrics, StateMachineLabel};
+use crate::homes::AccountWorkerAddresses;
+use crate::metrics::{QueueKindLabel, RouterMetrics, StateMachineLabel};
 
 use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
-    BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions, CountSessions,
-    FindSessionByJid, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged, PeerMessageBatch,
+    BindSession, CloseAccount, CloseAllSessions, CountSessions, FindSessionByJid,
+    HasPendingClusterWork, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged, PeerMessageBatch,
     ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached, SessionMovedAway,
     SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession, UnbindSession,
 };
-use remote::HomeRoutingProtocol;
+use remote::AccountHomeRouter;
 use todo::ShardFollowUp;
 
 /// How often to check for closed sessions that have failed to unbind, and for idle accounts to unload.
@@ -80,9 +80,9 @@ pub(crate) struct AccountWorkerActor {
 /// The dependencies of a shard, the actor that runs the accounts of one worker thread.
 pub(crate) struct AccountWorkerDeps {
     pub(crate) index: usize,
-    pub(crate) env: Arc<AccountEnv>,
+    pub(crate) env: Arc<SharedAccountContext>,
     pub(crate) entities: StoreAndMessageLog,
-    pub(crate) shards: Arc<AccountWorkerDirectory>,
+    pub(crate) shards: Arc<AccountWorkerAddresses>,
     pub(crate) scope: TaskScope,
     pub(crate) clock: Clock,
     pub(crate) metrics: RouterMetrics,
@@ -111,9 +111,9 @@ impl AccountWorkerActor {
         }
     }
 
-    fn protocol(&mut self) -> HomeRoutingProtocol<'_> {
+    fn protocol(&mut self) -> AccountHomeRouter<'_> {
         let local = &mut self.local;
-        HomeRoutingProtocol { local }
+        AccountHomeRouter { local }
     }
 
     /// Runs periodic maintenance: expires sessions that did not unbind, repeats close requests and unloads idle
@@ -162,7 +162,7 @@ impl AccountWorkerActor {
         self.local
             .metrics
             .waiting
-            .of(MeasuredQueue::Account)
+            .of(QueueKindLabel::Account)
             .add(waiting);
         let most = &self.local.metrics.longest_queue;
         most.change(before.longest_queue, now.longest_queue);

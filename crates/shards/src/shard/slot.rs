@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_accounts::{Account, AccountHome, AccountInputBatch, StepsAwaitingStore};
+use rookery_accounts::{Account, AccountHome, AccountInputBatch, ActionsAwaitingStore};
 use rookery_delivery::{FlowControlPermit, InFlightCounter, NodeId, SessionId};
 use rookery_stanza::BareJid;
 use tokio::sync::watch;
@@ -66,7 +66,7 @@ impl LoadedAccountHome {
 
     /// Begins a batch of inputs, unless running store jobs must finish first. While a new home waits to learn the
     /// account's sessions, the batch accepts no input.
-    pub(super) fn begin(&mut self, steps: StepsAwaitingStore) -> Option<AccountInputBatch> {
+    pub(super) fn begin(&mut self, steps: ActionsAwaitingStore) -> Option<AccountInputBatch> {
         let is_gathering = self.awaits_registrations();
         self.home.scheduler.begin(steps, is_gathering)
     }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use rookery_accounts::QueuedInput;
-use rookery_delivery::InputSource;
+use rookery_delivery::StanzaSourceNode;
 use rookery_stanza::BareJid;
 
 use super::slot::LoadedAccountHome;
@@ -77,7 +77,7 @@ impl LoadedAccountTable {
     /// source.
     pub(super) fn take_overdue(
         &mut self,
-        before: impl Fn(bool, InputSource) -> Instant,
+        before: impl Fn(bool, StanzaSourceNode) -> Instant,
     ) -> Vec<QueuedInput> {
         let mut overdue = Vec::new();
         for place in &self.watched {

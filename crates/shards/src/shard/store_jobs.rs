@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::{AccountStoreJob, StepsAwaitingStore, StoreJobResults, open_account};
+use rookery_accounts::{AccountStoreJob, ActionsAwaitingStore, StoreJobResults, open_account};
 use rookery_extension::InstalledFeatures;
 use rookery_storage::{StoreAndMessageLog, StoreError, WriteFencingToken};
 use rookery_telemetry::TraceSpan;
@@ -96,7 +96,7 @@ impl StoreJobBatcher {
         &mut self,
         place: AccountSlotIndex,
         slot: &mut LoadedAccountHome,
-        mut steps: StepsAwaitingStore,
+        mut steps: ActionsAwaitingStore,
         todo: &mut FollowUpQueue,
     ) {
         self.count += 1;

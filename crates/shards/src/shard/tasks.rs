@@ -5,14 +5,14 @@ use std::sync::Arc;
 use rookery_delivery::ExceededLimit;
 use rookery_lifecycle::TaskScope;
 
-use crate::homes::AccountWorkerDirectory;
+use crate::homes::AccountWorkerAddresses;
 use crate::metrics::RouterMetrics;
 
 /// Starts the background tasks of one shard, and holds the address that they report to.
 #[derive(Clone)]
 pub(super) struct ShardTaskSpawner {
     pub(super) scope: TaskScope,
-    pub(super) shards: Arc<AccountWorkerDirectory>,
+    pub(super) shards: Arc<AccountWorkerAddresses>,
     pub(super) index: usize,
     pub(super) metrics: RouterMetrics,
 }
@@ -37,7 +37,7 @@ impl ShardTaskSpawner {
     }
 
     /// The addresses of all actors that run accounts, and the index of the one that a task reports to.
-    pub(super) fn address(&self) -> (Arc<AccountWorkerDirectory>, usize) {
+    pub(super) fn address(&self) -> (Arc<AccountWorkerAddresses>, usize) {
         (Arc::clone(&self.shards), self.index)
     }
 

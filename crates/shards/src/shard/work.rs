@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use rookery_accounts::{
     AccountActionsAndWrites, AccountContext, AccountEffect, AccountInput, AccountInputBatch,
-    AccountNextAction, AccountPanic, FinishedAccountJob, InputOrigin, QueuedInput,
-    StepsAwaitingStore, StoreJobFollowUp,
+    AccountNextAction, AccountPanic, ActionsAwaitingStore, FinishedAccountJob, InputOrigin,
+    QueuedInput, StoreJobFollowUp,
 };
-use rookery_delivery::{ExceededLimit, FlowControlPermit, InputSource};
+use rookery_delivery::{ExceededLimit, FlowControlPermit, StanzaSourceNode};
 use rookery_stanza::{BareJid, Condition, StanzaType};
 
 use super::WorkerLocalAccounts;
-use super::message::{StoreJobFinished, StoreJobsFinished};
+use super::message::{AccountStoreJobResult, StoreJobsFinished};
 use super::slot::LoadedAccountHome;
 use super::slots::AccountSlotIndex;
 use crate::metrics::{FullQueueLabel, RoutingOutcome};
@@ -56,13 +56,13 @@ impl WorkerLocalAccounts {
                 return self.drop_for_absent(account, input, cause.permit.as_ref());
             }
             let place = self.open(account);
-            return self.process_queue(place, Some((input, cause)), StepsAwaitingStore::new());
+            return self.process_queue(place, Some((input, cause)), ActionsAwaitingStore::new());
         };
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
         if !slot.home.scheduler.is_busy() && slot.home.queue.is_empty() {
-            return self.process_queue(place, Some((input, cause)), StepsAwaitingStore::new());
+            return self.process_queue(place, Some((input, cause)), ActionsAwaitingStore::new());
         }
         let config = self.env.config.get();
         let (stanzas, bytes) = (config.waiting_stanzas, config.waiting_bytes);
@@ -82,7 +82,7 @@ impl WorkerLocalAccounts {
         }
         slot.home.queue.push_back((input, cause));
         if !slot.home.scheduler.is_busy() || slot.admits_concurrent_inputs() {
-            self.process_queue(place, None, StepsAwaitingStore::new());
+            self.process_queue(place, None, ActionsAwaitingStore::new());
         }
     }
 
@@ -128,7 +128,7 @@ impl WorkerLocalAccounts {
         &mut self,
         place: AccountSlotIndex,
         mut first: Option<QueuedInput>,
-        steps: StepsAwaitingStore,
+        steps: ActionsAwaitingStore,
     ) {
         self.slots.watch(place);
         let slot = self.slots.get_mut(place);
@@ -218,7 +218,7 @@ impl WorkerLocalAccounts {
                 .get(place)
                 .is_some_and(|slot| !slot.home.scheduler.is_busy())
         {
-            self.process_queue(place, None, StepsAwaitingStore::new());
+            self.process_queue(place, None, ActionsAwaitingStore::new());
         }
     }
 
@@ -262,8 +262,8 @@ impl WorkerLocalAccounts {
     }
 
     /// Handles the result of one store job.
-    fn answered(&mut self, answered: StoreJobFinished) {
-        let StoreJobFinished {
+    fn answered(&mut self, answered: AccountStoreJobResult) {
+        let AccountStoreJobResult {
             slot_index: place,
             number,
             answers,
@@ -337,8 +337,8 @@ impl WorkerLocalAccounts {
         let remote = remote.unwrap_or_default();
         // Stanzas from other nodes get the longer timeout, because those nodes may resend after a failover that this
         // node has not noticed yet.
-        let limit = |waits_for_nodes: bool, source: InputSource| {
-            if waits_for_nodes || source != InputSource::Here {
+        let limit = |waits_for_nodes: bool, source: StanzaSourceNode| {
+            if waits_for_nodes || source != StanzaSourceNode::Here {
                 long_before
             } else {
                 before

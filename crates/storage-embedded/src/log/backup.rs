@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::backup::{ImportMessageLogs, MessageLogExportPage, MessageRowBackup};
+use rookery_storage::backup::{MessageLogExportPage, MessageLogImportStore, MessageRowBackup};
 use rookery_storage::message_log::{
     ArchivePageQuery, MessageIdDigest, MessageLog, PAGE_BYTES, StanzaDedupId, StoredMessageId,
 };
@@ -278,7 +278,7 @@ impl EmbeddedMessageLog {
 }
 
 #[async_trait]
-impl ImportMessageLogs for EmbeddedMessageLog {
+impl MessageLogImportStore for EmbeddedMessageLog {
     async fn import_rows(
         &self,
         account: &BareJid,

@@ -13,7 +13,7 @@ use super::failure;
 use super::frame::{self, RecordPosition};
 use super::index::{self, IndexFileOrigin, IndexUpdater, PositionedLogEvent};
 use super::journal::{
-    JournalError, JournalPosition, JournalPositionCheck, JournalWriter, SegmentFiles,
+    JournalError, JournalPosition, JournalPositionStatus, JournalWriter, SegmentFiles,
 };
 use crate::open::EmbeddedOpenError;
 
@@ -96,14 +96,14 @@ fn check(
         ));
     }
     match segments.check_position(position)? {
-        JournalPositionCheck::Reached => index::check(file, found)?,
-        JournalPositionCheck::EndsEarly(end) => {
+        JournalPositionStatus::Reached => index::check(file, found)?,
+        JournalPositionStatus::EndsEarly(end) => {
             log_missing_end(connection, end);
             return Err(LogRecoveryError::unusable_index(
                 "the index is ahead of the log",
             ));
         }
-        JournalPositionCheck::Diverged => {
+        JournalPositionStatus::Diverged => {
             return Err(LogRecoveryError::unusable_index(
                 "the index belongs to another log",
             ));

@@ -21,7 +21,7 @@ use rookery_storage::message_log::{
 use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::{Disk, Survivors};
+use rookery_testkit::{Disk, SurvivingWrites};
 
 use crate::child::{self, KillableChild};
 
@@ -387,8 +387,8 @@ async fn every_message_confirmed_survives_a_loss_of_power() {
         let child = KillableChild::start(&mut child_command(&disk));
         acked.add(&child.kill_after(20 + round * 367 % 1700));
         let survivors = match round % 2 {
-            0 => Survivors::None,
-            _ => Survivors::Any {
+            0 => SurvivingWrites::None,
+            _ => SurvivingWrites::Any {
                 seed: RandomState::new().hash_one(round) | 1,
             },
         };
@@ -443,7 +443,7 @@ async fn without_syncs_a_power_loss_loses_messages() {
     let child = KillableChild::start(&mut child_command(&disk));
     let mut acked = AckedOperations::default();
     acked.add(&child.kill_after(1000));
-    disk.lose_power(Survivors::None).unwrap();
+    disk.lose_power(SurvivingWrites::None).unwrap();
     let log = open(&disk.seen()).unwrap();
     let broken = acked.violations(&log).await;
     assert!(

@@ -5,7 +5,7 @@ use redis::{Value, cmd};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::backup::{
-    ExportMessageLogs, ImportMessageLogs, MessageLogExportPage, MessageRowBackup,
+    MessageLogExportPage, MessageLogExportStore, MessageLogImportStore, MessageRowBackup,
 };
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageDirection, MessageLogPaging as _, MessageRow, PAGE_BYTES,
@@ -26,7 +26,7 @@ use crate::store::RedisStore;
 const ROWS_PER_READ: usize = 512;
 
 #[async_trait]
-impl ExportMessageLogs for RedisStore {
+impl MessageLogExportStore for RedisStore {
     async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError> {
         Ok(self.log_tail(account).await?.last)
     }
@@ -80,7 +80,7 @@ impl ExportMessageLogs for RedisStore {
 }
 
 #[async_trait]
-impl ImportMessageLogs for RedisStore {
+impl MessageLogImportStore for RedisStore {
     async fn import_rows(
         &self,
         account: &BareJid,

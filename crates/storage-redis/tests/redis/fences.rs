@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_storage::message_log::{MessageLog, MessageLogOpenOutcome};
-use rookery_storage::records::AccountRecords;
+use rookery_storage::records::QuotaLimitedRecordStore;
 use rookery_storage::{
     AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, RecordUpdateOutcome,
     RosterStore, RosterUpdate, StoreError, WriteFencingToken,
@@ -53,7 +53,7 @@ async fn a_fenced_home_changes_neither_records_nor_the_roster() {
     assert_eq!(refused, Err(StoreError::Fenced));
     let refused = store.update_roster(roster(), earlier).await;
     assert_eq!(refused, Err(StoreError::Fenced));
-    let kept = AccountRecords::new(Arc::<RedisStore>::clone(&store.store), 1000);
+    let kept = QuotaLimitedRecordStore::new(Arc::<RedisStore>::clone(&store.store), 1000);
     let clear = |fence| kept.write(romeo.clone(), fence, records().writes);
     assert_eq!(clear(WriteFencingToken::at(20)).await, Ok(()));
     assert!(clear(earlier).await.is_err(), "a feature's write");

@@ -5,12 +5,12 @@ use rookery_stanza::BareJid;
 
 use super::{AccountSortKey, MemoryAccount, MemoryStore, StoredRecord, datum};
 use crate::account::{AccountStore, EntityCreateOutcome};
-use crate::backup::{AccountBackup, ExportAccounts, ImportAccounts, RecordBackup};
+use crate::backup::{AccountBackup, AccountExportStore, AccountImportStore, RecordBackup};
 use crate::data::SearchTerm;
 use crate::error::StoreError;
 
 #[async_trait]
-impl ExportAccounts for MemoryStore {
+impl AccountExportStore for MemoryStore {
     async fn hosts(&self) -> Result<Vec<String>, StoreError> {
         let state = self.state()?;
         let mut hosts: Vec<String> = state.accounts.keys().map(|key| key.host.clone()).collect();
@@ -57,7 +57,7 @@ impl ExportAccounts for MemoryStore {
 }
 
 #[async_trait]
-impl ImportAccounts for MemoryStore {
+impl AccountImportStore for MemoryStore {
     async fn import_account(&self, copy: AccountBackup) -> Result<EntityCreateOutcome, StoreError> {
         let mut state = self.state()?;
         let key = AccountSortKey::of(&copy.account);

@@ -18,7 +18,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use rookery_testkit::{ClientError, Disk, Options, Server, Survivors, Trust};
+use rookery_testkit::{ClientError, Disk, Options, Server, SurvivingWrites, Trust};
 
 use pair::PairLedger;
 use progress::{EventCounter, SeededRng};
@@ -146,8 +146,8 @@ async fn play(plan: LedgerPlan) -> Vec<PairLedger> {
         if let Some(disk) = &plan.disk {
             disk.set_full(false).unwrap();
             let survivors = match number % 2 {
-                1 if plan.keeps_any => Survivors::Any { seed: seed | 1 },
-                _ => Survivors::None,
+                1 if plan.keeps_any => SurvivingWrites::Any { seed: seed | 1 },
+                _ => SurvivingWrites::None,
             };
             disk.lose_power(survivors).unwrap();
         }

@@ -12,7 +12,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use rookery_cluster::{PeerAckStream, PeerApi, PeerForwarder, SessionTransferService};
 use rookery_routing::{MemberId, NodeProcessId};
-use rookery_wire::RpcCaller;
+use rookery_wire::RpcCallerIdentity;
 use rookery_wire::forwarding::{Batch, Progress};
 use rookery_wire::sessions::{GiveRequest, GiveResponse, TakeRequest};
 use tokio::time::timeout;
@@ -42,7 +42,7 @@ pub(super) struct SimulatedPeers {
     network: Arc<Network>,
     process: Arc<NodeProcess>,
     node: usize,
-    caller: RpcCaller,
+    caller: RpcCallerIdentity,
     /// The addresses that this process has resolved.
     resolved: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -67,7 +67,7 @@ impl Network {
             process: Arc::clone(process),
             node,
             resolved: Arc::default(),
-            caller: RpcCaller {
+            caller: RpcCallerIdentity {
                 cluster: String::new(),
                 member: 0,
                 run_id: run.0,

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterNodes, DomainService, RejectedStanza, RemoteRoomDeduplicator, ServiceHandlingNode,
+    ClusterNodes, DomainService, RejectedStanza, RemoteRoomDeduplicator, ServicePlacement,
     ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
@@ -92,12 +92,12 @@ impl DomainService for ExternalLink {
         domain.into_iter().collect()
     }
 
-    fn placement(&self, to: &Jid) -> ServiceHandlingNode {
+    fn placement(&self, to: &Jid) -> ServicePlacement {
         if self.is_component {
             let is_here = self.is_connected.load(Ordering::Relaxed);
-            return ServiceHandlingNode::Connection { is_here };
+            return ServicePlacement::Connection { is_here };
         }
-        ServiceHandlingNode::Home(BareJid::parse(to.domain()).unwrap())
+        ServicePlacement::Home(BareJid::parse(to.domain()).unwrap())
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use actix_rt::ArbiterHandle;
 use rookery_delivery::{ClusterNodes, DomainService, DomainServices, ServiceStanzaSink};
-use rookery_homes::RoomOrPubsubActorDeps;
+use rookery_homes::ServiceActorDeps;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_muc::MucService;
 use rookery_pubsub_service::PubsubService;
@@ -85,7 +85,7 @@ impl NodeServices {
             running.scope.spawn("socket", write).unwrap();
         }
         let (store, log) = (running.store, running.log);
-        let environment = RoomOrPubsubActorDeps {
+        let environment = ServiceActorDeps {
             entities: StoreAndMessageLog { store, log },
             arbiters: running.arbiters,
             inlet,

@@ -2,7 +2,7 @@
 
 use rookery_delivery::BindParams;
 use rookery_stanza::ClientId;
-use rookery_stanza::payload::archive::{ArchiveMetadata, FirstAndLastArchived};
+use rookery_stanza::payload::archive::{ArchiveMetadata, FirstAndLastMessage};
 
 use super::server::{TestServer, jid, write};
 
@@ -66,7 +66,7 @@ fn bind2_skips_archived_offline_messages_and_delivers_the_rest_by_xep0386() {
     server.send(BALCONY, "<presence/>");
     assert_eq!(got(&mut server, BALCONY), ["2"]);
     let Some(ArchiveMetadata {
-        extent: Some(FirstAndLastArchived { start, end }),
+        extent: Some(FirstAndLastMessage { start, end }),
     }) = known
     else {
         panic!("an archive with two messages: {known:?}")

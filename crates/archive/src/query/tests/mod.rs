@@ -106,7 +106,7 @@ impl TestArchive {
     }
 
     /// Drives a query by performing its log reads.
-    fn results(&self, query: MamQuery) -> Result<ArchiveResults, StanzaError> {
+    fn results(&self, query: MamQuery) -> Result<ArchiveResultIter, StanzaError> {
         let asker = jid("juliet@capulet.lit/chamber");
         let context = ArchiveOwnerAndRequester {
             archive: &juliet(),

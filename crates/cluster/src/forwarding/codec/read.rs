@@ -11,7 +11,7 @@ use rookery_delivery::{
     StanzaRecoveryMode, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::payload::archive::{
-    ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastArchived,
+    ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastMessage,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{
@@ -306,7 +306,7 @@ fn archive(archive: wire::Archive) -> Result<ArchiveMetadata, PeerMessageDecodeE
         timestamp: mark.timestamp,
     };
     let extent = match (archive.start, archive.end) {
-        (Some(start), Some(end)) => Some(FirstAndLastArchived {
+        (Some(start), Some(end)) => Some(FirstAndLastMessage {
             start: mark(start),
             end: mark(end),
         }),

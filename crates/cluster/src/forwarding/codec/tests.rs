@@ -9,14 +9,14 @@ use proptest::option;
 use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
-    AcknowledgeableStanzas, BatchRejectReason, BindParams, BoundResource, ClientStanza,
+    BatchRejectReason, BindParams, BoundResource, ClientStanza, CompletedStanzaNumbers,
     FederationBlockNotice, FlowControlPermit, HomeToSessionMessage, PeerEnvelope, PeerMessage,
     ReturnedPeerMessages, RoutedPayload, SenderCredit, SessionCloseReason, SessionDelivery,
     SessionId, SessionKey, SessionRegistration, SessionToHomeMessage, StanzaAndByteCount,
     StanzaRecoveryMode, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::payload::archive::{
-    ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastArchived,
+    ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastMessage,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{
@@ -145,7 +145,7 @@ fn archives() -> BoxedStrategy<ArchiveMetadata> {
         id: timestamp.to_string().into(),
         timestamp,
     });
-    let extent = (mark.clone(), mark).prop_map(|(start, end)| FirstAndLastArchived { start, end });
+    let extent = (mark.clone(), mark).prop_map(|(start, end)| FirstAndLastMessage { start, end });
     option::of(extent)
         .prop_map(|extent| ArchiveMetadata { extent })
         .boxed()
@@ -268,7 +268,7 @@ fn permit(now: Instant, age: u64, is_awaited: bool) -> FlowControlPermit {
     };
     let permit = SenderCredit::new(nothing).take(nothing, before(now, age));
     if is_awaited {
-        permit.report_when_settled(&AcknowledgeableStanzas::new(), 1..2)
+        permit.report_when_settled(&CompletedStanzaNumbers::new(), 1..2)
     } else {
         permit
     }

@@ -15,7 +15,7 @@ use rookery_routing::NodeProcessId;
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
 use rookery_telemetry::MetricRegistry;
 use rookery_testkit::Wire;
-use rookery_wire::{RpcCaller, SameClusterInterceptor};
+use rookery_wire::{RpcCallerIdentity, SameClusterInterceptor};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -155,7 +155,7 @@ impl ForwardingNode {
         scope.spawn("listener", serving).unwrap();
         let node = NodeId(run.into());
         view.set(node, Some(&address));
-        let caller = RpcCaller {
+        let caller = RpcCallerIdentity {
             cluster,
             member: run.into(),
             run_id: run,

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_routing::ClusterRoutingTable;
 use rookery_telemetry::{MetricRegistry, Tracer};
-use rookery_wire::RpcCaller;
+use rookery_wire::RpcCallerIdentity;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
@@ -122,7 +122,7 @@ fn member(id: u64, raft: Raft) -> RaftMember {
         left: false,
         secret: ClusterSecret([0; 32]),
     };
-    let caller = RpcCaller {
+    let caller = RpcCallerIdentity {
         cluster: identity.cluster.clone(),
         member: id,
         run_id: 0,

@@ -7,7 +7,7 @@ use rookery_delivery::{ExceededLimit, FlowControlPermit, RoutedPayload, RoutedSt
 use rookery_stanza::{Condition, StanzaType};
 
 use super::StanzaDispatcher;
-use crate::metrics::{FullQueueLabel, MeasuredQueue, MessageLossReason, RoutingOutcome};
+use crate::metrics::{FullQueueLabel, MessageLossReason, QueueKindLabel, RoutingOutcome};
 use crate::shard::message::ShardStanzaBatch;
 use crate::shard::todo::ShardFollowUp;
 
@@ -71,7 +71,7 @@ impl StanzaDispatcher {
             if hop.is_empty() {
                 continue;
             }
-            let waiting = self.metrics.waiting.of(MeasuredQueue::Shard);
+            let waiting = self.metrics.waiting.of(QueueKindLabel::Shard);
             waiting.add(1);
             let hop = ShardStanzaBatch(std::mem::take(hop));
             let messages = hop.messages();

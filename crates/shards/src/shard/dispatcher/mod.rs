@@ -6,7 +6,7 @@ mod services;
 
 use std::sync::Arc;
 
-use rookery_accounts::{AccountEffect, AccountEnv};
+use rookery_accounts::{AccountEffect, SharedAccountContext};
 use rookery_delivery::{FlowControlPermit, RoutedPayload, RoutedStanzas};
 use rookery_lifecycle::Clock;
 use rookery_stanza::{
@@ -20,7 +20,7 @@ use crate::metrics::{MessageLossReason, RouterMetrics, RoutingOutcome};
 
 /// Routes the outgoing stanzas of one worker thread's accounts to other accounts and to services such as rooms.
 pub(super) struct StanzaDispatcher {
-    env: Arc<AccountEnv>,
+    env: Arc<SharedAccountContext>,
     tasks: ShardTaskSpawner,
     clock: Clock,
     metrics: RouterMetrics,
@@ -33,7 +33,11 @@ pub(super) struct StanzaDispatcher {
 }
 
 impl StanzaDispatcher {
-    pub(super) fn new(rules: Arc<AccountEnv>, tasks: ShardTaskSpawner, clock: Clock) -> Self {
+    pub(super) fn new(
+        rules: Arc<SharedAccountContext>,
+        tasks: ShardTaskSpawner,
+        clock: Clock,
+    ) -> Self {
         Self {
             env: rules,
             metrics: tasks.metrics.clone(),

@@ -10,7 +10,7 @@ use rookery_delivery::{
 use rookery_homes::HomeOutbox;
 use rookery_stanza::{BareJid, Condition};
 
-use super::HomeRoutingProtocol;
+use super::AccountHomeRouter;
 use super::{HomeLocation, InputsAwaitingHomeMove, ShardClusterState};
 use crate::metrics::{FullQueueLabel, StaleRouteAction};
 
@@ -108,9 +108,9 @@ impl ShardClusterState {
     }
 }
 
-// === impl HomeRoutingProtocol ===
+// === impl AccountHomeRouter ===
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Holds back an input until the account's former home has returned the earlier ones, so that order is preserved.
     pub(super) fn hold_until_recalled(
         &mut self,

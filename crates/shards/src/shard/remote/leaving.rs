@@ -4,13 +4,13 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use rookery_accounts::{AccountInput, InputOrigin, QueuedInput};
-use rookery_delivery::{FlowControlPermit, InputSource, SessionDelivery, SessionId};
+use rookery_delivery::{FlowControlPermit, SessionDelivery, SessionId, StanzaSourceNode};
 use rookery_stanza::{BareJid, StanzaType};
 
 use super::super::sessions::ShardSessions;
 use super::super::slot::LoadedAccountHome;
 use super::super::slots::LoadedAccountTable;
-use super::HomeRoutingProtocol;
+use super::AccountHomeRouter;
 use super::ShardClusterState;
 use crate::metrics::{HomeMoveOutcome, RoutingOutcome};
 
@@ -67,7 +67,7 @@ impl ShardClusterState {
     pub(in crate::shard) fn answer_recall(
         &mut self,
         slot: &mut LoadedAccountHome,
-        recall: InputSource,
+        recall: StanzaSourceNode,
         sessions: &mut ShardSessions,
     ) {
         let account = slot.home.account.jid().clone();
@@ -115,7 +115,7 @@ impl ShardClusterState {
         for (input, mut cause) in queue {
             if let AccountInput::Recall = &input {
                 self.returns.answer_recall(account, cause.source);
-            } else if cause.source == InputSource::Here {
+            } else if cause.source == StanzaSourceNode::Here {
                 if let AccountInput::Sent { .. } = &input {
                     cause.permit = cause.permit.map(FlowControlPermit::leave_route);
                 }
@@ -128,9 +128,9 @@ impl ShardClusterState {
     }
 }
 
-// === impl HomeRoutingProtocol ===
+// === impl AccountHomeRouter ===
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Handles a node's request to get back its unprocessed messages for an account whose home has moved.
     pub(super) fn recalled(&mut self, account: &BareJid, cause: InputOrigin) {
         let Some(remote) = &mut self.local.remote else {

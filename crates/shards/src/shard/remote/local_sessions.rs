@@ -2,14 +2,14 @@
 
 use rookery_accounts::{AccountHome, AccountInput, InputOrigin, QueuedInput};
 use rookery_delivery::{
-    FlowControlPermit, HomeToSessionMessage, InputSource, MovedOrRestoredSession, NodeId,
-    PeerMessage, SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
-    StanzaRecoveryMode,
+    FlowControlPermit, HomeToSessionMessage, MovedOrRestoredSession, NodeId, PeerMessage,
+    SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
+    StanzaRecoveryMode, StanzaSourceNode,
 };
 use rookery_stanza::{BareJid, StanzaType};
 
 use super::super::sessions::{SessionDeliveryState, ShardSessions};
-use super::HomeRoutingProtocol;
+use super::AccountHomeRouter;
 use super::homes::RemoteHome;
 use super::{HomeLocation, ShardClusterState};
 use crate::metrics::StaleRouteAction;
@@ -65,9 +65,9 @@ impl ShardClusterState {
     }
 }
 
-// === impl HomeRoutingProtocol: sessions here, with their homes elsewhere ===
+// === impl AccountHomeRouter: sessions here, with their homes elsewhere ===
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Handles a message from a remote home to a local session.
     pub(super) fn handle_to_session(
         &mut self,
@@ -228,7 +228,7 @@ impl HomeRoutingProtocol<'_> {
                 if let Some(remote) = &mut self.local.remote {
                     remote.record_local_session(&key, node, &mut self.local.sessions);
                 }
-                if self.location(&account, InputSource::Here) == HomeLocation::OnNode(node) {
+                if self.location(&account, StanzaSourceNode::Here) == HomeLocation::OnNode(node) {
                     let message = PeerMessage::Register(account.clone(), vec![registration]);
                     let permit = self.local.remote.as_ref().map(|it| it.empty_permit());
                     let permit = permit.map(|it| it.counted_on(&self.local.shards.registering));
@@ -293,9 +293,9 @@ impl HomeRoutingProtocol<'_> {
     }
 }
 
-// === impl HomeRoutingProtocol: clients that read slowly ===
+// === impl AccountHomeRouter: clients that read slowly ===
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Reports queue sizes to remote homes: once when a session's queue grows long, and once when it has drained.
     pub(super) fn report_backpressure(&mut self) {
         let congested = match &mut self.local.remote {
@@ -321,7 +321,7 @@ impl HomeRoutingProtocol<'_> {
                 continue;
             }
             let (jid, account) = (port.jid.clone(), port.jid.bare());
-            if let HomeLocation::OnNode(node) = self.location(&account, InputSource::Here) {
+            if let HomeLocation::OnNode(node) = self.location(&account, StanzaSourceNode::Here) {
                 let key = SessionKey { jid, id: session };
                 let message = PeerMessage::FromSession(key, SessionToHomeMessage::Queued(queued));
                 self.post(node, [&account], message, None);

@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 
 use rookery_accounts::{AccountInput, InputOrigin, ResourceBindRequest, messages};
 use rookery_delivery::{
-    ClientStanza, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage, RoutedPayload,
-    SessionId, SessionKey, SessionToHomeMessage,
+    ClientStanza, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId,
+    SessionKey, SessionToHomeMessage, StanzaSourceNode,
 };
 use rookery_stanza::{BareJid, Condition, Jid, StanzaType};
 
 use super::super::sessions::BindingSession;
+use super::AccountHomeRouter;
 use super::HomeLocation;
-use super::HomeRoutingProtocol;
 use super::homes::RemoteHome;
 use super::returned::input_of;
 use crate::metrics::{FullQueueLabel, SessionStateLabel};
 
-// === impl HomeRoutingProtocol: peer messages to other nodes ===
+// === impl AccountHomeRouter: peer messages to other nodes ===
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Sends an input to the account's home on another node.
     pub(super) fn send_to_home(
         &mut self,
@@ -163,7 +163,7 @@ impl HomeRoutingProtocol<'_> {
     /// Reroutes or refuses a peer message that was rejected because its node is down or its queue is full.
     fn not_posted(&mut self, node: NodeId, envelope: PeerEnvelope) {
         for (account, input, cause) in self.inputs_of(envelope) {
-            if self.location(&account, InputSource::Here) != HomeLocation::OnNode(node) {
+            if self.location(&account, StanzaSourceNode::Here) != HomeLocation::OnNode(node) {
                 self.route_input(&account, input, cause);
                 continue;
             }
@@ -188,9 +188,9 @@ impl HomeRoutingProtocol<'_> {
     }
 }
 
-// === impl HomeRoutingProtocol: peer messages from other nodes ===
+// === impl AccountHomeRouter: peer messages from other nodes ===
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Handles a peer message from another node.
     pub(in crate::shard) fn handle_peer_message(&mut self, from: NodeId, envelope: PeerEnvelope) {
         let is_over = |remote: &super::ShardClusterState| remote.down_nodes.contains(&from);
@@ -206,7 +206,7 @@ impl HomeRoutingProtocol<'_> {
         } = envelope;
         let cause = InputOrigin {
             permit,
-            source: InputSource::Node {
+            source: StanzaSourceNode::Node {
                 node: from,
                 number,
                 item: 0,
@@ -316,7 +316,7 @@ impl HomeRoutingProtocol<'_> {
         mut cause: InputOrigin,
     ) {
         let account = session.jid.bare();
-        if self.local.remote.is_some() && cause.source == InputSource::Here {
+        if self.local.remote.is_some() && cause.source == StanzaSourceNode::Here {
             let remote = self.local.remote.as_ref();
             let is_behind = remote.is_some_and(|remote| remote.held_inputs.contains_key(&account));
             match self.location(&account, cause.source) {
@@ -388,11 +388,11 @@ impl HomeRoutingProtocol<'_> {
     }
 
     /// Records the pending bind of a remote session.
-    fn expect_binding(&mut self, key: &SessionKey, source: InputSource) {
+    fn expect_binding(&mut self, key: &SessionKey, source: StanzaSourceNode) {
         // After a node crash, a session that is already bound may resend its bind request. Do not answer it twice.
         let is_known = self.local.sessions.binding.contains_key(&key.id)
             || self.local.sessions.ports.contains_key(&key.id);
-        if let (InputSource::Node { node, .. }, false) = (source, is_known)
+        if let (StanzaSourceNode::Node { node, .. }, false) = (source, is_known)
             && let Some(remote) = &self.local.remote
         {
             let remote_port = remote.remote_session(key, node);

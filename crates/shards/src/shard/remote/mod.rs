@@ -30,8 +30,8 @@ use std::time::Instant;
 
 use rookery_accounts::{AccountInput, DeduplicationIdGenerator, InputOrigin, InputQueue};
 use rookery_delivery::{
-    ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, InputSource, NodeId,
-    PeerMessage, SessionCloseReason, SessionId,
+    ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, NodeId, PeerMessage,
+    SessionCloseReason, SessionId, StanzaSourceNode,
 };
 use rookery_homes::PeerMessagesToReturn;
 use rookery_lifecycle::Clock;
@@ -48,7 +48,7 @@ pub(super) use remote_session::RemoteSession;
 /// Routes the inputs of accounts to their homes, on this node or another, and moves homes between nodes.
 ///
 /// It calls the local homes, and they never call it. Its state is [`ShardClusterState`], which they also read.
-pub(super) struct HomeRoutingProtocol<'a> {
+pub(super) struct AccountHomeRouter<'a> {
     pub(super) local: &'a mut WorkerLocalAccounts,
 }
 
@@ -143,15 +143,15 @@ impl ShardClusterState {
     fn location(
         &mut self,
         account: &BareJid,
-        source: InputSource,
+        source: StanzaSourceNode,
         slots: &mut LoadedAccountTable,
     ) -> HomeLocation {
-        if source == InputSource::Here
+        if source == StanzaSourceNode::Here
             && let Some(location) = self.known_location(account)
         {
             return location;
         }
-        if let InputSource::Node { node, .. } = source
+        if let StanzaSourceNode::Node { node, .. } = source
             && self.returns.is_returning(node, account)
         {
             return HomeLocation::ReturnToSender;
@@ -166,8 +166,8 @@ impl ShardClusterState {
         }
         match (there, source) {
             (None, _) => HomeLocation::Here,
-            (Some(node), InputSource::Here) => HomeLocation::OnNode(node),
-            (Some(_), InputSource::Node { .. }) => HomeLocation::ReturnToSender,
+            (Some(node), StanzaSourceNode::Here) => HomeLocation::OnNode(node),
+            (Some(_), StanzaSourceNode::Node { .. }) => HomeLocation::ReturnToSender,
         }
     }
 
@@ -206,9 +206,9 @@ impl ShardClusterState {
     }
 }
 
-// === impl HomeRoutingProtocol ===
+// === impl AccountHomeRouter ===
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Routes a local input to the account's home, on any node.
     pub(super) fn input(
         &mut self,
@@ -229,7 +229,7 @@ impl HomeRoutingProtocol<'_> {
         input: AccountInput,
         cause: InputOrigin,
     ) {
-        if cause.source == InputSource::Here
+        if cause.source == StanzaSourceNode::Here
             && input.is_of_session()
             && let Some(remote) = &mut self.local.remote
             && let Some(behind) = remote.held_inputs.get_mut(account)
@@ -249,7 +249,7 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    fn location(&mut self, account: &BareJid, source: InputSource) -> HomeLocation {
+    fn location(&mut self, account: &BareJid, source: StanzaSourceNode) -> HomeLocation {
         // Every node handles stanzas to a host's own domain itself, so look up the owner node only
         // for a JID with a localpart.
         match self

@@ -3,12 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use rookery_accounts::{AccountInput, QueuedInput};
-use rookery_delivery::{InputSource, NodeId, PeerMessage, SessionId, SessionRegistration};
+use rookery_delivery::{NodeId, PeerMessage, SessionId, SessionRegistration, StanzaSourceNode};
 use rookery_stanza::BareJid;
 
 use super::super::slot::{AwaitedSessionRegistrations, LoadedAccountHome};
 use super::super::slots::LoadedAccountTable;
-use super::HomeRoutingProtocol;
+use super::AccountHomeRouter;
 use super::{HomeLocation, ShardClusterState};
 use crate::metrics::HomeMoveOutcome;
 
@@ -88,9 +88,9 @@ impl ShardClusterState {
     }
 }
 
-// === impl HomeRoutingProtocol: the nodes of the sessions ===
+// === impl AccountHomeRouter: the nodes of the sessions ===
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Registers this node's sessions of an account with the node that now owns the account. The
     /// caller sends the queued inputs in `waiting` afterwards.
     pub(super) fn register_own(
@@ -147,7 +147,7 @@ impl HomeRoutingProtocol<'_> {
             // sessions with the new owner node.
             return self.moved(account);
         }
-        if self.location(account, InputSource::Here) == HomeLocation::Hold {
+        if self.location(account, StanzaSourceNode::Here) == HomeLocation::Hold {
             return;
         }
         let remote = self.local.remote.as_mut();
@@ -157,9 +157,9 @@ impl HomeRoutingProtocol<'_> {
     }
 }
 
-// === impl HomeRoutingProtocol: the home ===
+// === impl AccountHomeRouter: the home ===
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Handles a node's registration of its sessions of an account.
     pub(super) fn register(
         &mut self,

@@ -7,10 +7,10 @@ use rookery_delivery::{
 };
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaType};
 
-use super::HomeRoutingProtocol;
+use super::AccountHomeRouter;
 use crate::metrics::StaleRouteAction;
 
-impl HomeRoutingProtocol<'_> {
+impl AccountHomeRouter<'_> {
     /// Converts a returned peer message back into local inputs.
     pub(super) fn inputs_of(
         &mut self,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_accounts::AccountInput;
-use rookery_delivery::{InputSource, NodeId, SessionId, SessionKey};
+use rookery_delivery::{NodeId, SessionId, SessionKey, StanzaSourceNode};
 use rookery_stanza::BareJid;
 
 use super::super::sessions::{BindReply, ShardSessions};
@@ -39,7 +39,7 @@ impl ShardClusterState {
         &self,
         account: &BareJid,
         input: &AccountInput,
-        source: InputSource,
+        source: StanzaSourceNode,
     ) -> bool {
         let (AccountInput::Connected(session, _)
         | AccountInput::Detached { session, .. }
@@ -48,8 +48,8 @@ impl ShardClusterState {
             return true;
         };
         let from = match source {
-            InputSource::Here => self.nodes.own_id(),
-            InputSource::Node { node, .. } => node,
+            StanzaSourceNode::Here => self.nodes.own_id(),
+            StanzaSourceNode::Node { node, .. } => node,
         };
         let mut sessions = self.nodes.sessions(account).into_iter();
         !sessions.any(|(key, node)| key.id == *session && node != from)

@@ -7,12 +7,12 @@ use rookery_xml::Element;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveMetadata {
     /// The first and last message; `None` if the archive is empty.
-    pub extent: Option<FirstAndLastArchived>,
+    pub extent: Option<FirstAndLastMessage>,
 }
 
 /// The first and last message of an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FirstAndLastArchived {
+pub struct FirstAndLastMessage {
     /// The oldest message.
     pub start: ArchivedMessageIdAndTime,
     /// The newest message.
@@ -51,7 +51,7 @@ impl ArchiveMetadata {
         let metadata = Element::new(Self::NAME, ns::ARCHIVE);
         match &self.extent {
             None => metadata,
-            Some(FirstAndLastArchived { start, end }) => metadata
+            Some(FirstAndLastMessage { start, end }) => metadata
                 .with_child(start.to_element("start"))
                 .with_child(end.to_element("end")),
         }
@@ -69,7 +69,7 @@ impl ArchiveMetadata {
             ArchivedMessageIdAndTime::of(element, "start")?,
             ArchivedMessageIdAndTime::of(element, "end")?,
         ) {
-            (Some(start), Some(end)) => Some(FirstAndLastArchived { start, end }),
+            (Some(start), Some(end)) => Some(FirstAndLastMessage { start, end }),
             (None, None) => None,
             (Some(_), None) | (None, Some(_)) => return Err(ArchiveMetadataError::OneEnd),
         };
@@ -113,7 +113,7 @@ mod tests {
             timestamp,
         };
         let metadata = ArchiveMetadata {
-            extent: Some(FirstAndLastArchived {
+            extent: Some(FirstAndLastMessage {
                 start: mark("YWxwaGEg", 1_219_439_344_000),
                 end: mark("b21lZ2Eg", 1_587_393_261_000),
             }),
@@ -161,7 +161,7 @@ mod tests {
         fn metadata_round_trips(ids in ("[ -~]{0,20}", "[ -~]{0,20}"), times in (0_i64..4_000_000_000_000, 0_i64..4_000_000_000_000)) {
             let start = ArchivedMessageIdAndTime { id: ids.0.into(), timestamp: times.0 };
             let end = ArchivedMessageIdAndTime { id: ids.1.into(), timestamp: times.1 };
-            let metadata = ArchiveMetadata { extent: Some(FirstAndLastArchived { start, end }) };
+            let metadata = ArchiveMetadata { extent: Some(FirstAndLastMessage { start, end }) };
             prop_assert_eq!(ArchiveMetadata::parse(&metadata.to_element()), Ok(metadata));
         }
     }

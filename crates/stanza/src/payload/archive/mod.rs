@@ -6,7 +6,7 @@ mod query;
 mod result;
 
 pub use metadata::{
-    ArchiveMetadata, ArchiveMetadataError, ArchivedMessageIdAndTime, FirstAndLastArchived,
+    ArchiveMetadata, ArchiveMetadataError, ArchivedMessageIdAndTime, FirstAndLastMessage,
 };
 pub use preferences::{ArchivePolicy, MamPreferences, MamPreferencesError};
 pub use query::{MamQuery, MamQueryError, form};

@@ -22,7 +22,7 @@ const TRAILING_ZEROS: usize = 8;
 
 /// Whether the message log reaches a given position, such as the one stored in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum JournalPositionCheck {
+pub(crate) enum JournalPositionStatus {
     /// The message log extends at least to the position.
     Reached,
     /// The message log ends at this earlier position.
@@ -51,7 +51,7 @@ impl SegmentFiles {
     pub(crate) fn check_position(
         &self,
         position: JournalPosition,
-    ) -> Result<JournalPositionCheck, JournalError> {
+    ) -> Result<JournalPositionStatus, JournalError> {
         let RecordPosition { segment, offset } = position.place;
         let mut end = JournalPosition {
             place: RecordPosition { segment, offset: 0 },
@@ -63,10 +63,10 @@ impl SegmentFiles {
             end = records.position();
         }
         if end == position {
-            return Ok(JournalPositionCheck::Reached);
+            return Ok(JournalPositionStatus::Reached);
         }
         if end.place >= position.place {
-            return Ok(JournalPositionCheck::Diverged);
+            return Ok(JournalPositionStatus::Diverged);
         }
         // The readable records end before `position`. Unwritten space is all zeros, so non-zero
         // bytes just before `position` mean that the log does reach it, and that a damaged record
@@ -75,9 +75,9 @@ impl SegmentFiles {
         let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);
         self.get(segment)?.read_at(&mut last, place)?;
         Ok(if last == [0; TRAILING_ZEROS] {
-            JournalPositionCheck::EndsEarly(end.place)
+            JournalPositionStatus::EndsEarly(end.place)
         } else {
-            JournalPositionCheck::Reached
+            JournalPositionStatus::Reached
         })
     }
 

@@ -4,7 +4,9 @@ use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
 use super::{MemoryMessageLog, MemoryMessageRow};
-use crate::backup::{ExportMessageLogs, ImportMessageLogs, MessageLogExportPage, MessageRowBackup};
+use crate::backup::{
+    MessageLogExportPage, MessageLogExportStore, MessageLogImportStore, MessageRowBackup,
+};
 use crate::error::StoreError;
 use crate::message_log::{MessageLog, PAGE_BYTES, StoredMessageId};
 
@@ -12,7 +14,7 @@ use crate::message_log::{MessageLog, PAGE_BYTES, StoredMessageId};
 const ROWS_PER_PAGE: usize = 10;
 
 #[async_trait]
-impl ExportMessageLogs for MemoryMessageLog {
+impl MessageLogExportStore for MemoryMessageLog {
     async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError> {
         Ok(self.tail(account).await?.last)
     }
@@ -45,7 +47,7 @@ impl ExportMessageLogs for MemoryMessageLog {
 }
 
 #[async_trait]
-impl ImportMessageLogs for MemoryMessageLog {
+impl MessageLogImportStore for MemoryMessageLog {
     async fn import_rows(
         &self,
         account: &BareJid,

@@ -22,7 +22,7 @@ impl TestServer {
         self.work(
             jid,
             Some((input, InputOrigin::default())),
-            StepsAwaitingStore::new(),
+            ActionsAwaitingStore::new(),
         );
         let home = &self.accounts[jid].account;
         if home.is_idle() && !home.is_stored() {
@@ -61,7 +61,7 @@ impl TestServer {
         &mut self,
         jid: &BareJid,
         mut first: Option<QueuedInput>,
-        steps: StepsAwaitingStore,
+        steps: ActionsAwaitingStore,
     ) {
         let home = self.accounts.get_mut(jid).unwrap();
         let mut turn = home
@@ -89,7 +89,7 @@ impl TestServer {
         match self.accounts.get_mut(jid).unwrap().end(turn, first) {
             AccountNextAction::Write(steps) => self.write(jid, steps),
             AccountNextAction::Open if self.load(jid) => {
-                self.work(jid, None, StepsAwaitingStore::new());
+                self.work(jid, None, ActionsAwaitingStore::new());
             }
             AccountNextAction::Open => self.not_loaded(jid),
             AccountNextAction::Wait | AccountNextAction::Leave | AccountNextAction::Idle => {}
@@ -124,7 +124,7 @@ impl TestServer {
     }
 
     /// Performs the writes of these steps synchronously.
-    fn write(&mut self, jid: &BareJid, mut steps: StepsAwaitingStore) {
+    fn write(&mut self, jid: &BareJid, mut steps: ActionsAwaitingStore) {
         let mut job = AccountStoreJob::new(jid.clone(), self.accounts[jid].account.epoch());
         let is_full = self.full.as_ref() == Some(jid);
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
@@ -144,7 +144,7 @@ impl TestServer {
         while let Some((home, cx)) = self.home(jid)
             && let Some(done) = home.scheduler.take_done()
         {
-            let count = |steps: &StepsAwaitingStore| {
+            let count = |steps: &ActionsAwaitingStore| {
                 steps.iter().map(|(step, _)| step.messages()).sum::<i64>()
             };
             let (messages, fenced) = (
@@ -369,7 +369,7 @@ fn a_panic_of_the_state_machine_is_reported_and_contained() {
     let (home, cx) = server.home(&account).unwrap();
     let mut turn = home
         .scheduler
-        .begin(StepsAwaitingStore::new(), false)
+        .begin(ActionsAwaitingStore::new(), false)
         .unwrap();
     let (cause, mut step) = (InputOrigin::default(), AccountActionsAndWrites::default());
     let handled = home.handle(&mut turn, input, &cause, &cx, &mut step);

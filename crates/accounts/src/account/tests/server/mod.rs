@@ -32,9 +32,9 @@ use rookery_storage::{
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::super::{
-    Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEnv, AccountHome,
-    AccountInput, AccountNextAction, AccountStoreOperation, InputOrigin, QueuedInput,
-    ResourceBindRequest, StepsAwaitingStore, StoreJobFollowUp, UnconfirmedMessageSummary,
+    Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountHome, AccountInput,
+    AccountNextAction, AccountStoreOperation, ActionsAwaitingStore, InputOrigin, QueuedInput,
+    ResourceBindRequest, SharedAccountContext, StoreJobFollowUp, UnconfirmedMessageSummary,
 };
 use crate::config::RouterConfig;
 use crate::job::{AccountStoreJob, open_account};
@@ -59,7 +59,7 @@ struct Client {
 }
 
 pub(super) struct TestServer {
-    pub(super) rules: AccountEnv,
+    pub(super) rules: SharedAccountContext,
     pub(super) store: Arc<MemoryStore>,
     pub(super) log: Arc<MemoryMessageLog>,
     pub(super) ledger: Ledger,
@@ -137,7 +137,7 @@ impl TestServer {
             .unwrap()
             .unwrap();
         Self {
-            rules: AccountEnv {
+            rules: SharedAccountContext {
                 config: ReloadableSettings::new(config),
                 hosts: hosts(true),
                 features: features([]),
@@ -461,7 +461,7 @@ impl TestServer {
         for input in inputs {
             home.queue.push_back((input, InputOrigin::default()));
         }
-        self.work(&account, None, StepsAwaitingStore::new());
+        self.work(&account, None, ActionsAwaitingStore::new());
     }
 
     /// Passes an input to an account and processes all resulting inputs.
