@@ -11,8 +11,10 @@ pub struct RouterConfig {
     /// Maximum resources that one account may have connected at once. Further binds are refused with
     /// `resource-constraint` (RFC 6120 §7.6.2.1).
     pub sessions_per_account: usize,
-    /// Policy for a client that binds a resource which another session holds (RFC 6120 §7.7.2.2). A session that has
-    /// lost its connection is always replaced.
+    /// What happens when a client binds a resource that another session holds (RFC 6120 §7.7.2.2).
+    /// `terminate-old`: the old session ends. `deny-new`: the new client gets `conflict`.
+    /// `new-resource`: the server picks another resource for it. A session that has lost its
+    /// connection is always replaced.
     #[schemars(extend("x-reload" = false))]
     pub resource_conflict: BindConflictPolicy,
     /// Policy for IQ requests to a full JID from senders who may not see its presence (RFC 6121 §8.5.3.1).
@@ -26,8 +28,9 @@ pub struct RouterConfig {
     /// Maximum total size of the names and groups in one roster, in bytes. A change that exceeds this or
     /// `roster_items` gets `resource-constraint`.
     pub roster_bytes: usize,
-    /// Maximum pending subscription requests for one account (RFC 6121 §3.1.3). At the limit, a new request replaces
-    /// those of blocked senders, or else one from the domain that has the most; otherwise it gets
+    /// Maximum pending subscription requests for one account (RFC 6121 §3.1.3). At the limit, the
+    /// server makes room by dropping the requests of blocked senders, or else one request from the
+    /// domain that has sent the most. If none can be dropped, the new request gets
     /// `resource-constraint`.
     pub subscription_requests: usize,
     /// Maximum offline messages for one account, which the first client to come online receives (XEP-0160). Further
@@ -36,21 +39,24 @@ pub struct RouterConfig {
     /// Maximum total size of one account's offline messages, in bytes. Exceeding it has the same effect as exceeding
     /// `offline_messages`.
     pub offline_bytes: u64,
-    /// Seconds for which a client counts as attended after its user has written a message. Meanwhile the account's
-    /// other devices get no push notifications (XEP-0357). A client that reports its state (XEP-0352) is trusted
-    /// instead, and one that is `away` or `xa` is never attended. With 0, other devices are always notified.
+    /// Seconds for which a client counts as in use after its user has written a message. While one
+    /// client is in use, the account's other devices get no push notifications (XEP-0357). A client
+    /// that reports its state (XEP-0352) is in use whenever it is active. A client that is `away`
+    /// or `xa` is never in use. With 0, other devices are always notified.
     pub attention_seconds: u64,
     /// Maximum stanzas queued for one account while its data is read or written. Further ones get
-    /// `resource-constraint`. Keep it well above the in-flight limit of one sender, so that a single sender is
-    /// throttled and not refused. When a stream from another server ends, up to 1 MiB of buffered stanzas arrives at
-    /// once.
+    /// `resource-constraint`. Keep it well above `session.max_in_flight_stanzas` and
+    /// `federation.in_flight_stanzas`, so that a single fast sender is slowed down instead of
+    /// refused. Also leave room for a closing s2s stream, which can deliver up to 1 MiB of buffered
+    /// stanzas at once.
     pub waiting_stanzas: usize,
-    /// Maximum bytes of stanzas queued for one account while its data is read or written. Further ones get
-    /// `resource-constraint`. Like `waiting_stanzas`, keep it well above the in-flight limit of one sender.
+    /// Maximum bytes of stanzas queued for one account while its data is read or written. Further
+    /// ones get `resource-constraint`. Keep it well above `session.max_in_flight_bytes` and
+    /// `federation.in_flight_bytes`.
     pub waiting_bytes: usize,
-    /// Maximum bytes of presence, results and errors that one arbiter (worker thread) buffers for another whose
-    /// mailbox is full. The excess is dropped and counted. Messages and requests are never buffered: they get
-    /// `resource-constraint`.
+    /// Maximum bytes of presence, IQ results and errors that one worker thread buffers for another
+    /// that is overloaded. The excess is dropped, and counted in `rookery_limits_exceeded_total`.
+    /// Messages and IQ requests are never buffered: they get `resource-constraint`.
     pub waiting_parcel_bytes: usize,
     /// Maximum accounts without a session that each arbiter (worker thread) keeps in memory.
     pub idle_accounts: usize,

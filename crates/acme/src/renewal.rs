@@ -90,7 +90,10 @@ impl CertificateRenewalTask {
             challenges: AcmeChallenges::default(),
             certificates,
             clock,
-            orders: registry.counters("acme_orders_total", "Certificate orders by ACME."),
+            orders: registry.counters(
+                "acme_orders_total",
+                "Certificate orders placed with the ACME CA, by outcome.",
+            ),
         }
     }
 

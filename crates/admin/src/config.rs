@@ -13,7 +13,7 @@ use crate::access::AdminTokenConfig;
 #[serde(default, deny_unknown_fields)]
 pub struct AdminConfig {
     /// The socket; only the server's own user, and root, can use it. A path has at most 107 bytes.
-    /// Absent: `admin.sock` in `data_dir`.
+    /// The default is `admin.sock` in `data_dir`.
     pub socket: Option<PathBuf>,
     /// The bearer tokens that the administration API accepts.
     pub token: Vec<AdminTokenConfig>,

@@ -78,7 +78,8 @@ impl AdminMetrics {
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
         let requests = registry.counters2(
             "admin_requests_total",
-            "Administration requests, by operation and outcome.",
+            "Administration requests, by operation and outcome. `refused`: invalid, forbidden or \
+             not confirmed. `failed`: an error that a retry may overcome.",
         );
         Self { requests }
     }

@@ -15,9 +15,10 @@ const TEN_YEARS: u64 = 3650 * DAY;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AuthConfig {
-    /// PBKDF2 iterations for new passwords; at least 4096 (RFC 7677 §4; XEP-0438 recommends 10000). Doubling it
-    /// doubles the server's cost of a PLAIN login and the client's cost of every login. Existing accounts keep their
-    /// count until their password is set again, which makes them distinguishable from accounts that do not exist.
+    /// PBKDF2 iterations for new passwords; at least 4096 (RFC 7677 §4; XEP-0438 recommends 10000).
+    /// Doubling it doubles the server's cost of a PLAIN login and the client's cost of every login.
+    /// Existing accounts keep their old count until their password is set again. SCRAM reveals the
+    /// count, so an attacker can tell that such an account exists.
     pub iterations: u32,
     /// Failed logins allowed from one address (IPv6: one /64 network) within `window_seconds`.
     #[schemars(extend("x-reload" = true))]
@@ -25,7 +26,8 @@ pub struct AuthConfig {
     /// Seconds after which an address that reached `failures_per_address` has its full allowance again.
     #[schemars(extend("x-reload" = true))]
     pub window_seconds: u64,
-    /// Maximum number of addresses tracked for failed logins. Beyond that, the half that expires soonest is dropped.
+    /// Maximum number of IP addresses whose failed logins are tracked. Beyond that, the server
+    /// forgets half of them: those whose failures would expire soonest.
     pub addresses: usize,
     /// Number of passwords hashed concurrently (PLAIN logins and new passwords). 0 means half of the CPUs.
     pub hashers: usize,
@@ -45,7 +47,7 @@ pub struct AuthConfig {
 pub struct FastConfig {
     /// Lifetime of a token, in seconds. A client that stays offline for longer needs its password again.
     pub lifetime_seconds: u64,
-    /// Token age, in seconds, from which a login with it also issues a new token.
+    /// A client that logs in with a token older than this many seconds is given a new token.
     pub rotation_seconds: u64,
 }
 
@@ -75,8 +77,9 @@ pub struct HostAuthConfig {
     pub anonymous_federation: bool,
     /// Whether clients that use TLS can log in with tokens that the server gave them, in one round trip (XEP-0484).
     pub fast: bool,
-    /// The strongest SCRAM mechanism to offer. Many clients try only the strongest, so lower this while imported
-    /// accounts have keys only for a weaker one, until their clients have upgraded them (XEP-0480).
+    /// The strongest SCRAM mechanism to offer. Lower it if imported accounts have keys only for a
+    /// weaker mechanism, because many clients try only the strongest on offer. Raise it again once
+    /// the clients have upgraded those keys (XEP-0480).
     pub strongest_scram: MaxScramMechanism,
 }
 

@@ -107,16 +107,23 @@ impl AuthMetrics {
         Self {
             logins: registry.counters4(
                 "logins_total",
-                "Logins by transport, SASL profile, mechanism and result.",
+                "Login attempts. Profile `legacy`: RFC 6120 SASL; `fast`: with a token (XEP-0484). \
+                 Result `unbound`: authenticated, but bound no resource; `policy`: asked for \
+                 something not offered, or failed too often; `internal`: a server problem, such as \
+                 a full password hashing queue.",
             ),
             tokens: registry.counters(
                 "login_tokens_total",
-                "Lifecycle events of FAST login tokens.",
+                "Events of FAST login tokens (XEP-0484). `invalidated`: the client logged out. \
+                 `expired`: too old, or the password changed. `replayed`: a login was rejected as \
+                 a replay. `evicted`: the account has too many clients. `revoked`: the user \
+                 revoked the client's access.",
             ),
-            queue: registry.gauge("login_queue", "Logins waiting for a password to be hashed"),
+            queue: registry.gauge("login_queue", "Logins waiting for a password to be hashed."),
             addresses: registry.gauge(
                 "login_failure_addresses",
-                "Addresses with failed logins that are remembered",
+                "IP addresses whose recent failed logins are tracked, to enforce \
+                 `auth.failures_per_address`.",
             ),
         }
     }

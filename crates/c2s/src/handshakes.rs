@@ -81,7 +81,9 @@ impl HandshakeScheduler {
             allowances: arbiters.iter().map(start).collect(),
             waits: registry.counter(
                 "newcomer_waits_total",
-                "Times that a login waited so that authenticated connections could run.",
+                "Times that reading from an unauthenticated connection was postponed, because \
+                 logins had used up their share of a worker thread's CPU time. This keeps a login \
+                 storm from delaying logged-in clients.",
             ),
         }
     }

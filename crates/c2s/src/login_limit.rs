@@ -33,7 +33,8 @@ impl ConcurrentLoginLimit {
             ),
             waits: registry.counter(
                 "login_waits_total",
-                "Times that a connection waited because the limit on concurrent logins was reached.",
+                "Times that a new connection waited to be accepted because \
+                 `limits.logins_in_progress` was reached.",
             ),
         }
     }

@@ -123,21 +123,33 @@ impl C2sMetrics {
             stream_errors: StreamErrorMetrics::register(registry),
             closed: registry.counters2(
                 "connections_closed_total",
-                "Closed client connections, by reason.",
+                "Closed client connections, by reason. `client`: the client closed it. \
+                 `slow_consumer`: the client did not read its stanzas. `policy`: another session \
+                 took the resource, or the account was removed. `cut_off`: this node lost contact \
+                 with the cluster. `internal`: a server error.",
             ),
             rejected: registry.counters2(
                 "connections_rejected_total",
-                "Rejected client connections, by reason.",
+                "Rejected client connections, by reason. `address_connections`, \
+                 `address_unauthenticated`, `address_rate`: one IP address has too many open, \
+                 unauthenticated or new connections. `memory`: the node is short of memory. \
+                 `proxy_header`: a trusted proxy sent no valid PROXY header.",
             ),
             up: registry.gauges("listener_up", "1 if the listener is bound, otherwise 0."),
-            handshakes: registry.counters2("tls_handshakes_total", "TLS handshakes, by result."),
+            handshakes: registry.counters2(
+                "tls_handshakes_total",
+                "TLS handshakes with clients, by result. `ok`: a full handshake. `client_alert`: \
+                 the client sent a fatal alert. `certificate`: one side rejected the other's \
+                 certificate. `protocol`: invalid TLS, or no common version or cipher.",
+            ),
             handshake_seconds: registry.histograms(
                 "tls_handshake_duration_seconds",
                 "Duration of TLS handshakes.",
             ),
             login_seconds: registry.histograms(
                 "login_duration_seconds",
-                "Time from accepting a connection to binding its resource.",
+                "Time from accepting a connection to binding its resource, by SASL profile. \
+                 `legacy`: RFC 6120. `sasl2`: XEP-0388. `fast`: with a token (XEP-0484).",
             ),
             processing_seconds: registry.histogram(
                 "read_processing_duration_seconds",

@@ -50,7 +50,8 @@ impl SessionSecurityGauges {
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self(registry.gauges3(
             "sessions_by_security",
-            "Sessions by TLS version, SASL mechanism and channel binding.",
+            "Sessions by TLS version, SASL mechanism and channel binding. `https`: WebSocket or \
+             BOSH over TLS.",
         ))
     }
 

@@ -34,7 +34,8 @@ Some metrics exist only in some setups:
 - with [Redis](redis.md): `rookery_store_reconnects_total` and `rookery_store_degraded_writes_total`;
 - with the embedded store: most of those that begin with `rookery_message_log_`.
 
-Names and labels use a few [terms of their own](../architecture/overview.md#words). The descriptions explain the others.
+The *store* is the database. A node *drains* when it hands its sessions to other nodes, usually before it stops. In metric names, `sm` stands
+for stream management (XEP-0198). The [glossary](../architecture/overview.md#words) has the other terms.
 
 | metric | type | labels | description |
 |---|---|---|---|

@@ -18,16 +18,20 @@ pub struct ClusterConfig {
     /// Address at which other nodes reach this one, as `host:port`. Defaults to `listen`. A name need not resolve yet:
     /// the node also announces its IP addresses in the store.
     pub advertise: Option<String>,
-    /// Seed nodes, as `host:port`, which a new node asks for their cluster. The list may include this node. A name may
-    /// resolve to several nodes, as a Kubernetes headless service does.
+    /// Seed nodes, as `host:port`, which a new node contacts to find the cluster. The list may
+    /// include this node. A name may resolve to several nodes, as a Kubernetes headless service
+    /// does.
     pub peers: Vec<String>,
-    /// Whether this node may found a cluster. `auto`: yes, if neither it nor a peer belongs to one and no other node
-    /// has claimed the store first. `never`: no.
+    /// Whether this node may create a new cluster. `auto`: yes, unless this node, one of its peers
+    /// or the shared Redis already belongs to a cluster. `never`: it only joins an existing one.
     pub bootstrap: BootstrapMode,
-    /// Id of a cluster whose nodes and disks are all permanently lost, as shown in the log. A new cluster is founded
-    /// on the same store, unless a node of the old one still runs.
+    /// For disaster recovery: the id of the cluster whose data was lost, as shown in the startup
+    /// error. If Redis was emptied, the nodes start anyway and continue as the same cluster. If the
+    /// disks of all nodes were lost, they form a new cluster on the same Redis, unless a node of
+    /// the old one still runs.
     ///
-    /// Remove or empty the setting afterwards.
+    /// Remove or empty the setting afterwards: while it is set, a starting node does not notice
+    /// that Redis has been emptied.
     pub replaces: Option<String>,
     /// Mutual TLS between the nodes.
     pub tls: NodeTlsConfig,

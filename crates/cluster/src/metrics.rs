@@ -212,7 +212,9 @@ impl ClusterMetrics {
             ),
             index: registry.gauges(
                 "raft_log_index",
-                "Last, applied, snapshot and purged index of this node's Raft log.",
+                "Positions in this node's Raft log. `last`: the newest entry. `applied`: the \
+                 newest applied entry. `snapshot`: the last entry in the newest snapshot. \
+                 `purged`: the newest deleted entry.",
             ),
             lag: registry.dynamic_family(
                 "raft_replication_lag_entries",
@@ -228,12 +230,15 @@ impl ClusterMetrics {
                 .clone(),
             tolerance: gauge(
                 "raft_failure_tolerance",
-                "Serving voters beyond a majority, as the leader sees it; 0 on other nodes. -1: the serving voters are no majority.",
+                "How many more voters can fail before the cluster loses its quorum. Only voters \
+                 that serve clients count as healthy; -1 if those are already fewer than a \
+                 majority. Reported by the leader; 0 on other nodes.",
             ),
             members: registry.gauges("raft_members", "Number of Raft voters and learners."),
             changes: registry.family(
                 "raft_membership_changes_total",
-                "Raft membership changes made by this node as leader, by operation and result.",
+                "Raft membership changes made by this node as leader. `move`: a member's address \
+                 changed. `promote`: learner to voter. `demote`: voter to learner.",
             ),
             proposals: registry.counters(
                 "raft_proposals_total",
@@ -260,8 +265,8 @@ impl LeaseMetrics {
         Self {
             held: registry.gauge(
                 "cluster_lease_held",
-                "1 if this node holds its lease. At 0, no quorum has renewed it in time and the node serves no \
-                 clients.",
+                "1 if this node holds its lease, the time-limited permission to serve clients. At \
+                 0, no quorum has renewed the lease in time, and the node serves no clients.",
             ),
             declared_dead: registry.counter(
                 "cluster_nodes_given_up_total",
@@ -310,7 +315,8 @@ impl RaftSizeMetrics {
             ),
             entries: registry.gauges(
                 "routing_table_entries",
-                "Entries in the routing table, by kind.",
+                "Entries in the routing table. `account`: accounts that have a session. `node`: \
+                 members of the cluster.",
             ),
             table: gauge(
                 "routing_table_bytes",
@@ -348,7 +354,7 @@ impl PeerHealthMetrics {
             calls: PeerRpcMetrics::new(registry),
             version: registry.gauge(
                 "cluster_protocol_version",
-                "Active protocol version of the cluster.",
+                "Version of the node-to-node protocol that the cluster currently uses.",
             ),
         }
     }

@@ -60,11 +60,17 @@ impl PeerRpcMetrics {
         Self {
             answers: registry.family(
                 "cluster_rpc_client_total",
-                "RPCs to other nodes, by method and result.",
+                "RPCs to other nodes. `append`, `vote`, `install_snapshot`, `propose`: Raft. \
+                 `lead`: transfer leadership. `renew`: renew this node's lease. `inquire`: ask a \
+                 voter whether it considers a node dead. `secret`: fetch the cluster's shared \
+                 secret. Code `refused`: the peer returned an error.",
             ),
             durations: registry.histograms(
                 "cluster_rpc_client_duration_seconds",
-                "Duration of RPCs to other nodes, by method.",
+                "Duration of RPCs to other nodes. `append`, `vote`, `install_snapshot`, `propose`: \
+                 Raft. `lead`: transfer leadership. `renew`: renew this node's lease. `inquire`: \
+                 ask a voter whether it considers a node dead. `secret`: fetch the cluster's \
+                 shared secret.",
             ),
             failures: registry.dynamic_family(
                 "cluster_rpc_peer_failures_total",

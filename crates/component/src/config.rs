@@ -44,12 +44,16 @@ pub struct ComponentConfig {
     /// A file that holds the secret, instead of `secret`. Surrounding white space is ignored.
     #[schemars(extend("x-reload" = true))]
     pub secret_file: Option<PathBuf>,
-    /// The component's access to rosters (XEP-0356), for accounts on the hosts that advertise the component.
+    /// The component's access to users' rosters (XEP-0356); `both` means read and write. It covers
+    /// the accounts of the host whose subdomain the component is, or of all hosts if there is no
+    /// such host.
     pub rosters: ComponentRosterAccess,
-    /// Whether the component may send messages from the bare JIDs of those accounts (XEP-0356).
+    /// Whether the component may send messages from users' bare JIDs (XEP-0356). It covers the same
+    /// accounts as `rosters`.
     pub messages: bool,
-    /// The namespaces of IQ requests that the component may send on behalf of those accounts (XEP-0356), such as
-    /// `http://jabber.org/protocol/pubsub` for bookmarks.
+    /// The namespaces of IQ requests that the component may send on behalf of users (XEP-0356),
+    /// such as `http://jabber.org/protocol/pubsub` for bookmarks. It covers the same accounts as
+    /// `rosters`.
     pub requests: Vec<String>,
 }
 

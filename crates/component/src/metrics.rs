@@ -76,7 +76,10 @@ impl ComponentMetrics {
             ),
             attempts: registry.counters(
                 "component_attempts_total",
-                "Attempts to connect as a component, by outcome.",
+                "Attempts to connect as a component, by outcome. `not_authorized`: wrong secret. \
+                 `host_unknown`: no such component is configured. `incomplete`: timed out or \
+                 disconnected before authenticating. `rate`: too many new connections from one IP \
+                 address.",
             ),
             replaced: registry.by_name(
                 "component_replaced_total",
@@ -104,7 +107,10 @@ impl ComponentMetrics {
             ),
             returned: registry.by_name(
                 "component_returned_total",
-                "Stanzas that did not reach their component and bounced to their senders.",
+                "Stanzas that did not reach their component and bounced to their senders. \
+                 `absent`: the component is not connected. `unread`: the component did not read \
+                 the stanza in time. `connection_lost`: its connection ended before the stanza was \
+                 written.",
                 label,
                 components,
             ),

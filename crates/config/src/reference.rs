@@ -5,13 +5,14 @@ use crate::keys::{ConfigKeys, ConfigSection, ConfigValueKind};
 const HEAD: &str = "\
 # Configuration
 
-This page is printed by `rookery config reference`; do not edit it. The same as a file:
+This page is printed by `rookery config reference`; do not edit it. The same settings are in the example file
 `deploy/config/rookery.example.toml`.
 
-Rookery reads one TOML file: the one that `--config FILE` or the variable `ROOKERY_CONFIG` names, else
-`rookery.toml` in the working directory if there is one. Without a file everything has its default, which makes
-a development server on loopback. Every key can be overridden by a variable of the environment, whose name is
-`ROOKERY_` and the path of the key in upper case with `_` for each dot; lists are separated by commas:
+Rookery reads one TOML file, given by `--config FILE` or `ROOKERY_CONFIG`. The default is `rookery.toml` in the
+working directory. Without a file, all settings have their defaults, and you get a development server on loopback.
+
+An environment variable can override each key. Its name is `ROOKERY_` followed by the key's path in upper case,
+with `_` for each dot. Separate list items with commas:
 
 ```
 ROOKERY_DATA_DIR=/var/lib/rookery
@@ -21,7 +22,7 @@ ROOKERY_LOG_FORMAT=json
 ```
 
 Keys within `[[host]]` have no variables; `ROOKERY_HOST` names the hosts. An unknown key or variable is an
-error that names the nearest known one. `rookery check-config FILE` reports everything that is wrong at once.
+error that suggests the most similar known one. `rookery check-config FILE` reports everything that is wrong at once.
 
 A change to a key marked `live` applies within seconds, without a restart: either at once, or to each new
 connection or session. Everything else needs a restart. `rookery config diff` shows what differs between the running server and its

@@ -154,27 +154,31 @@ impl DeliveryMetrics {
         let tracer = Tracer::of(registry);
         registry.shared(|registry| Self {
             tracer,
-            errors: registry.counters2(
-                "stanza_errors_total",
-                "Stanza errors sent by the server.",
-            ),
+            errors: registry.counters2("stanza_errors_total", "Stanza errors sent by the server."),
             durations: registry.histograms(
                 "message_delivery_duration_seconds",
-                "Time from reading a message until it reaches the recipient's connection or the store.",
+                "Time from reading a message until it reaches the recipient's connection on this \
+                 node (`local`), or is stored for an offline recipient (`offline`).",
             ),
             limits: registry.counters(
                 "limits_exceeded_total",
-                "Refusals because a limit was exceeded, by limit.",
+                "Refusals because a limit was exceeded. A label with a dot names the setting. \
+                 `router.waiting_parcel_bytes`: stanzas buffered for an overloaded worker thread. \
+                 `directed_presence`: recipients of one session's directed presence. `tasks`: \
+                 background tasks, such as archive queries.",
             ),
             accepted: registry.counter(
                 "messages_accepted_total",
-                "Messages that this node took responsibility for",
+                "Messages that this node took responsibility for. Each is later counted as either \
+                 settled or lost.",
             ),
-            lost: registry.counters("messages_lost_total", "Messages lost; must stay 0"),
-            queued: registry.gauge(
-                "session_queue_bytes",
-                "Bytes queued for clients.",
+            lost: registry.counters(
+                "messages_lost_total",
+                "Lost messages; should stay 0. `overflow`: an error message, which cannot be \
+                 bounced, met a full queue. `decode`: a stored message was unreadable. `expired`: \
+                 no client fetched an offline message within `archive.max_owed_days`.",
             ),
+            queued: registry.gauge("session_queue_bytes", "Bytes queued for clients."),
         })
     }
 

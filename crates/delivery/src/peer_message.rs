@@ -94,9 +94,11 @@ pub enum PeerMessage {
     FromSession(SessionKey, SessionToHomeMessage),
     /// A message from the home of an account to a session on the receiving node.
     ToSession(SessionKey, HomeToSessionMessage),
-    /// Registers the sender's sessions of an account with its new home.
+    /// Reports the sending node's sessions of an account to the node that has taken the account
+    /// over.
     Register(BareJid, Vec<SessionRegistration>),
-    /// A new home asks the receiver to register its sessions of the account.
+    /// The sending node has taken over this account, and asks the receiving node which sessions of
+    /// the account it has. Answered by `Register`.
     AskToRegister(BareJid),
     /// Asks the former home of an account, room or domain to return the sender's unprocessed messages.
     /// Answered by [`ReturnedPeerMessages`].

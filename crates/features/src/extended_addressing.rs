@@ -109,7 +109,9 @@ impl ExtendedAddressingFeature {
             ),
             refused: parts.metrics.counters(
                 "multicast_refused_total",
-                "Multicast stanzas (XEP-0033) rejected, by reason.",
+                "Multicast stanzas (XEP-0033) rejected, by reason. `too_many`: too many addresses, \
+                 or the copies are too large in total. `forbidden`: this kind of stanza may not be \
+                 multicast.",
             ),
         }
     }
@@ -268,7 +270,7 @@ impl Feature for ExtendedAddressingFeature {
                 title: "Extended Stanza Addressing",
                 version: "1.2.1",
                 status: SupportStatus::Complete,
-                note: "For users of the server; `uri` addresses are not delivered to.",
+                note: "Only local users can send multicast stanzas. Addresses given as a `uri` get no copy.",
             }],
             host_features: &[NAMESPACE],
             ..FeatureSpec::EMPTY

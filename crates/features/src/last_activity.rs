@@ -93,7 +93,7 @@ impl Feature for LastActivityFeature {
                 title: "Last Activity",
                 version: "2.0",
                 status: SupportStatus::Partial,
-                note: "Requests from strangers to a full JID are handled like their other requests.",
+                note: "A request to a full JID is routed like any other IQ, even if the sender may not see the user's presence.",
             }],
             host_features: &[NAMESPACE],
             account_features: &[NAMESPACE],

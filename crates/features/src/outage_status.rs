@@ -24,7 +24,7 @@ impl Feature for OutageStatusFeature {
                 title: "Service Outage Status",
                 version: "0.4.0",
                 status: SupportStatus::Complete,
-                note: "Host the status documents on another machine.",
+                note: "The server only announces the URIs of the status documents. Host the documents on another machine.",
             }],
             host_forms: &[form],
             ..FeatureSpec::EMPTY

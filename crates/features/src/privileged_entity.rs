@@ -35,7 +35,7 @@ impl Feature for PrivilegedEntityFeature {
                 title: "Privileged Entity",
                 version: "0.4.1",
                 status: SupportStatus::Partial,
-                note: "Without presence access. Requests on behalf of an account must be addressed to that account.",
+                note: "Components get no access to presence. An IQ request on behalf of an account must be addressed to that same account.",
             }],
             ..FeatureSpec::EMPTY
         }

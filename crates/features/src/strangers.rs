@@ -103,7 +103,8 @@ impl StrangerFilter {
             hosts: parts.hosts.clone(),
             refused: parts.metrics.counter(
                 "strangers_messages_refused_total",
-                "Messages from strangers on other servers that were refused.",
+                "Messages refused under `features.strangers.messages`: the sender is a user of \
+                 another server with whom the recipient has had no contact.",
             ),
         }
     }

@@ -13,7 +13,7 @@ pub fn support_table(specs: &[FeatureSpec]) -> String {
     let mut table = String::from(
         "# Supported standards\n\
         \n\
-        Made from what the features declare; do not edit. The same as a [DOAP file](rookery.doap).\n\
+        This page is generated from the source code; do not edit it. It is also available as a [DOAP file](rookery.doap).\n\
         \n\
         | standard | title | version | support | remark | where |\n\
         |---|---|---|---|---|---|\n",

@@ -127,7 +127,7 @@ impl Feature for VCardAvatarFeature {
                 title: "vCard-Based Avatars",
                 version: "1.1.1",
                 status: SupportStatus::Complete,
-                note: "The server adds the hash to the presence of the account's clients, starting with their next presence.",
+                note: "The server adds the avatar's hash to clients' presence. A new avatar is announced with each client's next presence.",
             }],
             ..FeatureSpec::EMPTY
         }

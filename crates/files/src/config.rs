@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 pub struct UploadsConfig {
     /// Whether users can upload files.
     pub enabled: bool,
-    /// Directory for uploaded files. The default is `uploads` in `data_dir`; with the default, a cluster node accepts
-    /// no uploads, because the other nodes could not serve them.
+    /// Directory for uploaded files; by default `uploads` in `data_dir`. A cluster node that uses
+    /// the default accepts no uploads, because the other nodes could not serve the files.
     pub directory: Option<PathBuf>,
     /// Whether all nodes of a cluster see the same files in `directory`.
     pub shared: bool,

@@ -33,7 +33,13 @@ pub(crate) struct UploadMetrics {
 impl UploadMetrics {
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
-            uploads: registry.counters("uploads_total", "File uploads, by outcome."),
+            uploads: registry.counters(
+                "uploads_total",
+                "File uploads, by outcome. `quota`: over the account's total or daily quota. \
+                 `refused`: the upload slot had expired or did not match, the upload was \
+                 interrupted, or the account had too many uploads waiting. `failed`: the directory \
+                 or bucket failed.",
+            ),
             received: registry.counter("upload_bytes_total", "Bytes of files uploaded by users."),
             expired: registry.counter(
                 "uploads_expired_total",

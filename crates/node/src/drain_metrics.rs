@@ -40,15 +40,22 @@ pub(crate) struct DrainMetrics {
 impl DrainMetrics {
     pub(crate) fn of(registry: &MetricRegistry) -> Self {
         registry.shared(|registry| Self {
-            sessions: registry.gauges("drain_sessions", "Sessions on this node at the start of its drain, and still remaining."),
+            sessions: registry.gauges(
+                "drain_sessions",
+                "Sessions on this draining node. `initial`: when the drain began. `remaining`: \
+                 now.",
+            ),
             outcomes: registry.counters(
                 "drain_sessions_total",
-                "Sessions of this node that a drain moved, closed or saved.",
+                "Sessions that this node gave up while draining. `moved`: to another node, where \
+                 the client can resume. `closed`: the client must log in again. `kept`: saved to \
+                 disk until this node restarts, because no other node could take it.",
             ),
             deadline: registry
                 .family::<DurationGauge, ()>(
                     "drain_deadline_timestamp_seconds",
-                    "Time at which the drain closes the sessions that have not moved; 0 without a drain.",
+                    "Unix time at which this draining node closes the sessions that have not moved \
+                     to another node; 0 if it is not draining.",
                 )
                 .get(())
                 .clone(),

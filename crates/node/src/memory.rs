@@ -57,7 +57,9 @@ pub(crate) fn watch(
     };
     let allocator: GaugeFamily<AllocatorStat> = registry.gauges(
         "memory_allocated_bytes",
-        "Memory held by the allocator, by kind.",
+        "Memory held by the allocator. `allocated`: in use by the server. `resident`: physical \
+         memory, including fragmentation. `retained`: virtual memory kept for reuse, with no \
+         physical memory behind it.",
     );
     let look = async move {
         loop {

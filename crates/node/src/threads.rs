@@ -112,7 +112,8 @@ impl WorkerThreads {
     ) -> Self {
         let lag = registry.histogram(
             "runtime_scheduling_lag_seconds",
-            "Timer lateness on the worker threads. High values mean that a worker thread is blocked.",
+            "How late timers fire on the worker threads. High values mean that a worker thread is \
+             blocked.",
         );
         let arbiters: Vec<Arbiter> = (0..count(config)).map(|_| Arbiter::new()).collect();
         let names = names(config);

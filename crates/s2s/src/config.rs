@@ -37,7 +37,8 @@ pub struct FederationConfig {
     pub require_certificate: Vec<String>,
     /// PEM file with the certificate authorities trusted for s2s. If unset, the system's trust store is used.
     pub authorities: Option<PathBuf>,
-    /// Domains to federate with, such as `example.org` or `*.example.org`. If empty, all that are not denied.
+    /// Domains to federate with, such as `example.org` or `*.example.org`. If empty, every domain
+    /// that is not in `deny` is allowed.
     #[schemars(extend("x-reload" = true))]
     pub allow: Vec<String>,
     /// Domains not to federate with.
@@ -46,8 +47,9 @@ pub struct FederationConfig {
     /// Files that list blocked senders, one per line: a domain (including its subdomains), a JID such as
     /// `spammer@example.net`, or the hexadecimal SHA-256 of either, as in public lists. Reloaded when they change.
     pub block_lists: Vec<PathBuf>,
-    /// Pubsub nodes that publish block lists of the same kind, each as service and node, such as
-    /// `example.org/muc_bans_sha256`.
+    /// Pubsub nodes to subscribe to for further block lists, each written as `service/node`, such
+    /// as `example.org/muc_bans_sha256`. Their entries have the same form as those in
+    /// `block_lists`.
     #[schemars(extend("x-reload" = true))]
     pub block_list_nodes: Vec<String>,
     /// DNS servers to use instead of the system's.
@@ -77,9 +79,10 @@ pub struct FederationConfig {
     /// Maximum bytes read per second from one connection; works like `stanzas_per_second`.
     #[schemars(extend("x-reload" = true))]
     pub bytes_per_second: u32,
-    /// How many nonexistent accounts a remote user may write to per minute before being blocked for ten minutes.
-    /// If the users of one server together write to ten times as many, that server gets no errors about
-    /// nonexistent accounts for ten minutes. 0 turns this off.
+    /// Protects against the guessing of account names. A remote user who writes to more nonexistent
+    /// accounts than this in a minute is blocked for ten minutes. If the users of one server
+    /// together write to ten times as many, that server gets no errors about nonexistent accounts
+    /// for ten minutes. 0 turns this off.
     #[schemars(extend("x-reload" = true))]
     pub unknown_recipients_per_minute: usize,
     /// Maximum number of remote servers to send to at one time. At the limit, the longest-idle stream is closed to

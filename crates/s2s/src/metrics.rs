@@ -57,13 +57,13 @@ pub(crate) struct S2sMetrics {
 impl S2sMetrics {
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
-            connections: registry.gauges(
-                "s2s_connections",
-                "Open s2s connections.",
-            ),
+            connections: registry.gauges("s2s_connections", "Open s2s connections."),
             attempts: registry.counters2(
                 "s2s_attempts_total",
-                "Attempts to establish an s2s stream, by outcome.",
+                "Attempts to establish an s2s stream. `open`: success. `not_found`: the domain has \
+                 no server, or only a private address. `dns`: lookup failed. `refused`: \
+                 authentication failed, or either side's policy forbids it. `limit`: a connection \
+                 limit. `proxy_header`: a trusted proxy sent no valid PROXY header.",
             ),
             stanzas: registry.counters2(
                 "s2s_stanzas_total",
@@ -73,25 +73,25 @@ impl S2sMetrics {
                 "s2s_returned_total",
                 "Stanzas that did not reach the remote server and bounced to their senders.",
             ),
-            queued: registry.gauge(
-                "s2s_queue_stanzas",
-                "Stanzas queued for remote servers.",
-            ),
+            queued: registry.gauge("s2s_queue_stanzas", "Stanzas queued for remote servers."),
             duplicates: registry.counter(
                 "s2s_repeated_total",
                 "Duplicate messages dropped because an earlier s2s stream had delivered them.",
             ),
             suspended: registry.counter(
                 "s2s_suspensions_total",
-                "Remote users or servers suspended for writing to too many nonexistent accounts.",
+                "Times that a remote user or server was temporarily restricted for writing to too \
+                 many nonexistent accounts (`federation.unknown_recipients_per_minute`).",
             ),
             rejected: registry.counter(
                 "s2s_rejected_stanzas_total",
-                "Incoming stanzas rejected for an XML limit, a bad name or a malformed address. The stream continues.",
+                "Stanzas from remote servers rejected because they exceed an XML limit, or have an \
+                 invalid XML name or address. The stream stays open.",
             ),
             block_list_entries: registry.gauge(
                 "s2s_block_list_entries",
-                "JIDs and domains on the block lists received by pubsub.",
+                "Blocked JIDs and domains on the lists that this server subscribes to \
+                 (`federation.block_list_nodes`).",
             ),
             paused: registry.counter(
                 "s2s_pauses_total",

@@ -36,18 +36,20 @@ pub struct SessionConfig {
     /// Stanzas that arrive meanwhile are queued within the limits of this section.
     #[schemars(extend("x-reload" = false))]
     pub resume_timeout_seconds: u32,
-    /// Replaces `resume_timeout_seconds` for a session that has enabled push notifications (XEP-0357) and joined a room, up to a
-    /// day. Room messages wake a phone only while its session is in the room. It does not apply if `resume_timeout_seconds`, or the
-    /// client, asks for less than 600 seconds; 0 turns it off.
+    /// A longer `resume_timeout_seconds`, up to a day, for a session that has enabled push
+    /// notifications (XEP-0357) and joined a room. It is needed because room messages cause push
+    /// notifications only while the session is still in the room. It does not apply if
+    /// `resume_timeout_seconds` is below 600, or if the client asks for less than 600 seconds. 0
+    /// turns it off.
     pub push_resume_timeout_seconds: u32,
-    /// Maximum number of stanzas that a client may leave unacknowledged (XEP-0198). Beyond it, the session ends like
-    /// that of a slow reader.
+    /// Maximum number of stanzas that a client may leave unacknowledged (XEP-0198). Exceeding it
+    /// has the same effect as exceeding `max_outgoing_bytes`.
     pub max_unacknowledged_stanzas: usize,
     /// Seconds that a client has to answer an acknowledgement request (XEP-0198). After that its connection counts as
     /// lost.
     pub acknowledge_timeout_seconds: u32,
-    /// Maximum number of detached sessions (resumable, without a connection) on this node. Beyond it, a session ends
-    /// with its connection.
+    /// Maximum number of detached sessions (resumable, without a connection) on this node. At the
+    /// limit, a session that loses its connection ends at once.
     pub max_detached: usize,
     /// Maximum bytes queued for all detached sessions together. A session that would exceed it ends.
     pub max_detached_bytes: usize,

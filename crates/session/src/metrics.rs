@@ -106,7 +106,10 @@ impl SessionMetrics {
             bytes: registry.family("stanza_bytes", "Size of stanzas."),
             limited: registry.counters(
                 "rate_limited_total",
-                "Times that a rate or queue limit was reached, by limit.",
+                "Times a client reached a limit. `read_bytes`, `read_stanzas`: it sends too fast. \
+                 `in_flight`: too many of its stanzas are being processed. `unread_bytes`: its \
+                 input is paused until it reads. `outgoing_bytes`: its output queue is full. \
+                 `home_queue`, `connection_queue`: an internal queue is full.",
             ),
             duplicates: registry.counter(
                 "session_repeated_messages_total",
@@ -114,7 +117,8 @@ impl SessionMetrics {
             ),
             spoofed: registry.counter(
                 "stanzas_spoofed_total",
-                "Stanzas whose forged sender address was corrected.",
+                "Stanzas from clients that named another account in `from`. The server corrected \
+                 the address.",
             ),
             shared: rookery_delivery::DeliveryMetrics::of(registry),
             clock,

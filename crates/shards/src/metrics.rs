@@ -143,7 +143,14 @@ impl RouterMetrics {
     pub(crate) fn new(registry: &MetricRegistry, hosts: &VirtualHosts) -> Self {
         let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
         Self {
-            sessions: registry.by_name("sessions", "Bound sessions.", "host", &hosts),
+            sessions: registry.by_name(
+                "sessions",
+                "Sessions with a bound resource. `inactive`: the client has declared itself \
+                 inactive (XEP-0352). `detached`: the connection is lost, but the client can still \
+                 resume (XEP-0198).",
+                "host",
+                &hosts,
+            ),
             users_online: registry.by_name(
                 "users_online",
                 "Accounts with at least one session.",
@@ -151,38 +158,61 @@ impl RouterMetrics {
                 &hosts,
             ),
             actors: registry.gauges("actors", "Accounts loaded in memory."),
-            waiting: registry.gauges("mailbox_messages", "Items in the server's internal queues."),
+            waiting: registry.gauges(
+                "mailbox_messages",
+                "Items in internal queues. `account_shard`: batches of stanzas waiting for a \
+                 worker thread. `account`: stanzas and events waiting for an account's store \
+                 operation. `service`: stanzas held while a room or an s2s stream moves to another \
+                 node.",
+            ),
             longest_queue: registry
                 .family::<MaxGauge, (StateMachineLabel,)>(
                     "mailbox_messages_max",
-                    "Length of the longest account queue, rounded up to a power of two.",
+                    "Most stanzas and events queued for any one account, rounded up to a power of \
+                     two.",
                 )
                 .of(StateMachineLabel::Account)
                 .clone(),
             handling: registry
                 .histograms(
                     "actor_handle_duration_seconds",
-                    "Time that an actor spends on one actor message.",
+                    "Time that an actor takes to handle one item from its mailbox. \
+                     `account_shard`: the actor that runs all accounts of one worker thread.",
                 )
                 .of(TimedActorLabel::Shard)
                 .clone(),
-            routed: registry.counters2("route_total", "Routed stanzas, by kind and outcome."),
+            routed: registry.counters2(
+                "route_total",
+                "Routed stanzas. `local`: delivered to a session, or answered by the server. \
+                 `component`: sent to a component. `offline`: stored for an offline account. \
+                 `node`: forwarded to another node. `bounced`: returned with an error. \
+                 `dropped_policy`: dropped silently, as a standard requires or allows.",
+            ),
             shared: rookery_delivery::DeliveryMetrics::of(registry),
             rejected: registry.counters(
                 "mailbox_rejected_total",
-                "Rejections because an internal queue was full, by queue.",
+                "Items rejected by a full internal queue. `account_shard`: the queue of a worker \
+                 thread. `account`, `session`: that of one account or session. `node`: the queue \
+                 to another node. `service`: stanzas held while a room or an s2s stream moves to \
+                 another node.",
             ),
             moves: registry.counters(
                 "home_moves_total",
-                "Account homes that moved between nodes, by outcome.",
+                "Moves of an account's home (its in-memory owner) between nodes. `left`: moved \
+                 away from this node. `arrived`: moved here. `given_up`: moved here, but the state \
+                 of some of the account's sessions did not arrive in time, so the home started \
+                 without it.",
             ),
             stale: registry.counters(
                 "route_stale_total",
-                "Stanzas sent to a node that no longer had their recipient, by action taken.",
+                "Stanzas sent to a node that had lost their recipient. `passed_on`: forwarded to \
+                 the account's new node. `given_back`: the session had ended; returned to its \
+                 account. `rerouted`: resent after the node died. `bounced`: an IQ that a dead \
+                 node may have run. `archived`: a carbon left to the archive.",
             ),
             restarts: registry.counters2(
                 "actor_restarts_total",
-                "Account state machines restarted after a panic.",
+                "Times that an account's in-memory state was restarted after a panic.",
             ),
             archive_copies_lost: registry.counter(
                 "archive_copies_lost_total",
@@ -190,7 +220,9 @@ impl RouterMetrics {
             ),
             settled: registry.counters(
                 "messages_settled_total",
-                "Messages that were delivered, stored, forwarded, bounced or dropped, by outcome.",
+                "Messages that this node has finished handling. `stored`: for an offline account. \
+                 `node`: forwarded to another node. `bounced`: returned to the sender with an \
+                 error. `dropped_policy`: dropped silently, as a standard requires or allows.",
             ),
             in_flight: registry.gauge(
                 "messages_in_flight",

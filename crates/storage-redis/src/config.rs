@@ -31,13 +31,13 @@ pub struct RedisConfig {
     pub password_file: Option<PathBuf>,
     /// File that contains the Sentinel password, if the Sentinels require one.
     pub sentinel_password_file: Option<PathBuf>,
-    /// When a write is acknowledged.
-    /// `wait`: at least `replicas` replicas have it, so it survives the loss of the primary. `waitaof`: the primary
-    /// and the replicas also have it on disk (Redis 7.2 or later, with `appendfsync always`). `waitmemory`: like
-    /// `wait`, for services without an append-only file; a primary that restarts before a replica takes over comes
-    /// back empty, and its replicas copy that state. `reply`: the primary has it in memory; for development, because
-    /// acknowledged writes that Redis has not saved or replicated are lost with the primary. The last two log a
-    /// data-loss warning at every start.
+    /// When a write is acknowledged. `wait`: at least `replicas` replicas have it, so it survives
+    /// the loss of the primary. `waitaof`: the primary and the replicas also have it on disk (Redis
+    /// 7.2 or later, with `appendfsync always`). `waitmemory`: like `wait`, but for a Redis without
+    /// an append-only file. All data is lost if the primary restarts before a replica takes over,
+    /// because the replicas then copy the empty primary. `reply`: only the primary has it, in
+    /// memory. This is for development: if the primary is lost, so are the writes that it had not
+    /// yet saved or replicated. `waitmemory` and `reply` log a data-loss warning at every start.
     pub durability: RedisDurability,
     /// Number of replicas that must have a write before it is acknowledged. Ignored with `reply`.
     pub replicas: u32,

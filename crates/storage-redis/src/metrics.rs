@@ -32,15 +32,18 @@ impl RedisMetrics {
             reconnects: registry.counters("store_reconnects_total", "Reconnections to the store."),
             degraded: registry.counters(
                 "store_degraded_writes_total",
-                "Waits for replication that ended with fewer replicas than required.",
+                "Times that fewer Redis replicas than `store.redis.replicas` confirmed a write in \
+                 time.",
             ),
             rows: registry.counter(
                 "message_log_rows_total",
-                "Rows appended to the message logs of all accounts.",
+                "Messages appended to the message log (archive and offline storage), counted once \
+                 for each account that stores them.",
             ),
             commits: registry.histogram(
                 "message_log_commit_duration_seconds",
-                "Time to write and sync a batch of message log rows.",
+                "Time to durably write one batch to the message log, which holds archived and \
+                 offline messages.",
             ),
         }
     }

@@ -49,11 +49,16 @@ impl<S: ?Sized, Backend: MetricLabel> MeteredStore<S, Backend> {
             timeout,
             operations: registry.counters3(
                 "store_operations_total",
-                "Store operations, by type and result.",
+                "Store operations. `*_data`: records such as vCards. `*_log`: archived and offline \
+                 messages; `confirm_log` marks them as delivered. `claim`: the keys through which \
+                 nodes form a cluster. Result `circuit_open`: not attempted, because the queue is \
+                 full or the store is closed.",
             ),
             duration: registry.histograms2(
                 "store_operation_duration_seconds",
-                "Duration of store operations.",
+                "Duration of store operations. `*_data`: records such as vCards. `*_log`: archived \
+                 and offline messages; `confirm_log` marks them as delivered. `claim`: the keys \
+                 through which nodes form a cluster.",
             ),
         }
     }

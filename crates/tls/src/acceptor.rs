@@ -48,8 +48,10 @@ impl ClientTlsAcceptor {
                 cached_configs: made,
             }),
         };
-        // Create and drop one TLS session now: generating a process's first secret takes tenths of a second, and no
-        // client should wait for that. An error can be ignored, because the first real session reports it again.
+        // Warm up with one throwaway TLS session. It generates the session ticket key, and the
+        // crypto library takes tenths of a second for the first random bytes of a process. No
+        // client should wait for that. An error can be ignored, because the first real session
+        // reports it again.
         drop(acceptor.session());
         acceptor
     }

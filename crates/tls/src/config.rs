@@ -15,7 +15,7 @@ pub struct TlsConfig {
     pub certificate: Option<PathBuf>,
     /// PEM file with the private key of the certificate.
     pub key: Option<PathBuf>,
-    /// PEM file with the authorities whose client certificates are accepted (SASL EXTERNAL). Absent:
+    /// PEM file with the authorities whose client certificates are accepted (SASL EXTERNAL). If unset,
     /// clients are not asked for a certificate.
     pub client_ca: Option<PathBuf>,
     /// PEM file with the revocation lists of these authorities. A certificate that one of them lists is
@@ -31,7 +31,8 @@ pub struct TlsConfig {
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct HostTlsConfig {
-    /// PEM file with the certificate chain, the host's own certificate first. Absent: `tls.certificate`.
+    /// PEM file with the certificate chain, the host's own certificate first. If unset, `tls.certificate`
+    /// is used.
     pub certificate: Option<PathBuf>,
     /// PEM file with the private key of the certificate.
     pub key: Option<PathBuf>,

@@ -50,7 +50,8 @@ impl CertificateMetrics {
         Self {
             not_after: registry.dynamic_family(
                 "tls_certificate_not_after_timestamp_seconds",
-                "Expiry time of each loaded certificate, by its configuration table.",
+                "Unix time at which each loaded certificate expires. The label names the \
+                 configuration section that sets the certificate.",
                 "certificate",
             ),
             reloads: registry.counters(

@@ -84,8 +84,11 @@ pub fn start(
     control: &Handle,
     scope: &TaskScope,
 ) -> Result<(), TaskSpawnError> {
-    let results: CounterFamily<SpanExportResult> =
-        registry.counters("trace_spans_total", "Trace spans, by export result.");
+    let results: CounterFamily<SpanExportResult> = registry.counters(
+        "trace_spans_total",
+        "Trace spans, by export result. `failed`: the collector was unreachable or refused \
+             them. `dropped`: the export queue was full.",
+    );
     if !config.enabled {
         return Ok(());
     }

@@ -56,7 +56,8 @@ impl AdminApi {
     pub fn new(tokens: AdminTokens, scope: TaskScope, registry: &MetricRegistry) -> Self {
         let denied = registry.counters(
             "admin_denied_total",
-            "Denied administration requests, by reason.",
+            "Denied administration requests, by reason. `other_user`: a Unix user other than the \
+             server's connected to the local socket.",
         );
         Self {
             operations: Arc::default(),

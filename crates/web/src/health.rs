@@ -88,9 +88,23 @@ struct NodeHealthInner {
 impl NodeHealth {
     /// Creates the health state of a starting node, in which no readiness condition is met except `NotDraining`.
     pub fn new(registry: &MetricRegistry, heartbeats: ThreadHeartbeats) -> Self {
-        let state = registry.gauges("lifecycle_state", "1 for the node's current state.");
-        let gates = registry.gauges("ready", "1 if the readiness gate is open, 0 if it is shut.");
-        let startup = registry.seconds("startup_duration_seconds", "Startup time, by phase.");
+        let state = registry.gauges(
+            "lifecycle_state",
+            "1 for the node's current state, 0 for the others. `joining`: looking for the other \
+             nodes of its cluster.",
+        );
+        let gates = registry.gauges(
+            "ready",
+            "1 for each readiness condition that is met, otherwise 0. `config`: loaded. `store`: \
+             answers. `listeners`: all bound. `cluster`: there is a leader and this node holds its \
+             lease, or it is a single node. `certificate`: one is valid now. `not_draining`: not \
+             asked to shut down.",
+        );
+        let startup = registry.seconds(
+            "startup_duration_seconds",
+            "Startup time, by phase. `cluster`: finding the other nodes. `runtime`: starting the \
+             worker threads.",
+        );
         let inner = NodeHealthInner {
             state,
             gates,

@@ -61,7 +61,7 @@ impl PeerForwarder {
             drop(permit);
         };
         if let Err(closed) = self.shared.scope.spawn("flush of another node", task) {
-            tracing::debug!(%closed, "cannot wait for the queue to an exiting peer to empty; it may exit at once");
+            tracing::debug!(%closed, "this node is stopping, so it lets an exiting peer go without waiting for the peer to acknowledge all queued stanzas");
         }
     }
 }

@@ -78,42 +78,48 @@ impl ForwardingMetrics {
             ),
             messages: registry.dynamic_family(
                 "cluster_forward_queue_stanzas",
-                "Peer messages queued for another node that it has not yet acknowledged.",
+                "Stanzas and control messages queued for another node that it has not yet \
+                 acknowledged.",
                 PEER_LABEL,
             ),
             bytes: registry.dynamic_family(
                 "cluster_forward_queue_bytes",
-                "Memory used by the peer messages queued for another node.",
+                "Memory used by the stanzas and control messages queued for another node.",
                 PEER_LABEL,
             ),
             oldest: registry.dynamic_family(
                 "cluster_forward_queue_oldest_seconds",
-                "Age of the oldest unacknowledged peer message to another node, at a resolution of one second.",
+                "Age of the oldest stanza or control message that another node has not \
+                 acknowledged, in whole seconds.",
                 PEER_LABEL,
             ),
             refused: registry.dynamic_family(
                 "cluster_backpressure_total",
-                "Peer messages refused because the queue to another node was full.",
+                "Stanzas and control messages for another node that were refused because the queue \
+                 to it was full.",
                 PEER_LABEL,
             ),
             connected: registry.dynamic_family(
                 "cluster_forward_connections_total",
-                "Forwarding streams opened to another node.",
+                "gRPC streams opened to another node for forwarding stanzas.",
                 PEER_LABEL,
             ),
             unreadable: registry.dynamic_family(
                 "cluster_unreadable_letters_total",
-                "Peer messages from another node that could not be decoded and were dropped.",
+                "Stanzas and control messages (together called letters) from another node that \
+                 could not be decoded and were dropped.",
                 PEER_LABEL,
             ),
             probes: registry.dynamic_family(
                 "cluster_probes_total",
-                "Delivery probes, sent to each other node every 5 seconds, by result.",
+                "Test messages sent to each other node every 5 seconds, over the path that stanzas \
+                 take. `lost`: not acknowledged in time.",
                 PEER_LABEL,
             ),
             probe_time: registry.histogram(
                 "cluster_probe_duration_seconds",
-                "Round-trip time of delivery probes to other nodes.",
+                "Round-trip time of probes: test messages sent to other nodes over the path that \
+                 stanzas take.",
             ),
         }
     }

@@ -14,8 +14,9 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct ArchiveConfig {
-    /// Whether messages are archived. If not, only undelivered messages are stored. A host can override this with
-    /// `archive`, and an account can for its own messages (XEP-0441).
+    /// Whether messages are archived. If not, only undelivered messages are stored. A host can
+    /// override this with `archive` in `[[host]]`, and users can set preferences for their own
+    /// messages (XEP-0441).
     #[schemars(extend("x-reload" = false))]
     pub enabled: bool,
     /// Days to keep messages; 0 keeps them forever. A year lets a client catch up after a long absence and still

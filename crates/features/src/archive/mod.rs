@@ -112,14 +112,14 @@ impl Feature for ArchiveFeature {
                     title: "Message Archive Management",
                     version: "1.1.3",
                     status: SupportStatus::Complete,
-                    note: "For accounts. Room messages are in the room archives.",
+                    note: "Each account has an archive. Room messages are kept in the room's archive instead.",
                 },
                 SupportedStandard {
                     document: "XEP-0441",
                     title: "Message Archive Management Preferences",
                     version: "0.2.0",
                     status: SupportStatus::Complete,
-                    note: "An address in both lists is not archived.",
+                    note: "If an address is in both the `always` and the `never` list, `never` wins.",
                 },
                 SupportedStandard {
                     document: "XEP-0059",
@@ -133,14 +133,14 @@ impl Feature for ArchiveFeature {
                     title: "Unique and Stable Stanza IDs",
                     version: "0.7.0",
                     status: SupportStatus::Complete,
-                    note: "For archived and undelivered messages.",
+                    note: "Archived and offline messages get a stanza id.",
                 },
                 SupportedStandard {
                     document: "XEP-0424",
                     title: "Message Retraction",
                     version: "0.4.2",
                     status: SupportStatus::Complete,
-                    note: "Tombstones in account and room archives.",
+                    note: "A tombstone replaces the retracted message in account and room archives.",
                 },
             ],
             // XEP-0424 §"Discovering support" calls retraction a server feature, so host and account both announce it.

@@ -77,14 +77,19 @@ impl ArchiveQueryHandler {
             settings: parts.archive.clone(),
             clock: parts.clock.clone(),
             metrics: ArchiveQueryMetrics {
-                queries: metrics.counters("archive_queries_total", "Archive queries, by result."),
+                queries: metrics.counters(
+                    "archive_queries_total",
+                    "Archive queries (XEP-0313), by result. `sent`: all results were sent. \
+                     `refused`: the query named an unknown message or an unsupported feature, or \
+                     the store failed. `given_up`: the client read too slowly or disconnected.",
+                ),
                 messages: metrics.counter(
                     "archive_results_total",
                     "Messages sent as results of archive queries.",
                 ),
                 duration: metrics.histogram(
                     "archive_query_duration_seconds",
-                    "Time that an archive query takes to read its page.",
+                    "Time that an archive query takes to read one page of results.",
                 ),
             },
         }

@@ -315,23 +315,28 @@ impl RetentionMetrics {
         registry.shared(|registry| Self {
             rows: registry.counters(
                 "archive_trimmed_rows_total",
-                "Messages removed from message logs by the age or size limit.",
+                "Stored messages deleted by the age or size limit. The label says why the message \
+                 had been stored. `archived`: for the archive. `owed`: as an offline message, \
+                 which no client ever received.",
             ),
             rounds: registry.counters(
                 "archive_trim_rounds_total",
-                "Retention rounds over all message logs, by result.",
+                "Retention rounds, by result. Each round deletes old messages from all archives.",
             ),
             held_back: registry.counter(
                 "archive_trims_held_back_total",
-                "Times that a log had more expired messages than one round may remove. The system clock may be wrong.",
+                "Times that many days of an archive's messages expired at once, so only the oldest \
+                 were deleted. This safeguard keeps a jump of the system clock from emptying the \
+                 archive. Check the clock.",
             ),
             duration: registry.gauge(
                 "archive_trim_duration_seconds",
-                "Duration of the last retention round.",
+                "Duration of the last retention round, which deletes old messages from all \
+                 archives.",
             ),
             finished: registry.gauge(
                 "archive_trim_finished_timestamp_seconds",
-                "Unix time at which the last retention round finished.",
+                "Unix time at which the last retention round (deletion of old messages) finished.",
             ),
         })
     }

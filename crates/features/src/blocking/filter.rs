@@ -36,7 +36,8 @@ impl BlockListFilter {
         Self {
             stopped: metrics.counters(
                 "blocked_stanzas_total",
-                "Stanzas stopped by block lists, by direction.",
+                "Stanzas stopped by an account's block list. `in`: to the account. `out`: from the \
+                 account.",
             ),
         }
     }

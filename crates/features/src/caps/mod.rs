@@ -91,7 +91,7 @@ impl Feature for CapsFeature {
                 title: "Entity Capabilities",
                 version: "1.6.0",
                 status: SupportStatus::Complete,
-                note: "Without the optional caps optimization (§8.4). A reply whose hash could also stand for other features is trusted for that session only.",
+                note: "Without the optional caps optimization (§8.4). If a different feature list could produce the same hash, a client's reply is used for its own session only and is not cached.",
             }],
             host_features: &[ns::CAPS],
             ..FeatureSpec::EMPTY

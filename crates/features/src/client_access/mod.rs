@@ -82,7 +82,7 @@ impl Feature for ClientAccessFeature {
                 title: "Client Access Management",
                 version: "0.1.0",
                 status: SupportStatus::Complete,
-                note: "Times are accurate to an hour. Clients that do not identify themselves are listed only while connected.",
+                note: "Last-seen times are accurate to an hour. Clients that do not identify themselves are listed only while connected.",
             }],
             ..FeatureSpec::EMPTY
         }

@@ -63,7 +63,7 @@ pub(super) const SASL2: FeatureSpec = FeatureSpec {
             title: "Bind 2",
             version: "1.1.0",
             status: SupportStatus::Complete,
-            note: "With stream management, carbons, client state and archive metadata. Offline messages that are not archived are sent to the client.",
+            note: "The bind request can enable stream management and carbons, and set the client state. The reply includes archive metadata. Offline messages that are not archived are sent to the client.",
         },
         SupportedStandard {
             document: "XEP-0388",
@@ -85,7 +85,7 @@ pub(super) const TOKENS: FeatureSpec = FeatureSpec {
             title: "SASL Upgrade Tasks",
             version: "0.2.0",
             status: SupportStatus::Complete,
-            note: "For keys with fewer iterations than new keys get. Up-to-date accounts get no task.",
+            note: "Upgrades SCRAM keys that have fewer iterations than `auth.iterations`. Accounts with up-to-date keys are given no upgrade task.",
         },
         SupportedStandard {
             document: "XEP-0484",

@@ -72,7 +72,7 @@ impl Feature for FlexibleOfflineFeature {
                 title: "Flexible Offline Message Retrieval",
                 version: "1.3",
                 status: SupportStatus::Complete,
-                note: "Delays use the format of XEP-0203.",
+                note: "Delay stamps use the format of XEP-0203.",
             }],
             host_features: &[ns::FLEXIBLE_OFFLINE],
             ..FeatureSpec::EMPTY

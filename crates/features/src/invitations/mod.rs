@@ -104,7 +104,7 @@ impl Feature for InvitationsFeature {
                     title: "Pre-Authenticated Roster Subscription",
                     version: "0.3.3",
                     status: SupportStatus::Complete,
-                    note: "The server redeems the tokens that it issued. Clients can still use their own.",
+                    note: "The server approves subscription requests that carry a token which it issued. Clients can still issue and check their own tokens.",
                 },
             ],
             ..FeatureSpec::EMPTY

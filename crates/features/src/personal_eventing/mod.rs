@@ -51,7 +51,8 @@ const MAX_ADDRESSES_PER_NODE: usize = 10_000;
 pub struct PepConfig {
     /// Maximum number of nodes per account.
     pub max_nodes: usize,
-    /// Maximum number of items per node, and the value that `max` stands for. A further item replaces the oldest.
+    /// Maximum number of items per node. A further item replaces the oldest. A client that sets
+    /// `pubsub#max_items` to `max` gets this number.
     pub max_items: u32,
     /// Maximum size of an item, in bytes. An encoded avatar is a third larger than its file.
     pub max_item_bytes: u32,

@@ -23,7 +23,7 @@ pub(super) const STANDARDS: &[SupportedStandard] = &[
         title: "Publish-Subscribe",
         version: "1.30.0",
         status: SupportStatus::Partial,
-        note: "Without collections, subscription options, multiple subscriptions per address and temporary subscriptions.",
+        note: "Not supported: collections, subscription options, multiple subscriptions per address, and temporary subscriptions.",
     },
     SupportedStandard {
         document: "XEP-0084",
@@ -72,7 +72,7 @@ pub(super) const STANDARDS: &[SupportedStandard] = &[
         title: "Chat notification settings",
         version: "0.2.0",
         status: SupportStatus::Complete,
-        note: "Push notifications follow the setting for phones.",
+        note: "The server applies a chat's setting to push notifications. A setting for phones takes precedence over the general one.",
     },
     SupportedStandard {
         document: "XEP-0222",

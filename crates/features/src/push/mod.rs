@@ -148,7 +148,9 @@ impl PushFeature {
     ) -> Self {
         let notified = metrics.counters(
             "push_notifications_total",
-            "Notifications to push services, by outcome.",
+            "Push notifications. Each counts as `sent`, and again by the push service's reply. \
+             `taken`: accepted. `deferred`: a temporary error. `disabled`: a permanent or repeated \
+             error, so the service was disabled for the account. `unanswered`: no reply came.",
         );
         Self {
             enable: EnablePushHandler {

@@ -69,14 +69,14 @@ pub struct RegistrationConfig {
     /// Whether users may remove their account and all its data.
     pub remove_account: bool,
     /// Maximum number of accounts that one IP address (for IPv6, one /64 network) may register per
-    /// `window_seconds`.
-    /// It may try ten times as many names. Further requests are told to wait. Raise this for a tool that registers
-    /// many accounts in-band, or run `rookery user import` on the server instead.
+    /// `window_seconds`. It may make ten times as many attempts, for example with names that are
+    /// taken. Further requests are told to wait. Raise this for a tool that registers many accounts
+    /// in-band, or run `rookery user import` on the server instead.
     pub accounts_per_address: u32,
     /// Seconds until an IP address that reached its limit has its full allowance again.
     pub window_seconds: u64,
-    /// Maximum number of IP addresses that the rate limiter tracks. When it is full, the half that would expire
-    /// soonest is dropped.
+    /// Maximum number of IP addresses whose registrations are tracked. Beyond that, the server
+    /// forgets half of them: those whose entries would expire soonest.
     #[schemars(extend("x-reload" = false))]
     pub addresses: usize,
     /// Usernames (the part before the `@`) that cannot be registered.

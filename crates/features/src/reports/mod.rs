@@ -135,11 +135,14 @@ impl AbuseReportsFeature {
             settings: settings.clone(),
             local_reports: parts.metrics.counters(
                 "abuse_reports_total",
-                "Spam and abuse reports from local users, by reason.",
+                "Spam and abuse reports from local users, by reason. `other`: a reason unknown to \
+                 this server. `missing`: the report had no reason and was ignored.",
             ),
             received: parts.metrics.counters(
                 "abuse_reports_received_total",
-                "Spam and abuse reports from other servers about local accounts, by reason.",
+                "Spam and abuse reports from other servers about local accounts, by reason. \
+                 `other`: a reason unknown to this server. `missing`: the report had no reason and \
+                 was ignored.",
             ),
             forwarded: Mutex::default(),
             clock: parts.clock.clone(),

@@ -23,7 +23,7 @@ const PEEK_BYTES: usize = 512;
 /// Maximum number of connections per listener whose PROXY header has not arrived yet.
 pub const MAX_PENDING: usize = 4096;
 
-/// `proxy_protocol`: load balancers that report the client's address with the PROXY protocol (version 1 or 2). Limits,
+/// Load balancers that report the client's address with the PROXY protocol (version 1 or 2). Limits,
 /// logs and bans then apply to the client instead of the load balancer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]

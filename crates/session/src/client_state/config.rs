@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClientStateConfig {
-    /// Whether presence is held back. Only the latest of each sender is sent, but all presence from rooms.
+    /// Whether presence is held back. Only each sender's latest presence is then delivered, except
+    /// that presence from rooms is delivered in full.
     pub hold_presence: bool,
     /// Whether chat states (typing notifications) are held back. Only the latest of each sender is sent.
     pub hold_chat_states: bool,

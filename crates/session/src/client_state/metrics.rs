@@ -30,7 +30,10 @@ impl ClientStateMetrics {
         Self {
             stanzas: registry.counters(
                 "inactive_stanzas_total",
-                "Stanzas for inactive clients (XEP-0352), by outcome.",
+                "Stanzas for inactive clients (XEP-0352). `replaced`: held back, then dropped \
+                 because a newer presence or chat state superseded it. `sent`: sent because it, or \
+                 a later stanza, was important. `overflowed`: sent because too many stanzas were \
+                 held back.",
             ),
         }
     }

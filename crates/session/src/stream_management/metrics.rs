@@ -104,7 +104,8 @@ impl StreamManagementMetrics {
             streams: registry.gauges("sm_streams", "Streams with stream management (XEP-0198), by mode."),
             detached: registry.gauge(
                 "sm_detached_sessions",
-                "Detached sessions that wait for their client to resume.",
+                "Sessions that have lost their connection and wait for their client to resume \
+                 (XEP-0198).",
             ),
             waiting: registry.gauge(
                 "sm_resumptions_waiting",
@@ -127,7 +128,8 @@ impl StreamManagementMetrics {
             ),
             resume_seconds: registry.histograms(
                 "sm_resume_duration_seconds",
-                "Time to resume a stream, by where its session was.",
+                "Time to resume a stream, by where its session was: on this node or on another. \
+                 The origin `store` is not used.",
             ),
             replayed: registry.counter(
                 "sm_replayed_stanzas_total",
@@ -143,11 +145,15 @@ impl StreamManagementMetrics {
             ),
             ended: registry.counters(
                 "sm_detached_ended_total",
-                "Detached sessions that ended without being resumed, by reason.",
+                "Sessions that lost their connection and ended without being resumed. `expired`: \
+                 not resumed in time. `full`: too many stanzas were queued. `displaced`: the \
+                 account had too many such sessions. `closed`: another session took the resource, \
+                 or the account was removed. `stopped`: node shutdown.",
             ),
             detach_refused: registry.counter(
                 "sm_detached_refused_total",
-                "Sessions that ended with their connection because a limit on detached sessions was reached.",
+                "Sessions that could not wait for resumption after losing their connection, \
+                 because a limit on detached sessions was reached.",
             ),
             queue_limit: registry.counter(
                 "sm_queue_limit_closed_total",
@@ -155,7 +161,10 @@ impl StreamManagementMetrics {
             ),
             resumptions: registry.counters2(
                 "sm_resumptions_total",
-                "Attempts to resume a stream, by session origin and result.",
+                "Attempts to resume a stream, by where the session was (`store` is not used) and \
+                 result. `h_invalid`: the client acknowledged more stanzas than it was sent. \
+                 `out_of_order`: it had already bound a resource. `handover_failed`: the session's \
+                 node did not hand it over.",
             ),
         }
     }

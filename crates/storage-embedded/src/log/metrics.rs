@@ -55,11 +55,13 @@ impl MessageLogMetrics {
         Self {
             rows: registry.counter(
                 "message_log_rows_total",
-                "Rows appended to the message logs of all accounts.",
+                "Messages appended to the message log (archive and offline storage), counted once \
+                 for each account that stores them.",
             ),
             commits: registry.histogram(
                 "message_log_commit_duration_seconds",
-                "Time to write and sync a batch of message log rows.",
+                "Time to durably write one batch to the message log, which holds archived and \
+                 offline messages.",
             ),
             unindexed: registry.gauge(
                 "message_log_unindexed",
@@ -71,7 +73,9 @@ impl MessageLogMetrics {
             ),
             failures: registry.counters(
                 "message_log_failures_total",
-                "Failed writes of the message log, by reason.",
+                "Failed writes of the message log, by reason. `full`: the disk is full. \
+                 `read_only`: read-only file system, or permission denied. `index`: writes are \
+                 blocked because the log's index cannot be written.",
             ),
             index_failures: registry.counter(
                 "message_log_index_failures_total",

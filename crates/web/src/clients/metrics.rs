@@ -48,7 +48,10 @@ impl WebMetrics {
             ),
             rejected: registry.counters(
                 "http_rejected_total",
-                "HTTP connections and requests refused or closed by a limit.",
+                "HTTP connections and requests refused or closed by a limit. \
+                 `address_connections`, `address_unauthenticated`: one IP address has too many \
+                 connections, or too many that served no BOSH session or file. `body_too_large`: \
+                 an oversized BOSH request. `large_bodies`: too many large BOSH requests at once.",
             ),
         }
     }

@@ -61,7 +61,10 @@ impl CapsDiscovery {
             cache: Arc::new(CapsCache::new(max_bytes, metrics)),
             answers: metrics.counters(
                 "capabilities_answers_total",
-                "Replies of clients to entity capabilities queries, by outcome.",
+                "Client replies to capabilities queries (XEP-0115). `verified`: matches the \
+                 announced hash; cached. `ambiguous`: matches, but other features could too; not \
+                 cached. `unverifiable`: no usable hash. `mismatched`: wrong hash. `ill_formed`: \
+                 duplicate entries. `refused`: an error reply.",
             ),
         }
     }

@@ -80,7 +80,8 @@ pub(in crate::shard) enum BindReply {
 // === impl BindingSession ===
 
 impl BindingSession {
-    /// A pending bind of a session on another node.
+    /// Creates the entry for a session that is on another node and waits for its resource. Both its
+    /// stanzas and the bind result are sent to that node, through `remote_port`.
     pub(in crate::shard) fn remote(remote_port: Arc<RemoteSession>) -> Self {
         Self {
             port: remote_port.clone(),
