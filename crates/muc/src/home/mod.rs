@@ -410,9 +410,12 @@ impl LoadedRoom {
             } => {
                 if let Some(row) = row.filter(|row| Some(*row) <= self.newest_sent) {
                     // The sender resent this message after a node crash, and the occupants already
-                    // got it when the room was reloaded. Send it only to those of the sender's
-                    // clients that have joined since the original message.
-                    (to, is_history) = (self.room.rejoined_senders(&stanza, row.time()), false);
+                    // got it when the room was reloaded. Send it only to the sender, whose node
+                    // then keeps resending it until the reflection has arrived.
+                    (to, is_history) = (
+                        self.room.senders_awaiting_reflection(&stanza, row.time()),
+                        false,
+                    );
                     if to.is_empty() {
                         return;
                     }

@@ -139,6 +139,31 @@ fn a_resent_message_is_reflected_to_a_sender_whose_join_was_lost_in_the_crash() 
     );
 }
 
+#[test]
+fn a_resent_message_is_reflected_to_its_local_sender_only() {
+    let mut home = new_home();
+    let join = format!(
+        "<presence to='{ROOM}/romeo'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
+    );
+    let session = Some(StanzaDedupId {
+        session: 7,
+        count: 0,
+    });
+    let step = home
+        .home
+        .handle(stanza("romeo@users.example/x", &join), session, 1_000);
+    home.steps.push(step);
+    join_room(&mut home, "juliet", 1_000);
+    flush(&mut home, &[]);
+    let mut next = reopened(home, Vec::new(), 9_000, 100_000);
+    send_message(&mut next, "romeo", 100_000);
+    let sent = flush(&mut next, &[row_at(7_000)]);
+    assert!(
+        matches!(&sent[..], [(StanzaType::Message(_), to)] if to == "romeo@users.example/x"),
+        "{sent:?}"
+    );
+}
+
 fn row_at(time: u64) -> StoredMessageId {
     StoredMessageId::from_halves(StoredMessageId::order_at(time), 1)
 }

@@ -14,7 +14,7 @@ use crate::affiliation::{Affiliation, Role};
 
 /// The ad-hoc commands (XEP-0050) that every room offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RoomCommand {
+pub(super) enum RoomAdHocCommand {
     ListHats,
     ListAssignedHats,
     CreateHat,
@@ -32,9 +32,9 @@ pub(super) enum AdHocCommandStage {
     Done(Option<Element>),
 }
 
-// === impl RoomCommand ===
+// === impl RoomAdHocCommand ===
 
-impl RoomCommand {
+impl RoomAdHocCommand {
     const ALL: [Self; 7] = [
         Self::ListHats,
         Self::ListAssignedHats,
@@ -73,12 +73,12 @@ impl RoomCommand {
 
 impl Room {
     /// Whether the user may execute the command.
-    fn may_execute(&self, command: RoomCommand, from: &Jid) -> bool {
+    fn may_execute(&self, command: RoomAdHocCommand, from: &Jid) -> bool {
         let (affiliation, role) = (self.affiliation(from), self.role(from));
         let belongs = affiliation >= Affiliation::Member || role > Role::None;
         match command {
-            RoomCommand::ListHats | RoomCommand::EraseMessages => belongs,
-            RoomCommand::ListAssignedHats => {
+            RoomAdHocCommand::ListHats | RoomAdHocCommand::EraseMessages => belongs,
+            RoomAdHocCommand::ListAssignedHats => {
                 affiliation >= Affiliation::Admin || (belongs && self.sees_jids(role))
             }
             _ => affiliation >= Affiliation::Admin,
@@ -95,7 +95,7 @@ impl Room {
         step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
         let command = AdHocCommandPayload::parse(command).map_err(StanzaError::from)?;
-        let Some(known) = RoomCommand::from_node(&command.node) else {
+        let Some(known) = RoomAdHocCommand::from_node(&command.node) else {
             return refuse(Condition::ItemNotFound);
         };
         if !self.may_execute(known, from) {
@@ -106,7 +106,7 @@ impl Room {
         let answer = if command.is_canceled {
             command.answer(AdHocCommandStatus::Canceled, &session, None)
         } else {
-            let stage = if known == RoomCommand::EraseMessages {
+            let stage = if known == RoomAdHocCommand::EraseMessages {
                 match &command.form {
                     None => AdHocCommandStage::NeedsForm(super::erasure::form(from)),
                     Some(form) => {
@@ -144,7 +144,7 @@ impl Room {
     pub(super) fn commands(&self, from: &Jid) -> Element {
         let answer =
             Element::new("query", names::DISCO_ITEMS).with_attribute("node", names::COMMANDS);
-        let commands = RoomCommand::ALL.into_iter();
+        let commands = RoomAdHocCommand::ALL.into_iter();
         let commands = commands.filter(|command| self.may_execute(*command, from));
         commands.fold(answer, |answer, command| {
             let (node, name) = command.names();
@@ -161,7 +161,7 @@ impl Room {
         let (kind, name) = if node == names::COMMANDS {
             ("command-list", "Commands")
         } else {
-            let Some(command) = RoomCommand::from_node(node) else {
+            let Some(command) = RoomAdHocCommand::from_node(node) else {
                 return refuse(Condition::ItemNotFound);
             };
             if !self.may_execute(command, from) {

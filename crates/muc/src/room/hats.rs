@@ -8,7 +8,7 @@ use rookery_storage::removal;
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
-use super::commands::{AdHocCommandStage, RoomCommand, bad_payload};
+use super::commands::{AdHocCommandStage, RoomAdHocCommand, bad_payload};
 use super::presence::{MucPresenceAnnotations, status};
 use super::record::HatRecord;
 use super::step::{EffectsAroundIqResult, RoomInputOutcome};
@@ -125,15 +125,15 @@ impl Room {
     /// command's response.
     pub(super) fn manage_hats(
         &mut self,
-        command: RoomCommand,
+        command: RoomAdHocCommand,
         form: Option<&DataForm>,
         split: &mut EffectsAroundIqResult<'_>,
     ) -> Result<AdHocCommandStage, Box<StanzaError>> {
         let form = match (command, form) {
-            (RoomCommand::ListHats, _) => {
+            (RoomAdHocCommand::ListHats, _) => {
                 return Ok(AdHocCommandStage::Done(Some(self.hats.table())));
             }
-            (RoomCommand::ListAssignedHats, _) => {
+            (RoomAdHocCommand::ListAssignedHats, _) => {
                 return Ok(AdHocCommandStage::Done(Some(self.hats.assignment_table())));
             }
             (_, None) => return Ok(AdHocCommandStage::NeedsForm(self.hats_form(command))),
@@ -141,7 +141,7 @@ impl Room {
         };
         let uri = form.value(URI).map(str::trim).unwrap_or_default();
         let known = self.hats.0.get(uri).cloned();
-        if command == RoomCommand::CreateHat {
+        if command == RoomAdHocCommand::CreateHat {
             let hat = new_hat(uri, form, known.unwrap_or_default())?;
             if self.hats.0.len() >= MAX_HATS && !self.hats.0.contains_key(uri) {
                 return refuse(Condition::ResourceConstraint);
@@ -155,7 +155,7 @@ impl Room {
         let Some(mut hat) = known else {
             return refuse(Condition::ItemNotFound);
         };
-        if command == RoomCommand::DestroyHat {
+        if command == RoomAdHocCommand::DestroyHat {
             self.hats.0.remove(uri);
             split.main.remove(HatRecord::KIND, uri);
             self.broadcast_codes(&[status::CONFIGURATION_CHANGED], split.deferred);
@@ -165,7 +165,7 @@ impl Room {
         let Some(account) = form.value(JID).and_then(|jid| self.account_of(jid)) else {
             return bad_payload();
         };
-        let has_changed = if command == RoomCommand::AssignHat {
+        let has_changed = if command == RoomAdHocCommand::AssignHat {
             if hat.wearers.len() >= self.shared_config.config.get().most_affiliations {
                 return refuse(Condition::ResourceConstraint);
             }
@@ -180,7 +180,7 @@ impl Room {
         Ok(AdHocCommandStage::Done(None))
     }
 
-    fn hats_form(&self, command: RoomCommand) -> DataForm {
+    fn hats_form(&self, command: RoomAdHocCommand) -> DataForm {
         let form = |title| DataForm::of_kind(FormType::Form, ns::HATS_COMMANDS).with_title(title);
         let line = |name, label| {
             FormField::new(name)
@@ -192,14 +192,14 @@ impl Room {
             .with_label("Address")
             .required();
         match command {
-            RoomCommand::CreateHat => form("Create or change a hat")
+            RoomAdHocCommand::CreateHat => form("Create or change a hat")
                 .with_field(line(TITLE, "Title").required())
                 .with_field(line(URI, "URI that no other hat has").required())
                 .with_field(line(HUE, "Hue of its colour, from 0 to 360")),
-            RoomCommand::DestroyHat => {
+            RoomAdHocCommand::DestroyHat => {
                 form("Destroy a hat").with_field(self.hats.selection_field())
             }
-            RoomCommand::AssignHat => form("Give somebody a hat")
+            RoomAdHocCommand::AssignHat => form("Give somebody a hat")
                 .with_field(who)
                 .with_field(self.hats.selection_field()),
             _ => form("Take a hat from somebody")

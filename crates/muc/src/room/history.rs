@@ -114,17 +114,16 @@ impl Room {
         step
     }
 
-    /// Returns those clients of the message's sender that joined after the room received the
-    /// message.
+    /// Returns the clients of a resent message's sender that may still await its reflection.
     ///
-    /// When the room resends messages after a crash, it skips these clients, so they have not yet
-    /// seen their own message.
-    pub(crate) fn rejoined_senders(&self, message: &Stanza, received: u64) -> Vec<Jid> {
+    /// These are the clients that joined after the room had received the message, because the room's replay after a
+    /// crash skips them; and all local sessions, because the replay may not reach them and they drop duplicates.
+    pub(crate) fn senders_awaiting_reflection(&self, message: &Stanza, received: u64) -> Vec<Jid> {
         let nick = message.from.as_ref().and_then(Jid::resource);
         let clients = self.occupants.clients();
         let own = clients.filter(|(occupant, _)| occupant.address.resource() == nick);
-        let rejoined = own.filter(|(_, client)| client.joined_at >= received);
-        rejoined.map(|(_, client)| client.jid.clone()).collect()
+        let waiting = own.filter(|(_, client)| client.joined_at >= received || client.session > 0);
+        waiting.map(|(_, client)| client.jid.clone()).collect()
     }
 }
 

@@ -2,13 +2,13 @@
 
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
-use super::Room;
 use super::occupants::OccupantClient;
 use super::presence::{
     self, MucPresenceAnnotations, OccupantPresenceDetails, PresenceRecipient, status,
 };
 use super::record::{OccupantRecord, RoomDeliveryProgressRecord};
-use super::step::{EffectsAroundIqResult, RoomInputOutcome};
+use super::step::{EffectsAroundIqResult, RoomEffect, RoomInputOutcome};
+use super::{IncomingRoomStanza, Room};
 use crate::affiliation::Affiliation;
 
 impl Room {
@@ -30,10 +30,12 @@ impl Room {
     /// Handles an error from a client, and removes the client if the error means that it is unreachable.
     pub(super) fn handle_client_error(
         &mut self,
-        from: &Jid,
-        stanza: &Stanza,
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomInputOutcome,
     ) {
+        let IncomingRoomStanza {
+            stanza, from, now, ..
+        } = incoming;
         let error = stanza.child("error", names::CLIENT).ok().flatten();
         match error.map(|error| StanzaError::parse(&error).condition) {
             // `service-unavailable` may only mean that the user blocks private messages (XEP-0191 §3.3). Probe with a
@@ -43,6 +45,10 @@ impl Room {
             {
                 let probe = Stanza::message(MessageType::Groupchat).with_from(self.jid.to_jid());
                 step.send(probe.with_to(from.clone()));
+            }
+            // The bounce may be for the earlier session with this JID, so remove the client only if its session is gone.
+            Some(Condition::ServiceUnavailable) if self.has_late_departure(from, now) => {
+                step.effects.push(RoomEffect::CheckSession(from.clone()));
             }
             Some(condition) if !is_unreachable(condition) => {}
             _ => self.remove_lost_client(from, step),

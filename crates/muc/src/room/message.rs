@@ -38,7 +38,7 @@ impl Room {
         } = incoming;
         match stanza.kind {
             StanzaType::Message(MessageType::Error) => {
-                self.handle_client_error(from, stanza, step);
+                self.handle_client_error(incoming, step);
                 Ok(())
             }
             _ if self.is_locked && self.role(from) == Role::None => refuse(Condition::ItemNotFound),

@@ -95,6 +95,7 @@ pub struct Room {
     /// The clients whose joins were in flight when the room's previous node crashed, and may therefore arrive again.
     replayed_joins: Vec<occupants::OccupantClient>,
     replaced_sessions: Vec<sessions::ReplacedSession>,
+    late_departures: Vec<sessions::LateDeparture>,
     /// Whether the room is not configured yet, so that only its owner may join (XEP-0045 §10.1).
     is_locked: bool,
     /// The vCard and the hash of its avatar (XEP-0486).
@@ -141,6 +142,7 @@ impl Room {
             history: DiscussionHistory::default(),
             replayed_joins: Vec::new(),
             replaced_sessions: Vec::new(),
+            late_departures: Vec::new(),
             is_locked: true,
             vcard: None,
             hats: hats::RoomHats::default(),
@@ -284,7 +286,7 @@ impl Room {
                 Ok(())
             }
             PresenceType::Error => {
-                self.handle_client_error(from, stanza, step);
+                self.handle_client_error(incoming, step);
                 Ok(())
             }
             PresenceType::Unsubscribed => {

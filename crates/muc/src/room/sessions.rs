@@ -23,6 +23,15 @@ pub(super) struct ReplacedSession {
     since: u64,
 }
 
+/// A session whose unavailable presence arrived after its successor had joined with the same full JID. Bounces of the
+/// room's messages to that session may follow, and they do not name it.
+#[derive(Debug)]
+pub(super) struct LateDeparture {
+    jid: Jid,
+    /// When the presence arrived, in unix milliseconds.
+    since: u64,
+}
+
 impl Room {
     /// Whether the session with which a client joined has ended or been replaced.
     pub(crate) fn is_stale_session(&self, client: &Jid, now: BindStatus) -> bool {
@@ -65,12 +74,23 @@ impl Room {
         };
         let index = self.replaced_sessions.iter().position(is_related);
         let replaced = index.map(|index| self.replaced_sessions.swap_remove(index));
-        if self.other_session(from, session).is_some() {
-            return true;
-        }
         let replaced =
             replaced.filter(|it| it.successor == session && now < it.since + RESENT_JOIN_WINDOW_MS);
-        replaced.is_some_and(|it| self.restore_session(from, it.session, step))
+        let stays = self.other_session(from, session).is_some()
+            || replaced.is_some_and(|it| self.restore_session(from, it.session, step));
+        self.late_departures
+            .retain(|it| it.jid != *from && now < it.since + RESENT_JOIN_WINDOW_MS);
+        if stays {
+            let (jid, since) = (from.clone(), now);
+            self.late_departures.push(LateDeparture { jid, since });
+        }
+        stays
+    }
+
+    /// Whether an earlier session with this full JID has recently left, after the current one had joined.
+    pub(super) fn has_late_departure(&self, client: &Jid, now: u64) -> bool {
+        let mut departures = self.late_departures.iter();
+        departures.any(|it| it.jid == *client && now < it.since + RESENT_JOIN_WINDOW_MS)
     }
 
     /// Makes a previously replaced session the client's session in the room again, and schedules a
@@ -107,7 +127,7 @@ mod tests {
     use std::sync::Arc;
 
     use rookery_delivery::SessionId;
-    use rookery_stanza::{PresenceType, Stanza};
+    use rookery_stanza::{Condition, PresenceType, Stanza, StanzaError};
     use rookery_xml::Element;
 
     use super::*;
@@ -117,6 +137,7 @@ mod tests {
 
     const JOIN: PresenceType = PresenceType::Available;
     const LEAVE: PresenceType = PresenceType::Unavailable;
+    const BOUNCE: PresenceType = PresenceType::Error;
 
     fn romeo() -> Jid {
         Jid::parse("romeo@example.com/phone").unwrap()
@@ -136,7 +157,10 @@ mod tests {
             let mut stanza = Stanza::presence(*kind)
                 .with_from(romeo())
                 .with_to(to.clone());
-            stanza.append(Element::new("x", ns::MUC));
+            stanza.append(match *kind {
+                BOUNCE => StanzaError::new(Condition::ServiceUnavailable).to_element(),
+                _ => Element::new("x", ns::MUC),
+            });
             let effects = room.handle(stanza, *session, now).effects;
             is_checked |= effects
                 .iter()
@@ -163,6 +187,14 @@ mod tests {
             play(&[(JOIN, 2), (JOIN, 1), (LEAVE, 1)], 1),
             (survivor, true)
         );
+    }
+
+    #[test]
+    fn a_bounce_after_the_late_departure_of_a_session_does_not_remove_its_successor() {
+        let late = [(JOIN, 2), (LEAVE, 1), (BOUNCE, 0)];
+        assert_eq!(play(&late, 1), (Some(SessionId(2)), true));
+        assert_eq!(play(&late, RESENT_JOIN_WINDOW_MS), (None, false));
+        assert_eq!(play(&[(JOIN, 2), (BOUNCE, 0)], 1), (None, false));
     }
 
     #[test]
