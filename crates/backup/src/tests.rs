@@ -11,7 +11,7 @@ use rookery_storage::{
     AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, ScramCredentials,
     ScramKeys, StoreError, WriteFencingToken,
 };
-use rookery_storage_suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
 
 use crate::{
     BackupError, BackupHeader, BackupReader, BackupSource, BackupSummary, RestoreScope,
@@ -63,7 +63,7 @@ impl MemoryBackend {
     }
 
     async fn message(&self, name: &str, count: u64, purpose: MessageStoragePurpose) {
-        let message = Draft {
+        let message = UnnumberedMessageRow {
             ingress: StanzaDedupId { session: 1, count },
             received: 1_700_000_000_000 + count,
             origin: None,

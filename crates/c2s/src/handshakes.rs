@@ -45,7 +45,7 @@ pub(crate) enum HandshakeStepCpuCost {
 }
 
 /// A future that completes when it is an unauthenticated connection's turn to read from its socket.
-pub(crate) type HandshakeTurnFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type HandshakeReadPermitFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl HandshakeScheduler {
         &self,
         arbiter: usize,
         step: HandshakeStepCpuCost,
-    ) -> Option<HandshakeTurnFuture> {
+    ) -> Option<HandshakeReadPermitFuture> {
         let share = self.allowances.get(arbiter)?;
         if share.try_consume(step) {
             return None;

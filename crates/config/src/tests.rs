@@ -6,16 +6,16 @@ use tempfile::TempDir;
 
 use crate::*;
 
-struct Written {
+struct TempConfigFile {
     _directory: TempDir,
     path: PathBuf,
 }
 
-fn write(text: &(impl AsRef<[u8]> + ?Sized)) -> Written {
+fn write(text: &(impl AsRef<[u8]> + ?Sized)) -> TempConfigFile {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("rookery.toml");
     std::fs::write(&path, text).unwrap();
-    Written {
+    TempConfigFile {
         _directory: directory,
         path,
     }

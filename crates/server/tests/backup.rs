@@ -15,7 +15,7 @@ use rookery_storage::backup::{
 };
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
-use rookery_testkit::{Client, Options, Redis, Server};
+use rookery_testkit::{Client, Redis, Server, ServerOptions};
 use sha2::Sha256;
 
 const FAST_HASHING: &str = "\n[auth]\niterations = 4096\n";
@@ -24,10 +24,10 @@ const MAM: &str = "urn:xmpp:mam:2";
 const USER_AGENT: &str = "<user-agent id='d4565fa7-4d72-4749-b3d3-740edbf87770'/>";
 
 async fn server(extra: &str) -> Server {
-    let options = Options {
+    let options = ServerOptions {
         extra: format!("{FAST_HASHING}{extra}"),
         accounts: vec!["alice".to_owned(), "bob".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     Server::start(options).await.unwrap()
 }

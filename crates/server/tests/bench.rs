@@ -1,12 +1,12 @@
 //! Runs the load generator against a test server.
 
-use rookery_testkit::{Options, Server};
+use rookery_testkit::{Server, ServerOptions};
 
 #[tokio::test]
 async fn a_short_chat_benchmark_has_no_lost_duplicate_or_reordered_message() {
-    let options = Options {
+    let options = ServerOptions {
         accounts: (0..4).map(|number| format!("user{number}")).collect(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let authority = server.data().join("tls/ca.pem").display().to_string();

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use rookery_testkit::{Authority, Cluster, NameServer, Options, Server};
+use rookery_testkit::{Authority, Cluster, NameServer, Server, ServerOptions};
 use tokio::time::Instant;
 
 /// Runs `rookery check` against a cluster, with an accounts file and a CA file.
@@ -72,9 +72,9 @@ async fn until_probed(node: &Server) {
 
 #[tokio::test]
 async fn a_standalone_server_exposes_metrics_of_disabled_features() {
-    let options = Options {
+    let options = ServerOptions {
         extra: "\n[uploads]\nenabled = false\n".to_owned(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let ops = server.ops.to_string();
@@ -85,10 +85,10 @@ async fn a_standalone_server_exposes_metrics_of_disabled_features() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checks_pass_on_a_healthy_cluster_and_fail_on_faults() {
-    let options = Options {
+    let options = ServerOptions {
         extra: "\n[auth]\niterations = 4096\n".to_owned(),
         accounts: vec!["romeo".to_owned(), "juliet".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let mut cluster = Cluster::start(3, options).await.unwrap();
     let clients: Vec<String> = cluster.nodes.iter().map(|it| it.c2s.to_string()).collect();
@@ -143,7 +143,7 @@ async fn checks_pass_on_a_healthy_cluster_and_fail_on_faults() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_a_pod_a_check_outlasts_negative_and_stale_dns_answers() {
-    let server = Server::start(Options::default()).await.unwrap();
+    let server = Server::start(ServerOptions::default()).await.unwrap();
     let [low, high, ..] = std::process::id().to_le_bytes();
     let dns = NameServer::start(Ipv4Addr::new(127, high | 128, low, 53))
         .await

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use futures_util::future::try_join_all;
-use rookery_testkit::{Authority, Cluster, Options, Redis, Server};
+use rookery_testkit::{Authority, Cluster, Redis, Server, ServerOptions};
 use tokio::time::{Duration, Instant, sleep};
 
 /// The identity that a node has saved on disk.
@@ -36,7 +36,7 @@ fn certified(authority: &Authority, directory: &Path) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_keep_their_identities_after_a_full_cluster_restart() {
-    let mut cluster = Cluster::start(3, Options::default()).await.unwrap();
+    let mut cluster = Cluster::start(3, ServerOptions::default()).await.unwrap();
     let before: Vec<_> = cluster.nodes.iter().map(identity).collect();
     assert!(
         before
@@ -63,7 +63,7 @@ async fn nodes_keep_their_identities_after_a_full_cluster_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_quorum_is_started_but_not_ready() {
-    let mut cluster = Cluster::start(3, Options::default()).await.unwrap();
+    let mut cluster = Cluster::start(3, ServerOptions::default()).await.unwrap();
     let voters = "rookery_raft_members{role=\"voter\"}";
     cluster.nodes[0].until_metric(voters, 3.0).await.unwrap();
     for node in &mut cluster.nodes {
@@ -111,9 +111,9 @@ async fn a_node_without_a_quorum_is_started_but_not_ready() {
 #[tokio::test]
 async fn sessions_of_a_node_that_died_take_no_memory_on_the_others() {
     let accounts = vec!["romeo".to_owned()];
-    let options = Options {
+    let options = ServerOptions {
         accounts,
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let mut cluster = Cluster::start(2, options).await.unwrap();
     let _romeo = cluster.nodes[1].log_in("romeo", "desk").await.unwrap();
@@ -148,13 +148,13 @@ async fn pods_that_start_at_once_find_each_other_by_the_name_of_their_service() 
     // All nodes share one port, on loopback addresses that no other test uses.
     let port = 10_000 + std::process::id() % 20_000;
     let starting = (2..5).map(|host| {
-        Server::start(Options {
+        Server::start(ServerOptions {
             extra: format!(
                 "{}[cluster]\nlisten = \"127.0.0.{host}:{port}\"\npeers = [\"rookery-nodes:{port}\"]\n",
                 redis.configuration()
             ),
             under: in_a_service(directory.path()),
-            ..Options::default()
+            ..ServerOptions::default()
         })
     });
     let nodes = try_join_all(starting).await.unwrap();
@@ -168,9 +168,9 @@ async fn pods_that_start_at_once_find_each_other_by_the_name_of_their_service() 
 async fn an_untrusted_node_gets_an_error_that_names_the_ca_setting() {
     let files = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [ours, theirs] = ["ours", "theirs"].map(|name| Authority::new(name).unwrap());
-    let options = Options {
+    let options = ServerOptions {
         extra: certified(&ours, files[0].path()),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let mut cluster = Cluster::start(2, options).await.unwrap();
     cluster.options.extra = certified(&theirs, files[1].path());
@@ -184,8 +184,8 @@ async fn an_untrusted_node_gets_an_error_that_names_the_ca_setting() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_cluster_wrong_store_or_missing_raft_log_gives_a_helpful_error() {
-    let mut verona = Cluster::start(2, Options::default()).await.unwrap();
-    let mut padua = Cluster::start(1, Options::default()).await.unwrap();
+    let mut verona = Cluster::start(2, ServerOptions::default()).await.unwrap();
+    let mut padua = Cluster::start(1, ServerOptions::default()).await.unwrap();
     let (ours, theirs) = (identity(&verona.nodes[0]), identity(&padua.nodes[0]));
     let [ours, theirs] = [&ours, &theirs].map(|one| one["cluster"].as_str().unwrap().to_owned());
 

@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use rookery_testkit::{Client, Disk, Options, Server};
+use rookery_testkit::{Client, Disk, Server, ServerOptions};
 use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_rookery");
@@ -44,7 +44,7 @@ fn outcome(output: Output) -> (i32, String, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_imported_from_an_excel_export_can_log_in() {
-    let server = Server::start(Options::default()).await.unwrap();
+    let server = Server::start(ServerOptions::default()).await.unwrap();
     let password = "say \"hi\", Grüße";
     let quoted = password.replace('"', "\"\"");
     let table = format!("\u{feff}user\tpassword\r\nromeo\t\"{quoted}\"\r\n");
@@ -118,11 +118,11 @@ fn importing_a_non_utf8_file_needs_the_encoding_option() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_stops_on_a_full_disk_and_can_be_resumed() {
     let disk = Disk::new().unwrap();
-    let options = Options {
+    let options = ServerOptions {
         accounts: vec!["a".to_owned()],
         data: Some(disk.seen()),
         environment: disk.environment(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let file = server.directory().join("accounts");

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use rookery_testkit::{Client, Cluster, Options, Server};
+use rookery_testkit::{Client, Cluster, Server, ServerOptions};
 
 /// Limit on the number of series per node.
 const MAX_SERIES: usize = 8_000;
@@ -62,11 +62,11 @@ async fn server(accounts: &[&str]) -> Server {
     Server::start(options(accounts)).await.unwrap()
 }
 
-fn options(accounts: &[&str]) -> Options {
-    Options {
+fn options(accounts: &[&str]) -> ServerOptions {
+    ServerOptions {
         extra: "\n[auth]\niterations = 4096\n".to_owned(),
         accounts: accounts.iter().map(|&account| account.to_owned()).collect(),
-        ..Options::default()
+        ..ServerOptions::default()
     }
 }
 
@@ -120,10 +120,10 @@ async fn metrics_reflect_the_activity_of_two_clients() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abandoned_login_is_counted_as_a_timeout() {
-    let options = Options {
+    let options = ServerOptions {
         extra: "\n[stream]\nnegotiation_timeout_seconds = 5\nclose_timeout_seconds = 1\n"
             .to_owned(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let trust = server.trust(&[]).unwrap();

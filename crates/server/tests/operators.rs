@@ -8,7 +8,7 @@
 use std::process::Output;
 use std::time::{Duration, Instant};
 
-use rookery_testkit::{Cluster, Options, Server};
+use rookery_testkit::{Cluster, Server, ServerOptions};
 
 /// Runs a command and returns its exit code and combined output.
 fn run(server: &Server, arguments: &[&str]) -> (i32, String) {
@@ -57,11 +57,11 @@ fn node_ids(server: &Server) -> Vec<String> {
         .collect()
 }
 
-fn options() -> Options {
-    Options {
+fn options() -> ServerOptions {
+    ServerOptions {
         extra: "\n[auth]\niterations = 4096\n".to_owned(),
         accounts: vec!["romeo".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     }
 }
 
@@ -143,7 +143,7 @@ async fn until_one_votes(server: &Server) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_commands_report_a_standalone_or_stopped_server() {
-    let server = Server::start(Options::default()).await.unwrap();
+    let server = Server::start(ServerOptions::default()).await.unwrap();
     let message = refused(&server, &["cluster", "status"]);
     assert!(message.contains("this server is standalone"), "{message}");
     let mut server = server;

@@ -1,12 +1,12 @@
 //! Tests of a server that uses the Redis store.
 
-use rookery_testkit::{Options, Redis, Server};
+use rookery_testkit::{Redis, Server, ServerOptions};
 
-fn options(redis: &Redis) -> Options {
-    Options {
+fn options(redis: &Redis) -> ServerOptions {
+    ServerOptions {
         extra: format!("\n[auth]\niterations = 4096\n{}", redis.configuration()),
         accounts: vec!["alice".to_owned(), "bob".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     }
 }
 

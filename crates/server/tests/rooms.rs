@@ -1,7 +1,7 @@
 //! Tests of `rookery room` against a running server.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
-use rookery_testkit::{Options, Server};
+use rookery_testkit::{Server, ServerOptions};
 use tokio::task::JoinSet;
 
 const TEAM: &str = "team@conference.localhost";
@@ -22,10 +22,10 @@ fn done(server: &Server, arguments: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_can_create_moderate_and_destroy_a_room() {
-    let options = Options {
+    let options = ServerOptions {
         extra: "\n[auth]\niterations = 4096\n".to_owned(),
         accounts: vec!["romeo".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let owner = ["--owner", "juliet@localhost", "--name", "The <team>"];
@@ -86,7 +86,7 @@ async fn operators_can_create_moderate_and_destroy_a_room() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_room_name_cannot_forge_lines_or_control_the_terminal() {
-    let server = Server::start(Options::default()).await.unwrap();
+    let server = Server::start(ServerOptions::default()).await.unwrap();
     let name = "Team\noccupants    7\u{9b}2J\u{202e}";
     done(
         &server,
@@ -111,10 +111,10 @@ async fn a_room_name_cannot_forge_lines_or_control_the_terminal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_room_is_destroyed_and_created_again_at_once() {
-    let options = Options {
+    let options = ServerOptions {
         extra: "\n[auth]\niterations = 4096\n".to_owned(),
         accounts: vec!["romeo".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let mut romeo = server.log_in("romeo", "orchard").await.unwrap();

@@ -6,17 +6,17 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rookery_testkit::{Client, Options, Server, Trust};
+use rookery_testkit::{Client, Server, ServerOptions, TestTlsConnector};
 use tokio::time::Instant;
 
 const FAST_HASHING: &str = "\n[auth]\niterations = 4096\n";
 
 async fn server(accounts: &[&str]) -> Server {
     let accounts = accounts.iter().map(|&account| account.to_owned()).collect();
-    let options = Options {
+    let options = ServerOptions {
         extra: FAST_HASHING.to_owned(),
         accounts,
-        ..Options::default()
+        ..ServerOptions::default()
     };
     Server::start(options).await.unwrap()
 }
@@ -112,14 +112,14 @@ async fn shutdown_notifies_clients_and_removes_the_admin_socket_s4_9_3_18() {
 
 /// A server with a shutdown grace period of `grace` seconds. The test kit polls its readiness.
 async fn with_grace_period(grace: &str) -> Server {
-    let options = Options {
+    let options = ServerOptions {
         extra: FAST_HASHING.to_owned(),
         accounts: vec!["alice".to_owned()],
         environment: vec![(
             "ROOKERY_SHUTDOWN_GRACE_SECONDS".to_owned(),
             grace.to_owned(),
         )],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     Server::start(options).await.unwrap()
 }
@@ -348,7 +348,7 @@ fn an_unconfigured_server_prints_login_details_and_keeps_its_accounts() {
 async fn development_accounts_are_contacts_and_share_a_room() {
     let server = UnconfiguredServer::start();
     let data = server.directory.path().join("rookery-data");
-    let trust = Trust::pem_file(&data.join("tls/ca.pem"), &[]).unwrap();
+    let trust = TestTlsConnector::pem_file(&data.join("tls/ca.pem"), &[]).unwrap();
     let mut printed = server.printed.iter();
     let address = printed.find_map(|line| line.trim().strip_prefix("STARTTLS"));
     let address = address.unwrap().trim().parse().unwrap();
@@ -383,9 +383,9 @@ async fn development_accounts_are_contacts_and_share_a_room() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_runs_without_traces_when_their_headers_are_missing() {
-    let options = Options {
+    let options = ServerOptions {
         extra: "\n[tracing]\nenabled = true\nheaders_file = 'none'\n".to_owned(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let log = server.log();

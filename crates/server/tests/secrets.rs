@@ -4,7 +4,7 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rookery_testkit::{Authority, Issued, Options, Server};
+use rookery_testkit::{Authority, CertificateAndKey, Server, ServerOptions};
 use tempfile::TempDir;
 
 /// Marker that stands for any secret or part of a secret.
@@ -15,7 +15,7 @@ const NUMERIC_SECRET: &str = "7357000042";
 /// A directory with a valid certificate, and files that contain secrets.
 struct SecretsDir {
     folder: TempDir,
-    issued: Issued,
+    issued: CertificateAndKey,
 }
 
 // === impl SecretsDir ===
@@ -233,13 +233,13 @@ fn passwords_of_accounts_are_not_shown() {
 async fn a_failed_reload_logs_no_secrets() {
     let workdir = SecretsDir::new();
     let path = |name| workdir.folder.path().join(name).display().to_string();
-    let options = Options {
+    let options = ServerOptions {
         extra: format!(
             "[tls]\ncertificate = \"{}\"\nkey = \"{}\"\n",
             path("good.pem"),
             path("good.key")
         ),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let configuration = server.directory().join("rookery.toml");

@@ -5,16 +5,16 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use rookery_testkit::{Client, Options, Server};
+use rookery_testkit::{Client, Server, ServerOptions};
 
 const RELOAD_SUCCESSFUL: &str = "rookery_config_last_reload_successful{files=\"settings\"}";
 const PENDING_RESTART: &str = "rookery_config_settings_pending_restart";
 
 async fn server() -> Server {
-    let options = Options {
+    let options = ServerOptions {
         extra: "\n[auth]\niterations = 4096\n".to_owned(),
         accounts: vec!["alice".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     Server::start(options).await.unwrap()
 }

@@ -4,17 +4,17 @@
 use std::net::TcpStream;
 use std::process::Command;
 
-use rookery_testkit::{Options, Server};
+use rookery_testkit::{Server, ServerOptions};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_low_open_file_limit_is_logged_and_reserves_files_for_the_store() {
-    let options = Options {
+    let options = ServerOptions {
         extra: "[auth]\niterations = 4096\n[limits]\nunauthenticated_per_address = 10000\n"
             .to_owned(),
         under: ["sh", "-c", "ulimit -n 300; exec \"$0\" \"$@\""]
             .map(str::to_owned)
             .to_vec(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     assert!(

@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
-use rookery_testkit::{Options, Server};
+use rookery_testkit::{Server, ServerOptions};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-fn options(service: &TcpListener, environment: &[(&str, &str)]) -> Options {
+fn options(service: &TcpListener, environment: &[(&str, &str)]) -> ServerOptions {
     let endpoint = service.local_addr().unwrap();
     let variable = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-    Options {
+    ServerOptions {
         extra: format!("[uploads.bucket]\nname = \"chat\"\nendpoint = \"http://{endpoint}\"\n"),
         environment: environment.iter().map(variable).collect(),
-        ..Options::default()
+        ..ServerOptions::default()
     }
 }
 

@@ -10,6 +10,37 @@ use rookery_telemetry::{
     MetricRegistry, MetricWithConfiguredLabel, label,
 };
 
+const SESSIONS_HELP: &str = "Sessions with a bound resource. `inactive`: the client has declared itself \
+    inactive (XEP-0352). `detached`: the connection is lost, but the client can still \
+    resume (XEP-0198).";
+const MAILBOX_MESSAGES_HELP: &str = "Items in internal queues. `account_shard`: batches of stanzas waiting for a \
+    worker thread. `account`: stanzas and events waiting for an account's store \
+    operation. `service`: stanzas held while a room or an s2s stream moves to another \
+    node.";
+const MAILBOX_MESSAGES_MAX_HELP: &str = "Most stanzas and events queued for any one account, rounded up to a power of \
+    two.";
+const ACTOR_HANDLE_DURATION_SECONDS_HELP: &str = "Time that an actor takes to handle one item from its mailbox. \
+    `account_shard`: the actor that runs all accounts of one worker thread.";
+const ROUTE_HELP: &str = "Routed stanzas. `local`: delivered to a session, or answered by the server. \
+    `component`: sent to a component. `offline`: stored for an offline account. \
+    `node`: forwarded to another node. `bounced`: returned with an error. \
+    `dropped_policy`: dropped silently, as a standard requires or allows.";
+const MAILBOX_REJECTED_HELP: &str = "Items rejected by a full internal queue. `account_shard`: the queue of a worker \
+    thread. `account`, `session`: that of one account or session. `node`: the queue \
+    to another node. `service`: stanzas held while a room or an s2s stream moves to \
+    another node.";
+const HOME_MOVES_HELP: &str = "Moves of an account's home (its in-memory owner) between nodes. `left`: moved \
+    away from this node. `arrived`: moved here. `given_up`: moved here, but the state \
+    of some of the account's sessions did not arrive in time, so the home started \
+    without it.";
+const ROUTE_STALE_HELP: &str = "Stanzas sent to a node that had lost their recipient. `passed_on`: forwarded to \
+    the account's new node. `given_back`: the session had ended; returned to its \
+    account. `rerouted`: resent after the node died. `bounced`: an IQ that a dead \
+    node may have run. `archived`: a carbon left to the archive.";
+const MESSAGES_SETTLED_HELP: &str = "Messages that this node has finished handling. `stored`: for an offline account. \
+    `node`: forwarded to another node. `bounced`: returned to the sender with an \
+    error. `dropped_policy`: dropped silently, as a standard requires or allows.";
+
 label! {
     /// What finally happened to an accepted message.
     pub(crate) enum MessageOutcomeLabel("outcome") {
@@ -143,14 +174,7 @@ impl RouterMetrics {
     pub(crate) fn new(registry: &MetricRegistry, hosts: &VirtualHosts) -> Self {
         let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
         Self {
-            sessions: registry.by_name(
-                "sessions",
-                "Sessions with a bound resource. `inactive`: the client has declared itself \
-                 inactive (XEP-0352). `detached`: the connection is lost, but the client can still \
-                 resume (XEP-0198).",
-                "host",
-                &hosts,
-            ),
+            sessions: registry.by_name("sessions", SESSIONS_HELP, "host", &hosts),
             users_online: registry.by_name(
                 "users_online",
                 "Accounts with at least one session.",
@@ -158,58 +182,26 @@ impl RouterMetrics {
                 &hosts,
             ),
             actors: registry.gauges("actors", "Accounts loaded in memory."),
-            waiting: registry.gauges(
-                "mailbox_messages",
-                "Items in internal queues. `account_shard`: batches of stanzas waiting for a \
-                 worker thread. `account`: stanzas and events waiting for an account's store \
-                 operation. `service`: stanzas held while a room or an s2s stream moves to another \
-                 node.",
-            ),
+            waiting: registry.gauges("mailbox_messages", MAILBOX_MESSAGES_HELP),
             longest_queue: registry
                 .family::<MaxGauge, (StateMachineLabel,)>(
                     "mailbox_messages_max",
-                    "Most stanzas and events queued for any one account, rounded up to a power of \
-                     two.",
+                    MAILBOX_MESSAGES_MAX_HELP,
                 )
                 .of(StateMachineLabel::Account)
                 .clone(),
             handling: registry
                 .histograms(
                     "actor_handle_duration_seconds",
-                    "Time that an actor takes to handle one item from its mailbox. \
-                     `account_shard`: the actor that runs all accounts of one worker thread.",
+                    ACTOR_HANDLE_DURATION_SECONDS_HELP,
                 )
                 .of(TimedActorLabel::Shard)
                 .clone(),
-            routed: registry.counters2(
-                "route_total",
-                "Routed stanzas. `local`: delivered to a session, or answered by the server. \
-                 `component`: sent to a component. `offline`: stored for an offline account. \
-                 `node`: forwarded to another node. `bounced`: returned with an error. \
-                 `dropped_policy`: dropped silently, as a standard requires or allows.",
-            ),
+            routed: registry.counters2("route_total", ROUTE_HELP),
             shared: rookery_delivery::DeliveryMetrics::of(registry),
-            rejected: registry.counters(
-                "mailbox_rejected_total",
-                "Items rejected by a full internal queue. `account_shard`: the queue of a worker \
-                 thread. `account`, `session`: that of one account or session. `node`: the queue \
-                 to another node. `service`: stanzas held while a room or an s2s stream moves to \
-                 another node.",
-            ),
-            moves: registry.counters(
-                "home_moves_total",
-                "Moves of an account's home (its in-memory owner) between nodes. `left`: moved \
-                 away from this node. `arrived`: moved here. `given_up`: moved here, but the state \
-                 of some of the account's sessions did not arrive in time, so the home started \
-                 without it.",
-            ),
-            stale: registry.counters(
-                "route_stale_total",
-                "Stanzas sent to a node that had lost their recipient. `passed_on`: forwarded to \
-                 the account's new node. `given_back`: the session had ended; returned to its \
-                 account. `rerouted`: resent after the node died. `bounced`: an IQ that a dead \
-                 node may have run. `archived`: a carbon left to the archive.",
-            ),
+            rejected: registry.counters("mailbox_rejected_total", MAILBOX_REJECTED_HELP),
+            moves: registry.counters("home_moves_total", HOME_MOVES_HELP),
+            stale: registry.counters("route_stale_total", ROUTE_STALE_HELP),
             restarts: registry.counters2(
                 "actor_restarts_total",
                 "Times that an account's in-memory state was restarted after a panic.",
@@ -218,12 +210,7 @@ impl RouterMetrics {
                 "archive_copies_lost_total",
                 "Messages missing from their sender's archive because the store failed.",
             ),
-            settled: registry.counters(
-                "messages_settled_total",
-                "Messages that this node has finished handling. `stored`: for an offline account. \
-                 `node`: forwarded to another node. `bounced`: returned to the sender with an \
-                 error. `dropped_policy`: dropped silently, as a standard requires or allows.",
-            ),
+            settled: registry.counters("messages_settled_total", MESSAGES_SETTLED_HELP),
             in_flight: registry.gauge(
                 "messages_in_flight",
                 "Messages accepted and not yet delivered, stored, forwarded, bounced or dropped.",

@@ -20,7 +20,7 @@ use rookery_storage_embedded::{
     EmbeddedStoreConfig, MessageLogConfig,
 };
 use rookery_storage_suite::backup::BackupPorts;
-use rookery_storage_suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
 use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 
@@ -97,8 +97,8 @@ async fn fill(log: &EmbeddedMessageLog, marks: Range<u64>) -> Vec<StoredMessageI
     appended.map(id).collect()
 }
 
-fn message(mark: u64) -> Draft {
-    Draft {
+fn message(mark: u64) -> UnnumberedMessageRow {
+    UnnumberedMessageRow {
         ingress: StanzaDedupId {
             session: 1,
             count: mark,

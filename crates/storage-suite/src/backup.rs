@@ -3,7 +3,7 @@
 use rookery_stanza::{BareJid, Jid};
 
 use super::{credentials, jid};
-use crate::{AppendDrafts as _, Draft};
+use crate::{AppendDrafts as _, UnnumberedMessageRow};
 use rookery_storage::EntityCreateOutcome;
 use rookery_storage::ScramCredentials;
 use rookery_storage::StoreError;
@@ -69,9 +69,9 @@ fn romeo() -> BareJid {
 }
 
 /// A message for Romeo from Juliet, received `mark` milliseconds after the start.
-fn message(mark: u64, purpose: MessageStoragePurpose) -> Draft {
+fn message(mark: u64, purpose: MessageStoragePurpose) -> UnnumberedMessageRow {
     let from = "juliet@capulet.example/balcony";
-    Draft {
+    UnnumberedMessageRow {
         ingress: StanzaDedupId {
             session: 7,
             count: mark,
@@ -86,7 +86,10 @@ fn message(mark: u64, purpose: MessageStoragePurpose) -> Draft {
     }
 }
 
-async fn add(log: &dyn MessageLog, message: Draft) -> Result<StoredMessageId, StoreError> {
+async fn add(
+    log: &dyn MessageLog,
+    message: UnnumberedMessageRow,
+) -> Result<StoredMessageId, StoreError> {
     match log.append_drafts(vec![message]).await?.as_slice() {
         [AppendOutcome::Stored(id)] => Ok(*id),
         other => Err(StoreError::Corrupt(format!("not appended: {other:?}"))),

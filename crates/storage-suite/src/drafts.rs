@@ -14,8 +14,11 @@ use rookery_storage::message_log::{
 
 /// A [`NewMessageRow`] without its id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the fields are those of NewRow and NewMessage")]
-pub struct Draft {
+#[expect(
+    missing_docs,
+    reason = "the fields are those of NewMessageRow and MessageToStore"
+)]
+pub struct UnnumberedMessageRow {
     pub ingress: StanzaDedupId,
     pub received: u64,
     pub origin: Option<MessageIdDigest>,
@@ -26,7 +29,7 @@ pub struct Draft {
     pub purpose: MessageStoragePurpose,
 }
 
-impl Draft {
+impl UnnumberedMessageRow {
     /// Converts the draft into a row with an id from `writer`.
     pub fn into_row(self, writer: &mut MessageIdAssigner) -> NewMessageRow {
         let message = MessageToStore {
@@ -46,9 +49,12 @@ impl Draft {
 #[async_trait]
 pub trait AppendDrafts: MessageLog {
     /// Appends drafts without reading the log first. Retries with a higher id if a draft's id is too low.
-    async fn append_drafts(&self, drafts: Vec<Draft>) -> Result<Vec<AppendOutcome>, StoreError> {
+    async fn append_drafts(
+        &self,
+        drafts: Vec<UnnumberedMessageRow>,
+    ) -> Result<Vec<AppendOutcome>, StoreError> {
         let mut writers: BTreeMap<BareJid, MessageIdAssigner> = BTreeMap::new();
-        let row = |draft: &Draft| {
+        let row = |draft: &UnnumberedMessageRow| {
             let writer = writers.entry(draft.account.clone()).or_default();
             draft.clone().into_row(writer)
         };

@@ -8,7 +8,7 @@ mod drafts;
 pub mod message_log;
 pub mod rosters;
 
-pub use drafts::{AppendDrafts, Draft};
+pub use drafts::{AppendDrafts, UnnumberedMessageRow};
 
 use rookery_stanza::BareJid;
 

@@ -5,7 +5,7 @@ use rcgen::{
     date_time_ymd,
 };
 
-use crate::transport::{Trust, TrustError};
+use crate::transport::{TestTlsConnector, TrustError};
 
 /// The OID of an XMPP address in a certificate (RFC 6120 §13.7.1.4): `id-on-xmppAddr`.
 const XMPP_ADDRESS: [u64; 9] = [1, 3, 6, 1, 5, 5, 7, 8, 5];
@@ -18,7 +18,7 @@ pub struct Authority {
 
 /// A certificate and its key, both in PEM.
 #[derive(Clone, Debug)]
-pub struct Issued {
+pub struct CertificateAndKey {
     /// The certificate.
     pub certificate: String,
     /// The certificate's private key.
@@ -43,16 +43,16 @@ impl Authority {
     }
 
     /// TLS client settings that trust only this authority.
-    pub fn trust(&self, alpn: &[&str]) -> Result<Trust, TrustError> {
-        Trust::pem(self.pem().as_bytes(), alpn)
+    pub fn trust(&self, alpn: &[&str]) -> Result<TestTlsConnector, TrustError> {
+        TestTlsConnector::pem(self.pem().as_bytes(), alpn)
     }
 
     /// A certificate for a host.
-    pub fn issue(&self, host: &str) -> Result<Issued, rcgen::Error> {
+    pub fn issue(&self, host: &str) -> Result<CertificateAndKey, rcgen::Error> {
         let key = KeyPair::generate()?;
         let params = CertificateParams::new(vec![host.to_owned()])?;
         let certificate = params.signed_by(&key, &self.issuer)?;
-        Ok(Issued {
+        Ok(CertificateAndKey {
             certificate: certificate.pem(),
             key: key.serialize_pem(),
         })
@@ -60,7 +60,11 @@ impl Authority {
 
     /// Issues a client certificate for these JIDs. If `valid` is false, the certificate has
     /// expired.
-    pub fn issue_to(&self, addresses: &[String], valid: bool) -> Result<Issued, rcgen::Error> {
+    pub fn issue_to(
+        &self,
+        addresses: &[String],
+        valid: bool,
+    ) -> Result<CertificateAndKey, rcgen::Error> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();
         let names = addresses
@@ -72,7 +76,7 @@ impl Authority {
             params.not_after = date_time_ymd(2001, 1, 1);
         }
         let certificate = params.signed_by(&key, &self.issuer)?;
-        Ok(Issued {
+        Ok(CertificateAndKey {
             certificate: certificate.pem(),
             key: key.serialize_pem(),
         })

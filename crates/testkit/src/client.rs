@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
-use crate::transport::{Transport, Trust};
+use crate::transport::{TestTlsConnector, Transport};
 
 /// How long a client waits for expected input.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ pub struct Client {
 
 /// An event received from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Received {
+pub enum ServerEvent {
     /// The server's stream header, verbatim.
     Header(String),
     /// A first-level element.
@@ -63,7 +63,7 @@ pub enum ClientError {
         /// What was expected.
         expected: &'static str,
         /// What was received.
-        received: Box<Received>,
+        received: Box<ServerEvent>,
     },
 }
 
@@ -96,7 +96,7 @@ impl Client {
     /// Connects with direct TLS (XEP-0368), without opening a stream.
     pub async fn connect_tls(
         address: SocketAddr,
-        trust: &Trust,
+        trust: &TestTlsConnector,
         host: &str,
     ) -> Result<Self, ClientError> {
         let socket = TcpStream::connect(address).await?;
@@ -160,12 +160,12 @@ impl Client {
     }
 
     /// Receives the next event from the server. Fails with `Silence` on timeout.
-    pub async fn receive(&mut self) -> Result<Received, ClientError> {
+    pub async fn receive(&mut self) -> Result<ServerEvent, ClientError> {
         self.receive_until(Instant::now() + RECEIVE_TIMEOUT).await
     }
 
     /// Receives the next event from the server. Fails with `Silence` if none arrives by `deadline`.
-    pub async fn receive_until(&mut self, deadline: Instant) -> Result<Received, ClientError> {
+    pub async fn receive_until(&mut self, deadline: Instant) -> Result<ServerEvent, ClientError> {
         loop {
             if let Some(received) = self.next_buffered()? {
                 return Ok(received);
@@ -175,15 +175,15 @@ impl Client {
                 .await
                 .map_err(|_| ClientError::Silence)?;
             match read {
-                Ok(0) => return Ok(Received::Closed),
+                Ok(0) => return Ok(ServerEvent::Closed),
                 Ok(_) => {}
-                Err(error) if is_end(&error) => return Ok(Received::Closed),
+                Err(error) if is_end(&error) => return Ok(ServerEvent::Closed),
                 Err(error) => return Err(error.into()),
             }
         }
     }
 
-    fn next_buffered(&mut self) -> Result<Option<Received>, ClientError> {
+    fn next_buffered(&mut self) -> Result<Option<ServerEvent>, ClientError> {
         while !self.buffer.is_empty() {
             let Some(frame) = self.scanner.scan(&self.buffer)? else {
                 break;
@@ -194,16 +194,16 @@ impl Client {
                     let header = self.buffer.split_to(len);
                     self.namespaces = read_header(&header, &self.limits)?.namespaces;
                     let text = String::from_utf8_lossy(&header).into_owned();
-                    return Ok(Some(Received::Header(text)));
+                    return Ok(Some(ServerEvent::Header(text)));
                 }
                 ScannedFrame::Stanza { len } => {
                     self.raw = self.buffer.split_to(len).freeze();
                     let element = Element::parse(&self.raw, &self.namespaces, &self.limits)?;
-                    return Ok(Some(Received::Element(element)));
+                    return Ok(Some(ServerEvent::Element(element)));
                 }
                 ScannedFrame::End { len } => {
                     drop(self.buffer.split_to(len));
-                    return Ok(Some(Received::StreamEnd));
+                    return Ok(Some(ServerEvent::StreamEnd));
                 }
             }
         }
@@ -213,14 +213,14 @@ impl Client {
     /// The next element.
     pub async fn element(&mut self) -> Result<Element, ClientError> {
         match self.receive().await? {
-            Received::Element(element) => Ok(element),
+            ServerEvent::Element(element) => Ok(element),
             received => Err(unexpected("an element", received)),
         }
     }
 
     /// Waits for the connection to close, discarding all input.
     pub async fn closed(&mut self) -> Result<(), ClientError> {
-        while self.receive().await? != Received::Closed {}
+        while self.receive().await? != ServerEvent::Closed {}
         Ok(())
     }
 
@@ -233,14 +233,17 @@ impl Client {
         ))
         .await?;
         match self.receive().await? {
-            Received::Header(_) => {}
+            ServerEvent::Header(_) => {}
             received => return Err(unexpected("a stream header", received)),
         }
         let features = self.element().await?;
         if features.is("features", STREAM) {
             return Ok(features);
         }
-        Err(unexpected("stream features", Received::Element(features)))
+        Err(unexpected(
+            "stream features",
+            ServerEvent::Element(features),
+        ))
     }
 
     /// Expects a new stream header from the server.
@@ -249,12 +252,16 @@ impl Client {
     }
 
     /// Starts TLS in an open stream (RFC 6120 §5).
-    pub async fn start_tls(&mut self, trust: &Trust, host: &str) -> Result<(), ClientError> {
+    pub async fn start_tls(
+        &mut self,
+        trust: &TestTlsConnector,
+        host: &str,
+    ) -> Result<(), ClientError> {
         self.send("<starttls xmlns='urn:ietf:params:xml:ns:xmpp-tls'/>")
             .await?;
         let answer = self.element().await?;
         if !answer.is("proceed", "urn:ietf:params:xml:ns:xmpp-tls") {
-            return Err(unexpected("<proceed/>", Received::Element(answer)));
+            return Err(unexpected("<proceed/>", ServerEvent::Element(answer)));
         }
         match std::mem::replace(&mut self.transport, Transport::Gone) {
             Transport::Plain(socket) => self.transport = trust.secure(socket, host).await?,
@@ -274,7 +281,7 @@ impl Client {
         if answer.is("success", "urn:ietf:params:xml:ns:xmpp-sasl") {
             return Ok(());
         }
-        Err(unexpected("<success/>", Received::Element(answer)))
+        Err(unexpected("<success/>", ServerEvent::Element(answer)))
     }
 
     /// Binds a resource in an open stream.
@@ -289,7 +296,7 @@ impl Client {
             .child("bind", bind)
             .and_then(|bound| bound.child("jid", bind));
         let Some(jid) = jid else {
-            return Err(unexpected("a bound resource", Received::Element(answer)));
+            return Err(unexpected("a bound resource", ServerEvent::Element(answer)));
         };
         self.jid = Some(jid.text().into_owned());
         Ok(())
@@ -298,7 +305,7 @@ impl Client {
     /// Connects with STARTTLS, authenticates and binds.
     pub async fn log_in(
         address: SocketAddr,
-        trust: &Trust,
+        trust: &TestTlsConnector,
         account: (&str, &str),
         password: &str,
         resource: &str,
@@ -313,7 +320,7 @@ impl Client {
     /// Starts TLS on a new connection, authenticates and binds.
     pub async fn secure_and_bind(
         &mut self,
-        trust: &Trust,
+        trust: &TestTlsConnector,
         account: (&str, &str),
         password: &str,
         resource: &str,
@@ -328,7 +335,7 @@ impl Client {
     }
 }
 
-fn unexpected(expected: &'static str, received: Received) -> ClientError {
+fn unexpected(expected: &'static str, received: ServerEvent) -> ClientError {
     ClientError::Unexpected {
         expected,
         received: Box::new(received),

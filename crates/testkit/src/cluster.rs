@@ -7,7 +7,7 @@ use crate::balancer::Balancer;
 use crate::mover::NodeDrainLoop;
 use crate::network::Network;
 use crate::redis::Redis;
-use crate::server::{Options, Server, free_address};
+use crate::server::{Server, ServerOptions, free_address};
 
 /// The variable that sets how many nodes [`Server::start_any`] starts.
 const NODES: &str = "TEST_NODES";
@@ -44,7 +44,7 @@ pub struct Cluster {
     /// The nodes, in the order in which they joined.
     pub nodes: Vec<Server>,
     /// The options with which the next added node starts.
-    pub options: Options,
+    pub options: ServerOptions,
     founder: Option<SocketAddr>,
     /// The Redis that the next added node uses as its store.
     pub redis: Redis,
@@ -69,7 +69,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When one of them does not start.
-    pub async fn start(nodes: usize, options: Options) -> io::Result<Self> {
+    pub async fn start(nodes: usize, options: ServerOptions) -> io::Result<Self> {
         Self::start_in(None, nodes, options).await
     }
 
@@ -80,7 +80,7 @@ impl Cluster {
     pub async fn start_in(
         network: Option<Network>,
         nodes: usize,
-        options: Options,
+        options: ServerOptions,
     ) -> io::Result<Self> {
         let store = network
             .as_ref()
@@ -162,7 +162,7 @@ impl Server {
     ///
     /// # Errors
     /// When it does not start.
-    pub async fn start_any(options: Options) -> io::Result<Self> {
+    pub async fn start_any(options: ServerOptions) -> io::Result<Self> {
         match nodes() {
             1 => Self::start(options).await,
             nodes => {

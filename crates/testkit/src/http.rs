@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct RawHttpResponse {
     /// The status code, such as 200.
     pub status: u16,
     /// The status line and the headers.
@@ -17,7 +17,7 @@ pub struct Answer {
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl RawHttpResponse {
     /// The value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         let mut headers = self.head.lines().filter_map(|line| line.split_once(':'));
@@ -35,7 +35,7 @@ impl Answer {
 ///
 /// # Errors
 /// The connection breaks, or the response is not HTTP.
-pub async fn exchange(address: SocketAddr, request: &[u8]) -> io::Result<Answer> {
+pub async fn exchange(address: SocketAddr, request: &[u8]) -> io::Result<RawHttpResponse> {
     let mut socket = TcpStream::connect(address).await?;
     socket.write_all(request).await?;
     let mut answer = Vec::new();
@@ -52,7 +52,7 @@ pub async fn request(
     (method, path): (&str, &str),
     headers: &str,
     body: &[u8],
-) -> io::Result<Answer> {
+) -> io::Result<RawHttpResponse> {
     let length = body.len();
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n{headers}\r\n"
@@ -60,14 +60,14 @@ pub async fn request(
     exchange(address, &[head.as_bytes(), body].concat()).await
 }
 
-fn read(answer: &[u8]) -> io::Result<Answer> {
+fn read(answer: &[u8]) -> io::Result<RawHttpResponse> {
     let none = || io::Error::other("not an HTTP response");
     let end = answer.windows(4).position(|it| it == b"\r\n\r\n");
     let end = end.ok_or_else(none)?;
     let (head, body) = answer.split_at(end);
     let head = String::from_utf8_lossy(head).into_owned();
     let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
-    let answer = Answer {
+    let answer = RawHttpResponse {
         status: status.ok_or_else(none)?,
         head,
         body: body.get(4..).unwrap_or_default().to_vec(),
@@ -75,7 +75,7 @@ fn read(answer: &[u8]) -> io::Result<Answer> {
     let is_chunked = answer.header("transfer-encoding") == Some("chunked");
     Ok(if is_chunked {
         let body = decode_chunked(&answer.body).ok_or_else(none)?;
-        Answer { body, ..answer }
+        RawHttpResponse { body, ..answer }
     } else {
         answer
     })

@@ -19,13 +19,13 @@ mod server;
 mod transport;
 mod wire;
 
-pub use authority::{Authority, Issued};
-pub use client::{Client, ClientError, Received};
+pub use authority::{Authority, CertificateAndKey};
+pub use client::{Client, ClientError, ServerEvent};
 pub use cluster::{Cluster, moves, nodes};
 pub use disk::{Disk, SurvivingWrites};
 pub use name_server::NameServer;
 pub use network::Network;
 pub use redis::Redis;
-pub use server::{Options, Server, free_address};
-pub use transport::{Trust, TrustError};
-pub use wire::Wire;
+pub use server::{Server, ServerOptions, free_address};
+pub use transport::{TestTlsConnector, TrustError};
+pub use wire::FaultyTcpProxy;

@@ -50,7 +50,7 @@ impl NameServer {
         })
     }
 
-    /// The value of [`Options::under`](crate::Options::under) that makes a server use this name server.
+    /// The value of [`ServerOptions::under`](crate::ServerOptions::under) that makes a server use this name server.
     pub fn under(&self) -> Vec<String> {
         let file = self.directory.path().join("resolv.conf");
         let script = format!(

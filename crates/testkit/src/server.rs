@@ -17,10 +17,10 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::authority::Issued;
+use crate::authority::CertificateAndKey;
 use crate::client::{Client, ClientError};
 use crate::cluster::OtherNodes;
-use crate::transport::Trust;
+use crate::transport::TestTlsConnector;
 
 /// How long a server may take to start or stop.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A test's overrides of the default settings.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct ServerOptions {
     /// Further configuration, as TOML after the tables that the test kit writes.
     pub extra: String,
     /// The component listener's address, if any.
@@ -58,7 +58,7 @@ pub struct Server {
     child: Mutex<Child>,
     directory: TempDir,
     data: PathBuf,
-    options: Options,
+    options: ServerOptions,
     pub(crate) others: Option<OtherNodes>,
     /// Where clients connect with STARTTLS.
     pub c2s: SocketAddr,
@@ -77,7 +77,7 @@ impl Server {
     pub const PASSWORD: &'static str = "r0m30-and-juliet";
 
     /// Starts a server on free ports of loopback, in a directory of its own, for the host `localhost`.
-    pub async fn start(options: Options) -> io::Result<Self> {
+    pub async fn start(options: ServerOptions) -> io::Result<Self> {
         let directory = tempfile::tempdir()?;
         let at = |mut port: SocketAddr| {
             options
@@ -193,7 +193,7 @@ impl Server {
         if !status.success() {
             return Err(io::Error::other(format!("{status}:\n{}", self.log())));
         }
-        let options = Options {
+        let options = ServerOptions {
             program: program.map(Path::to_owned),
             ..self.options.clone()
         };
@@ -217,14 +217,14 @@ impl Server {
     }
 
     /// TLS client settings that trust this server.
-    pub fn trust(&self, alpn: &[&str]) -> io::Result<Trust> {
-        Trust::pem_file(&self.data.join("tls/ca.pem"), alpn).map_err(io::Error::other)
+    pub fn trust(&self, alpn: &[&str]) -> io::Result<TestTlsConnector> {
+        TestTlsConnector::pem_file(&self.data.join("tls/ca.pem"), alpn).map_err(io::Error::other)
     }
 
     /// TLS client settings that trust this server and present a client certificate.
-    pub fn trust_with(&self, own: &Issued) -> io::Result<Trust> {
+    pub fn trust_with(&self, own: &CertificateAndKey) -> io::Result<TestTlsConnector> {
         let pem = std::fs::read(self.data.join("tls/ca.pem"))?;
-        Trust::pem_with(&pem, &[], own).map_err(io::Error::other)
+        TestTlsConnector::pem_with(&pem, &[], own).map_err(io::Error::other)
     }
 
     /// Runs a `rookery` command against this server.
@@ -347,7 +347,7 @@ impl Drop for Server {
 fn configuration(
     data: &Path,
     tables: [(&str, SocketAddr); 5],
-    options: &Options,
+    options: &ServerOptions,
 ) -> Result<String, std::fmt::Error> {
     let mut config = String::new();
     writeln!(config, "data_dir = {}", toml_string(data))?;
@@ -409,7 +409,7 @@ async fn import(
     ))
 }
 
-fn spawn(directory: &Path, options: &Options) -> io::Result<Child> {
+fn spawn(directory: &Path, options: &ServerOptions) -> io::Result<Child> {
     let log = File::options()
         .create(true)
         .append(true)

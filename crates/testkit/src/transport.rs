@@ -14,11 +14,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::authority::Issued;
+use crate::authority::CertificateAndKey;
 
 /// TLS client settings with a set of trusted CAs.
 #[derive(Clone)]
-pub struct Trust {
+pub struct TestTlsConnector {
     connector: TlsConnector,
 }
 
@@ -36,9 +36,9 @@ pub(crate) enum Transport {
     Gone,
 }
 
-// === impl Trust ===
+// === impl TestTlsConnector ===
 
-impl Trust {
+impl TestTlsConnector {
     /// Trusts only the CAs in a PEM file. `alpn` lists the protocols that the client offers.
     pub fn pem_file(path: &Path, alpn: &[&str]) -> Result<Self, TrustError> {
         let pem = std::fs::read(path)
@@ -52,11 +52,15 @@ impl Trust {
     }
 
     /// Like `pem`, and presents the certificate `own` to servers that request one.
-    pub fn pem_with(pem: &[u8], alpn: &[&str], own: &Issued) -> Result<Self, TrustError> {
+    pub fn pem_with(
+        pem: &[u8],
+        alpn: &[&str],
+        own: &CertificateAndKey,
+    ) -> Result<Self, TrustError> {
         Self::of(pem, alpn, Some(own))
     }
 
-    fn of(pem: &[u8], alpn: &[&str], own: Option<&Issued>) -> Result<Self, TrustError> {
+    fn of(pem: &[u8], alpn: &[&str], own: Option<&CertificateAndKey>) -> Result<Self, TrustError> {
         let error = |error: &dyn std::fmt::Display| TrustError(error.to_string());
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(pem) {
@@ -93,7 +97,7 @@ impl Trust {
     }
 }
 
-impl std::fmt::Debug for Trust {
+impl std::fmt::Debug for TestTlsConnector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Trust")
     }

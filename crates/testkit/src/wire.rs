@@ -15,16 +15,16 @@ const CHUNK_BYTES: usize = 16 << 10;
 
 /// A fault-injecting loopback proxy to one address. It runs on the test's runtime until dropped.
 #[derive(Debug)]
-pub struct Wire {
+pub struct FaultyTcpProxy {
     /// The proxy's listen address, as `host:port`.
     pub address: Arc<str>,
-    state: watch::Sender<Faults>,
+    state: watch::Sender<ProxyFaults>,
     _connections: JoinSet<()>,
 }
 
 /// The injected faults.
 #[derive(Clone, Copy, Debug, Default)]
-struct Faults {
+struct ProxyFaults {
     /// Incremented to break all existing connections.
     cuts: u32,
     /// Incremented to stall all existing connections.
@@ -35,9 +35,9 @@ struct Faults {
     is_blocked: bool,
 }
 
-// === impl Wire ===
+// === impl FaultyTcpProxy ===
 
-impl Wire {
+impl FaultyTcpProxy {
     /// Starts a proxy to this address.
     pub async fn to(address: &str) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -74,7 +74,7 @@ impl Wire {
     }
 }
 
-async fn accept(listener: TcpListener, address: Arc<str>, state: watch::Receiver<Faults>) {
+async fn accept(listener: TcpListener, address: Arc<str>, state: watch::Receiver<ProxyFaults>) {
     let mut connections = JoinSet::new();
     while let Ok((near, _)) = listener.accept().await {
         connections.spawn(proxy(near, Arc::clone(&address), state.clone()));
@@ -83,7 +83,7 @@ async fn accept(listener: TcpListener, address: Arc<str>, state: watch::Receiver
 }
 
 /// Forwards data in both directions until the connection ends or the test breaks it.
-async fn proxy(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Faults>) {
+async fn proxy(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<ProxyFaults>) {
     let Ok(begin) = state.wait_for(|now| !now.is_blocked).await.map(|now| *now) else {
         return;
     };
@@ -107,13 +107,13 @@ async fn proxy(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Fa
 async fn forward(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    mut state: watch::Receiver<Faults>,
+    mut state: watch::Receiver<ProxyFaults>,
     silences: u32,
 ) -> io::Result<()> {
     let mut piece = vec![0; CHUNK_BYTES];
     loop {
         let read = from.read(&mut piece).await;
-        let Faults {
+        let ProxyFaults {
             rate,
             silences: now,
             ..

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use rookery_testkit::{Client, ClientError, Cluster, Received, Server};
+use rookery_testkit::{Client, ClientError, Cluster, Server, ServerEvent};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
@@ -63,10 +63,10 @@ impl ResumableClient {
     pub(crate) async fn listen(&mut self, until: Instant) -> bool {
         loop {
             match self.client.receive_until(until).await {
-                Ok(Received::Element(element)) => self.take(&element),
-                Ok(Received::Closed) => return true,
-                Ok(Received::StreamEnd) => panic!("the stream ends, and cannot be resumed"),
-                Ok(Received::Header(_)) => {}
+                Ok(ServerEvent::Element(element)) => self.take(&element),
+                Ok(ServerEvent::Closed) => return true,
+                Ok(ServerEvent::StreamEnd) => panic!("the stream ends, and cannot be resumed"),
+                Ok(ServerEvent::Header(_)) => {}
                 Err(ClientError::Silence) => return false,
                 Err(error) => panic!("{error}"),
             }

@@ -27,7 +27,7 @@ pub(crate) fn record_message(received: &mut NumbersBySender, message: &Element) 
 pub(crate) async fn listen(client: &mut Client, received: &mut NumbersBySender, quiet: Duration) {
     loop {
         match client.receive_until(Instant::now() + quiet).await {
-            Ok(rookery_testkit::Received::Element(element)) if element.name() == "message" => {
+            Ok(rookery_testkit::ServerEvent::Element(element)) if element.name() == "message" => {
                 record_message(received, &element);
             }
             Ok(_) => {}
@@ -46,10 +46,10 @@ async fn roam(cluster: &Cluster, user: usize, rounds: usize) -> NumbersBySender 
         client.send("</stream:stream>").await.unwrap();
         loop {
             match client.receive().await.unwrap() {
-                rookery_testkit::Received::Element(element) if element.name() == "message" => {
+                rookery_testkit::ServerEvent::Element(element) if element.name() == "message" => {
                     record_message(&mut received, &element);
                 }
-                rookery_testkit::Received::Closed => break,
+                rookery_testkit::ServerEvent::Closed => break,
                 _ => {}
             }
         }

@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rookery_testkit::{Client, Cluster, Received, Server, Trust};
+use rookery_testkit::{Client, Cluster, Server, ServerEvent, TestTlsConnector};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ const BURST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The listeners that currently accept clients, as a load balancer knows them. An empty list ends the test.
 #[derive(Clone)]
-struct LoadBalancer(watch::Sender<Vec<(SocketAddr, Trust)>>);
+struct LoadBalancer(watch::Sender<Vec<(SocketAddr, TestTlsConnector)>>);
 
 impl LoadBalancer {
     fn open(&self, node: &Server) {
@@ -69,10 +69,10 @@ async fn visit(client: &mut Client, received: &mut NumbersBySender) {
             TIME_PER_NODE
         };
         match client.receive_until(Instant::now() + timeout).await {
-            Ok(Received::Element(element)) if element.name() == "message" => {
+            Ok(ServerEvent::Element(element)) if element.name() == "message" => {
                 record_message(received, &element);
             }
-            Ok(Received::Closed) => return,
+            Ok(ServerEvent::Closed) => return,
             Err(_) if leaves => return,
             Ok(_) | Err(_) => {}
         }

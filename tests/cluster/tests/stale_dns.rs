@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use rookery_testkit::{NameServer, Options, Redis, Server};
+use rookery_testkit::{NameServer, Redis, Server, ServerOptions};
 use tokio::time::timeout;
 
 use crate::resumable_client::ResumableClient;
@@ -34,14 +34,14 @@ async fn start_as(
     dns: &NameServer,
 ) -> std::io::Result<Server> {
     let (redis, ip) = (redis.configuration(), ip(ordinal + 1));
-    Server::start(Options {
+    Server::start(ServerOptions {
         extra: format!(
             "[auth]\niterations = 4096\n{redis}[cluster]\nlisten = \"{ip}:{PORT}\"\n\
              advertise = \"{name}.test:{PORT}\"\npeers = [\"{peers}.test:{PORT}\"]\n"
         ),
         accounts: vec![format!("user{ordinal}")],
         under: dns.under(),
-        ..Options::default()
+        ..ServerOptions::default()
     })
     .await
 }

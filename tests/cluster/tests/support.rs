@@ -1,6 +1,6 @@
 //! Helpers that start clusters and log in clients.
 
-use rookery_testkit::{Client, Cluster, Options, Server};
+use rookery_testkit::{Client, Cluster, Server, ServerOptions};
 use rookery_xml::Element;
 use tokio::time::{Duration, Instant, sleep};
 
@@ -21,12 +21,12 @@ pub(crate) async fn start(count: usize, accounts: usize) -> Cluster {
 
 /// Like [`start`], with further configuration in TOML.
 pub(crate) async fn start_with(count: usize, accounts: usize, configuration: &str) -> Cluster {
-    let options = Options {
+    let options = ServerOptions {
         extra: format!("\n[auth]\niterations = 4096\n{configuration}"),
         accounts: (0..accounts)
             .map(|number| format!("user{number}"))
             .collect(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     Cluster::start(count, options).await.unwrap()
 }

@@ -12,7 +12,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::trace::v1::Span;
 use parking_lot::Mutex;
-use rookery_testkit::{Client, Cluster, Options};
+use rookery_testkit::{Client, Cluster, ServerOptions};
 use rookery_xml::Element;
 use tokio::net::TcpSocket;
 use tokio::sync::Notify;
@@ -137,10 +137,10 @@ async fn join(client: &mut Client, nick: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn traces_span_two_nodes_and_contain_no_personal_data() {
     let (collector, extra) = Collector::start();
-    let options = Options {
+    let options = ServerOptions {
         extra: format!("\n[auth]\niterations = 4096\n{extra}"),
         accounts: vec!["user0".to_owned(), "user1".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let cluster = Cluster::start(2, options).await.unwrap();
     let mut romeo = online(&cluster, 0, 0, "orchard").await;
@@ -195,10 +195,10 @@ async fn an_unreachable_collector_does_not_affect_clients() {
     held.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = held.local_addr().unwrap();
     let settings = format!("enabled = true\nendpoint = \"http://{address}\"\none_in = 1");
-    let options = Options {
+    let options = ServerOptions {
         extra: format!("\n[auth]\niterations = 4096\n\n[tracing]\n{settings}\n"),
         accounts: vec!["user0".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = rookery_testkit::Server::start(options).await.unwrap();
     let mut client = server.log_in("user0", "here").await.unwrap();

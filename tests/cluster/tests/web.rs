@@ -1,8 +1,8 @@
 //! Any node can serve any request of a BOSH session (XEP-0124), and any uploaded file (XEP-0363).
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use rookery_testkit::http::{self, Answer};
-use rookery_testkit::{Cluster, Options, Server};
+use rookery_testkit::http::{self, RawHttpResponse};
+use rookery_testkit::{Cluster, Server, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -17,7 +17,7 @@ async fn post(node: &Server, attributes: &str, payload: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bosh_session_accepts_requests_on_any_node_xep_0124() {
-    let cluster = Cluster::start(2, Options::default()).await.unwrap();
+    let cluster = Cluster::start(2, ServerOptions::default()).await.unwrap();
     let [first, second] = &cluster.nodes[..] else {
         panic!()
     };
@@ -70,13 +70,13 @@ async fn log_in(node: &Server) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn page_reload_loses_no_message_and_large_requests_pass_on_any_node_xep_0124() {
-    let options = Options {
+    let options = ServerOptions {
         accounts: vec!["romeo".to_owned(), "juliet".to_owned()],
         environment: vec![(
             "ROOKERY_LISTENER_HTTP_TRUSTED_PROXIES".to_owned(),
             "127.0.0.1".to_owned(),
         )],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let cluster = Cluster::start(2, options).await.unwrap();
     let sid = log_in(&cluster.nodes[0]).await;
@@ -110,9 +110,9 @@ async fn page_reload_loses_no_message_and_large_requests_pass_on_any_node_xep_01
 
 #[tokio::test(flavor = "multi_thread")]
 async fn upload_is_served_by_all_nodes_and_deleted_with_its_account_xep_0363() {
-    let options = Options {
+    let options = ServerOptions {
         accounts: vec!["romeo".to_owned()],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let cluster = Cluster::start(2, options).await.unwrap();
     let [first, second] = &cluster.nodes[..] else {
@@ -129,7 +129,7 @@ async fn upload_is_served_by_all_nodes_and_deleted_with_its_account_xep_0363() {
     };
     let put = http::request(first.http, ("PUT", &path("put")), "", b"hello").await;
     assert_eq!(put.unwrap().status, 201);
-    let get = async |node: &Server| -> Answer {
+    let get = async |node: &Server| -> RawHttpResponse {
         let got = http::request(node.http, ("GET", &path("get")), "", b"").await;
         got.unwrap()
     };

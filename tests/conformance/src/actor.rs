@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_testkit::{Client, Received};
+use rookery_testkit::{Client, ServerEvent};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
@@ -103,14 +103,14 @@ impl Actor {
             .receive_until(Instant::now() + RECEIVE_TIMEOUT)
             .await?
         {
-            Received::Element(element) => ActorEvent::Element(element, client.raw().clone()),
-            Received::Header(text) => {
+            ServerEvent::Element(element) => ActorEvent::Element(element, client.raw().clone()),
+            ServerEvent::Header(text) => {
                 let header = expectation::parse(&text).unwrap_or_default();
                 let header = header.into_iter().next();
                 ActorEvent::Element(header.ok_or(StepError::Script(text))?, Bytes::new())
             }
-            Received::StreamEnd => ActorEvent::StreamEnd,
-            Received::Closed => ActorEvent::Closed,
+            ServerEvent::StreamEnd => ActorEvent::StreamEnd,
+            ServerEvent::Closed => ActorEvent::Closed,
         };
         if let ActorEvent::Element(element, _) = &event {
             let is_restart = element.is("success", "urn:ietf:params:xml:ns:xmpp-sasl");

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rookery_testkit::{Authority, Issued};
+use rookery_testkit::{Authority, CertificateAndKey};
 use tempfile::NamedTempFile;
 
 use crate::scene::CertificateKind;
@@ -46,7 +46,7 @@ impl ClientAuthorities {
         &self,
         validity: CertificateKind,
         addresses: &[String],
-    ) -> io::Result<Issued> {
+    ) -> io::Result<CertificateAndKey> {
         let (authority, valid) = match validity {
             CertificateKind::Good => (&self.known, true),
             CertificateKind::Forged => (&self.unknown, true),

@@ -15,7 +15,7 @@ mod suite;
 mod template;
 
 pub use error::{SceneFailure, StepError};
-pub use runner::{Difference, Endpoint, SceneRunner};
+pub use runner::{Endpoint, MissingStanza, SceneRunner};
 pub use scene::{Action, ActorRole, Certificate, CertificateKind, MatchMode, Scene, Step};
 pub use script::ScriptError;
 pub use suite::{SceneResult, SceneSuite};

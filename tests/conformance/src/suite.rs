@@ -6,7 +6,7 @@ use std::path::Path;
 
 use futures_util::StreamExt as _;
 use futures_util::stream;
-use rookery_testkit::{Options, Server};
+use rookery_testkit::{Server, ServerOptions};
 
 use crate::authorities::ClientAuthorities;
 use crate::error::SceneFailure;
@@ -132,11 +132,11 @@ async fn run_group(
         Some(authorities) => authorities.configure(extra),
         None => extra.clone(),
     };
-    let server = Server::start_any(Options {
+    let server = Server::start_any(ServerOptions {
         extra,
         accounts,
         environment,
-        ..Options::default()
+        ..ServerOptions::default()
     })
     .await?;
     let trust = server.trust(&["xmpp-client"])?;

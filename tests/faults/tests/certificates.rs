@@ -5,7 +5,9 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use rookery_testkit::{Authority, Client, ClientError, Issued, Options, Server, Trust};
+use rookery_testkit::{
+    Authority, CertificateAndKey, Client, ClientError, Server, ServerOptions, TestTlsConnector,
+};
 use tempfile::TempDir;
 
 const RELOADED: &str = "rookery_tls_certificate_reloads_total{result=\"ok\"}";
@@ -19,7 +21,7 @@ struct SecretMount {
 // === impl SecretMount ===
 
 impl SecretMount {
-    fn mount(first: &Issued) -> Self {
+    fn mount(first: &CertificateAndKey) -> Self {
         let mount = tempfile::tempdir().unwrap();
         for name in ["tls.crt", "tls.key"] {
             symlink(Path::new("..data").join(name), mount.path().join(name)).unwrap();
@@ -39,18 +41,22 @@ impl SecretMount {
         fs::rename(mount.join("..data_tmp"), mount.join("..data")).unwrap();
     }
 
-    fn options(&self) -> Options {
+    fn options(&self) -> ServerOptions {
         let path = |name| self.mount.path().join(name).display().to_string();
         let (certificate, key) = (path("tls.crt"), path("tls.key"));
-        Options {
+        ServerOptions {
             accounts: vec!["romeo".to_owned()],
             extra: format!("[tls]\ncertificate = \"{certificate}\"\nkey = \"{key}\"\n"),
-            ..Options::default()
+            ..ServerOptions::default()
         }
     }
 }
 
-async fn log_in(server: &Server, trust: &Trust, resource: &str) -> Result<Client, ClientError> {
+async fn log_in(
+    server: &Server,
+    trust: &TestTlsConnector,
+    resource: &str,
+) -> Result<Client, ClientError> {
     let account = ("romeo", "localhost");
     Client::log_in(server.c2s, trust, account, Server::PASSWORD, resource).await
 }

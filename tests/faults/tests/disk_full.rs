@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rookery_testkit::{Authority, Client, Options, Server};
+use rookery_testkit::{Authority, Client, Server, ServerOptions};
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
@@ -53,7 +53,7 @@ impl SmallDisk {
         under.extend(["--mount", "sh", "-ec", SCRIPT, "sh"]);
         let mut under: Vec<_> = under.into_iter().map(str::to_owned).collect();
         under.push(data.display().to_string());
-        let options = Options {
+        let options = ServerOptions {
             accounts: ["romeo", "juliet", "mercutio"].map(str::to_owned).to_vec(),
             extra: format!(
                 "[store.log]\nsegment_bytes = 1048576\n[tls]\ncertificate = \"{}\"\nkey = \"{}\"\n",
@@ -62,7 +62,7 @@ impl SmallDisk {
             ),
             data: Some(data),
             under,
-            ..Options::default()
+            ..ServerOptions::default()
         };
         Self {
             server: Server::start(options).await.unwrap(),

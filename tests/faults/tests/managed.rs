@@ -1,6 +1,6 @@
 //! A test client that enables stream management (XEP-0198) and can resume its stream.
 
-use rookery_testkit::{Client, ClientError, Received, Server, Trust};
+use rookery_testkit::{Client, ClientError, Server, ServerEvent, TestTlsConnector};
 use rookery_xml::Element;
 
 /// The namespace of XEP-0198.
@@ -31,7 +31,7 @@ impl SmClient {
     /// Logs in and enables stream management.
     pub(crate) async fn log_in(
         server: &Server,
-        trust: &Trust,
+        trust: &TestTlsConnector,
         name: &str,
     ) -> Result<Self, ClientError> {
         let mut client = authenticated(server, trust, name).await?;
@@ -54,7 +54,7 @@ impl SmClient {
     /// Resumes a stream on a new connection, or starts a new session if that fails.
     pub(crate) async fn resume(
         server: &Server,
-        trust: &Trust,
+        trust: &TestTlsConnector,
         name: &str,
         previous: ResumeState,
     ) -> Result<ResumeOutcome, ClientError> {
@@ -78,7 +78,7 @@ impl SmClient {
             // For example, a stream error because the server is shutting down.
             return Err(ClientError::Unexpected {
                 expected: "an answer to <resume/>",
-                received: Box::new(Received::Element(answer)),
+                received: Box::new(ServerEvent::Element(answer)),
             });
         }
         client.bind("here").await?;
@@ -118,7 +118,11 @@ pub(crate) fn count(answer: &Element) -> u64 {
 }
 
 /// Connects and authenticates, without binding or resuming.
-async fn authenticated(server: &Server, trust: &Trust, name: &str) -> Result<Client, ClientError> {
+async fn authenticated(
+    server: &Server,
+    trust: &TestTlsConnector,
+    name: &str,
+) -> Result<Client, ClientError> {
     let mut client = Client::connect(server.c2s).await?;
     client.open("localhost").await?;
     client.start_tls(trust, "localhost").await?;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 
-use rookery_testkit::{Disk, Options, Server, SurvivingWrites};
+use rookery_testkit::{Disk, Server, ServerOptions, SurvivingWrites};
 
 use crate::workload::{self, ConfirmedLog};
 
@@ -13,7 +13,7 @@ const ROUNDS: usize = 6;
 #[tokio::test]
 async fn confirmed_writes_survive_power_loss() {
     let disk = Disk::new().unwrap();
-    let options = Options {
+    let options = ServerOptions {
         environment: disk.environment(),
         data: Some(disk.seen()),
         ..workload::options()

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use rookery_testkit::{Client, Options, Server};
+use rookery_testkit::{Client, Server, ServerOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -21,10 +21,10 @@ failures_per_address = 2
 ";
 
 async fn server() -> Server {
-    let options = Options {
+    let options = ServerOptions {
         accounts: vec!["romeo".to_owned(), "juliet".to_owned()],
         extra: TRUSTING.to_owned(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     Server::start(options).await.unwrap()
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 
 use futures_util::future::{join_all, select};
-use rookery_testkit::{Client, ClientError, Disk, Options, Server, SurvivingWrites};
+use rookery_testkit::{Client, ClientError, Disk, Server, ServerOptions, SurvivingWrites};
 use rookery_xml::Element;
 
 use crate::support::with_accounts;
@@ -133,7 +133,7 @@ async fn create_rooms(server: &Server) {
 async fn reflected_room_messages_survive_power_loss() {
     let disk = Disk::new().unwrap();
     let names: Vec<String> = (0..USERS).map(|user| format!("user{user}")).collect();
-    let options = Options {
+    let options = ServerOptions {
         environment: disk.environment(),
         data: Some(disk.seen()),
         extra: "[auth]\niterations = 4096\n".to_owned(),

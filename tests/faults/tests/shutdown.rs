@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use rookery_testkit::{Client, Received, Server};
+use rookery_testkit::{Client, Server, ServerEvent};
 use rookery_xml::Element;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -27,7 +27,7 @@ fn is_shutdown(element: &Element) -> bool {
 async fn expect_shutdown(client: &mut Client) {
     client.until(is_shutdown).await.unwrap();
     // §4.9.1.1: the error is followed by the end of the stream.
-    assert_eq!(client.receive().await.unwrap(), Received::StreamEnd);
+    assert_eq!(client.receive().await.unwrap(), ServerEvent::StreamEnd);
 }
 
 /// Whether a new client can open a stream.
@@ -150,11 +150,11 @@ async fn streams_resume_after_a_restart_without_presence_changes_xep_0198_s5() {
     for client in [&mut romeo.client, &mut juliet.client] {
         let end = loop {
             match client.receive().await {
-                Ok(Received::Element(_)) => {}
+                Ok(ServerEvent::Element(_)) => {}
                 end => break end,
             }
         };
-        assert!(!matches!(end, Ok(Received::StreamEnd)), "{end:?}");
+        assert!(!matches!(end, Ok(ServerEvent::StreamEnd)), "{end:?}");
     }
     assert_eq!(
         server.exited().await.unwrap().code(),

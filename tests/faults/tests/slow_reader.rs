@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join;
-use rookery_testkit::{Client, Options, Received, Server};
+use rookery_testkit::{Client, Server, ServerEvent, ServerOptions};
 use tokio::time::Instant;
 
 use crate::managed::{SM, SmClient};
@@ -18,11 +18,11 @@ const MAX_LATENCY: Duration = Duration::from_secs(5);
 
 async fn server() -> Server {
     let names = ["romeo", "juliet", "benvolio", "mercutio"];
-    let options = Options {
+    let options = ServerOptions {
         accounts: names.map(str::to_owned).to_vec(),
         extra: "[session]\nmax_outgoing_bytes = 1048576\n[router]\noffline_bytes = 16777216\n"
             .to_owned(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     Server::start(options).await.unwrap()
 }
@@ -69,8 +69,8 @@ async fn rest(client: &mut Client) -> Vec<u64> {
     let mut rest = Vec::new();
     loop {
         match client.receive().await.unwrap() {
-            Received::Element(it) if it.name() == "message" => rest.push(number(&it)),
-            Received::Closed => return rest,
+            ServerEvent::Element(it) if it.name() == "message" => rest.push(number(&it)),
+            ServerEvent::Closed => return rest,
             _ => {}
         }
     }

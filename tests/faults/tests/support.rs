@@ -1,13 +1,13 @@
 //! Helpers shared by the fault tests.
 
-use rookery_testkit::{Client, ClientError, Options, Server};
+use rookery_testkit::{Client, ClientError, Server, ServerOptions};
 use rookery_xml::Element;
 
 /// Options with accounts of these names.
-pub(crate) fn with_accounts<T: ToString>(names: &[T]) -> Options {
-    Options {
+pub(crate) fn with_accounts<T: ToString>(names: &[T]) -> ServerOptions {
+    ServerOptions {
         accounts: names.iter().map(ToString::to_string).collect(),
-        ..Options::default()
+        ..ServerOptions::default()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_testkit::{Options, Server, free_address};
+use rookery_testkit::{Server, ServerOptions, free_address};
 use tokio::net::UnixDatagram;
 use tokio::time::timeout;
 
@@ -21,12 +21,12 @@ async fn systemd_receives_ready_watchdog_and_stopping() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    let options = Options {
+    let options = ServerOptions {
         environment: vec![
             ("NOTIFY_SOCKET".to_owned(), path.display().to_string()),
             ("WATCHDOG_USEC".to_owned(), "100000".to_owned()),
         ],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let mut server = Server::start(options).await.unwrap();
     assert_eq!(notification(&socket).await, "READY=1");
@@ -47,12 +47,12 @@ async fn waiting_for_the_store_reports_status_and_extends_the_start_timeout() {
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     let [redis, listen] = [(); 2].map(|()| free_address().unwrap());
-    let options = Options {
+    let options = ServerOptions {
         extra: format!(
             "[store]\nkind = \"redis\"\n[store.redis]\nurls = [\"redis://{redis}\"]\n[cluster]\nlisten = \"{listen}\"\n"
         ),
         environment: vec![("NOTIFY_SOCKET".to_owned(), path.display().to_string())],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let reports = async {
         for _ in 0..2 {

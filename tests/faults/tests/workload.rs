@@ -11,7 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join, join_all};
-use rookery_testkit::{Client, ClientError, Options, Server};
+use rookery_testkit::{Client, ClientError, Server, ServerOptions};
 use tokio::sync::Notify;
 
 use crate::support::{available, number, text};
@@ -45,12 +45,12 @@ struct Countdown {
 }
 
 /// Server options with the accounts and limits that the workload needs.
-pub(crate) fn options() -> Options {
+pub(crate) fn options() -> ServerOptions {
     let both = |index| [writer(index), friend(index)];
-    Options {
+    ServerOptions {
         accounts: (0..WRITERS).flat_map(both).collect(),
         extra: "[router]\nroster_items = 100000\noffline_messages = 100000\noffline_bytes = 1000000000\n".to_owned(),
-        ..Options::default()
+        ..ServerOptions::default()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use rookery_testkit::{Options, Server, free_address};
+use rookery_testkit::{Server, ServerOptions, free_address};
 
 use crate::process::ChildProcess;
 
@@ -44,13 +44,13 @@ async fn coturn_accepts_the_issued_turn_credentials_xep_0215() {
     let mut turn = ChildProcess::start(&mut turn);
     turn.until("Total General servers");
 
-    let options = Options {
+    let options = ServerOptions {
         // coturn refuses usernames with a backslash.
         accounts: vec![r"o\27brien".to_owned()],
         extra: format!(
             "[features.external_services]\naddresses = [\"turn:127.0.0.1:{port}\"]\nsecret = \"{SECRET}\"\n"
         ),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let mut client = server.log_in(r"o\27brien", "here").await.unwrap();

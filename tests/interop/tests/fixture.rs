@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use rookery_testkit::{Authority, Options, Server, free_address};
+use rookery_testkit::{Authority, Server, ServerOptions, free_address};
 use tempfile::TempDir;
 
 pub(crate) const ROMEO: &str = "romeo@localhost";
@@ -37,12 +37,12 @@ impl InteropFixture {
             "[[component]]\nname = \"echo.localhost\"\nsecret = \"{SECRET}\"\nrosters = \"both\"\nmessages = true\n\
              requests = [\"http://jabber.org/protocol/pubsub\"]\n"
         );
-        let options = Options {
+        let options = ServerOptions {
             accounts,
             component: Some(component),
             https,
             extra,
-            ..Options::default()
+            ..ServerOptions::default()
         };
         let server = Server::start_any(options).await.unwrap();
         let home = tempfile::tempdir().unwrap();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use rookery_testkit::{Authority, Client, Options, Server, Trust, free_address};
+use rookery_testkit::{Authority, Client, Server, ServerOptions, TestTlsConnector, free_address};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
@@ -76,7 +76,7 @@ impl Pebble {
     /// A server that orders from this authority, listens at `http`, and keeps its data in `data`.
     async fn server(&self, http: SocketAddr, data: &Path, accounts: &[&str]) -> Server {
         let (ca, directory) = (self.home.path().join("ca.pem"), &self.directory);
-        let options = Options {
+        let options = ServerOptions {
             accounts: accounts.iter().map(ToString::to_string).collect(),
             data: Some(data.join("data")),
             environment: vec![("ROOKERY_LISTENER_HTTP_ADDRESS".to_owned(), http.to_string())],
@@ -86,7 +86,7 @@ impl Pebble {
                  contact = [\"mailto:nurse@verona.example\"]\n\
                  [[host]]\nname = \"localhost\"\n[[host]]\nname = \"müller.example\"\n"
             ),
-            ..Options::default()
+            ..ServerOptions::default()
         };
         Server::start(options).await.unwrap()
     }
@@ -116,7 +116,7 @@ async fn the_server_obtains_and_presents_an_acme_certificate_rfc_8555_section_8_
     assert!(issued.contains("xn--mller-kva.example"), "{issued}");
     let chain = std::fs::read_to_string(server.data().join("tls/acme.pem")).unwrap();
     let signer = chain.rfind("-----BEGIN").unwrap();
-    let trust = Trust::pem(&chain.as_bytes()[signer..], &[]).unwrap();
+    let trust = TestTlsConnector::pem(&chain.as_bytes()[signer..], &[]).unwrap();
     let who = ("romeo", "localhost");
     let mut romeo = Client::log_in(server.c2s, &trust, who, Server::PASSWORD, "here")
         .await

@@ -390,13 +390,8 @@ impl Account {
                 if self.wants_carbons() {
                     let message = &own(self);
                     let (side, out) = (ConversationSide::Sender, step.next_effects());
-                    self.send_carbons(
-                        MessageToCarbonCopy { message, custody },
-                        treatment,
-                        side,
-                        &[],
-                        out,
-                    );
+                    let source = MessageToCarbonCopy { message, custody };
+                    self.send_carbons(source, treatment, side, &[], out);
                 }
                 if let ActionAfterLogAppend::Forward(_) = plan {
                     step.next_effects().forward(stanza, ingress);

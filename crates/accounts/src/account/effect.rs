@@ -114,7 +114,7 @@ pub(crate) enum AccountStoreOperation {
     /// Update the records that features keep for the account.
     Data(AccountRecordUpdate),
     /// Run the handler of an IQ request that needs the store.
-    FeatureRequest(FeatureRequest),
+    FeatureRequest(PendingFeatureIq),
     /// Append a message to the account's message log.
     Append(Box<PendingMessageAppend>),
     /// Read a page of stored messages that no client has confirmed, starting after this id.
@@ -128,7 +128,7 @@ pub(crate) enum AccountStoreOperation {
 }
 
 /// An IQ request whose handler needs the store.
-pub(crate) struct FeatureRequest {
+pub(crate) struct PendingFeatureIq {
     /// The IQ request to answer.
     pub(crate) request: Box<Stanza>,
     /// The future of the IQ handler; `None` once the store job that runs it has started.
@@ -227,7 +227,7 @@ impl AccountWrite {
         request: Stanza,
         outcome: BoxFuture<'static, IqAnswerWithActions>,
     ) -> Self {
-        let write = Self::new(AccountStoreOperation::FeatureRequest(FeatureRequest {
+        let write = Self::new(AccountStoreOperation::FeatureRequest(PendingFeatureIq {
             request: Box::new(request.clone()),
             outcome: Some(outcome),
         }));
@@ -367,7 +367,7 @@ impl AccountActionsAndWrites {
     }
 }
 
-impl fmt::Debug for FeatureRequest {
+impl fmt::Debug for PendingFeatureIq {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("FeatureRequest")
             .field(&self.request)

@@ -45,7 +45,7 @@ pub(crate) struct AccountSession {
     /// The recipients of the session's directed presence (RFC 6121 §4.6).
     pub(super) directed_recipients: BTreeSet<Jid>,
     /// The stanzas that arrived since the session began to close; they are rerouted when it unbinds.
-    pub(super) held: Option<Box<ClosingSessionDeliveries>>,
+    pub(super) held: Option<Box<StanzasToRerouteAfterUnbind>>,
     /// Whether the session has lost its connection, and waits for its client to resume (XEP-0198 §5).
     pub(super) detached: bool,
     /// Whether the connected client is active or inactive (XEP-0352).
@@ -68,7 +68,7 @@ pub(crate) struct AccountSession {
 
 /// Deliveries for a closing session, which are rerouted once it has unbound.
 #[derive(Debug, Default)]
-pub(super) struct ClosingSessionDeliveries {
+pub(super) struct StanzasToRerouteAfterUnbind {
     /// Deliveries that the session rejected. They are older than `withheld`, even if the rejection arrived later.
     rejected: Vec<SessionDelivery>,
     /// Deliveries that were never sent to the session.
@@ -315,9 +315,9 @@ impl AccountSession {
     }
 }
 
-// === impl ClosingSessionDeliveries ===
+// === impl StanzasToRerouteAfterUnbind ===
 
-impl ClosingSessionDeliveries {
+impl StanzasToRerouteAfterUnbind {
     fn has_room(&self, delivery: &SessionDelivery) -> bool {
         let bytes = self.bytes.saturating_add(delivery.stanza.size());
         self.rejected.len() + self.withheld.len() < MAX_HELD_DELIVERIES && bytes <= MAX_HELD_BYTES

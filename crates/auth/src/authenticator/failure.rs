@@ -4,6 +4,7 @@ use rookery_stream::SaslCondition;
 
 use crate::SaslMechanism;
 use crate::exchange::SaslFailure;
+use crate::login::SaslLogin;
 use crate::metrics::LoginResult;
 
 /// A SASL failure, with its metric labels and whether it closes the stream.
@@ -48,4 +49,30 @@ impl LoginFailure {
     pub(crate) fn internal() -> Self {
         Self::temporary(LoginResult::Internal)
     }
+}
+
+/// Returns the named mechanism if it is offered. Token mechanisms also require the client to send `<fast/>`
+/// (XEP-0484 §"Client authenticates using FAST").
+pub(super) fn require_offered_mechanism(
+    login: &SaslLogin,
+    name: &str,
+) -> Result<SaslMechanism, LoginFailure> {
+    let offer = login.offer();
+    let mechanism = SaslMechanism::named(name);
+    let has_token = login
+        .sasl2_options()
+        .is_some_and(|wishes| wishes.fast.is_some());
+    let condition = match mechanism {
+        Some(mechanism) if offer.mechanisms().contains(&mechanism) => return Ok(mechanism),
+        Some(mechanism) if has_token && offer.tokens().contains(&mechanism) => {
+            return Ok(mechanism);
+        }
+        Some(SaslMechanism::Plain) if !offer.is_encrypted() => SaslCondition::EncryptionRequired,
+        Some(SaslMechanism::Plain) => SaslCondition::MechanismTooWeak,
+        _ => SaslCondition::InvalidMechanism,
+    };
+    Err(LoginFailure {
+        mechanism,
+        ..LoginFailure::new(condition.into(), LoginResult::Policy)
+    })
 }

@@ -16,6 +16,7 @@ use rookery_telemetry::{MetricLabel as _, MetricRegistry};
 use zeroize::Zeroizing;
 
 pub(crate) use self::failure::LoginFailure;
+use self::failure::require_offered_mechanism;
 use crate::clients::ClientRegistry;
 use crate::config::{AuthConfig, HostAuthConfig};
 use crate::decoy::DecoyKeyGenerator;
@@ -443,29 +444,6 @@ impl fmt::Debug for Authenticator {
             .field("hosts", &self.inner.hosts)
             .finish_non_exhaustive()
     }
-}
-
-/// Returns the named mechanism if it is offered. Token mechanisms also require the client to send `<fast/>`
-/// (XEP-0484 §"Client authenticates using FAST").
-fn require_offered_mechanism(login: &SaslLogin, name: &str) -> Result<SaslMechanism, LoginFailure> {
-    let offer = login.offer();
-    let mechanism = SaslMechanism::named(name);
-    let has_token = login
-        .sasl2_options()
-        .is_some_and(|wishes| wishes.fast.is_some());
-    let condition = match mechanism {
-        Some(mechanism) if offer.mechanisms().contains(&mechanism) => return Ok(mechanism),
-        Some(mechanism) if has_token && offer.tokens().contains(&mechanism) => {
-            return Ok(mechanism);
-        }
-        Some(SaslMechanism::Plain) if !offer.is_encrypted() => SaslCondition::EncryptionRequired,
-        Some(SaslMechanism::Plain) => SaslCondition::MechanismTooWeak,
-        _ => SaslCondition::InvalidMechanism,
-    };
-    Err(LoginFailure {
-        mechanism,
-        ..LoginFailure::new(condition.into(), LoginResult::Policy)
-    })
 }
 
 impl fmt::Debug for LoginStepResult {

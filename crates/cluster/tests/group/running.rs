@@ -17,7 +17,7 @@ use rookery_routing::{
 };
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::Wire;
+use rookery_testkit::FaultyTcpProxy;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -74,8 +74,8 @@ impl NodeBuilder {
     }
 
     /// Routes connections from other nodes through a test proxy.
-    pub(crate) async fn behind_a_wire(&mut self) -> Wire {
-        let wire = Wire::to(&self.settings.address).await.unwrap();
+    pub(crate) async fn behind_a_wire(&mut self) -> FaultyTcpProxy {
+        let wire = FaultyTcpProxy::to(&self.settings.address).await.unwrap();
         self.settings.address = wire.address.to_string();
         wire
     }

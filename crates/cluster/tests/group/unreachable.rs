@@ -5,13 +5,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_cluster::ClusterError;
 use rookery_routing::{ClusterRoutingTable, NodeProcessId, RouteChangeOutcome, RoutingCommand};
-use rookery_testkit::Wire;
+use rookery_testkit::FaultyTcpProxy;
 use tokio::time::timeout;
 
 use crate::running::{GroupNode, NodeBuilder, new, wait_for_voters};
 
 /// A node that joins `peer`, and whose advertised address is silent until its wire is unblocked.
-async fn unreachable(peer: &GroupNode) -> (NodeBuilder, Wire) {
+async fn unreachable(peer: &GroupNode) -> (NodeBuilder, FaultyTcpProxy) {
     let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&peer.address]).await;
     let wire = plan.behind_a_wire().await;
     wire.block(true);

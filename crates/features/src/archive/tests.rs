@@ -15,7 +15,7 @@ use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, MemoryMessageLog, MessageLog, MessageStoragePurpose,
     StanzaDedupId,
 };
-use rookery_storage_suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
 use rookery_telemetry::MetricRegistry;
 use rookery_xml::Element;
 
@@ -41,7 +41,7 @@ fn append(
     purpose: MessageStoragePurpose,
 ) -> String {
     let body = format!("<body>{count}</body>");
-    let message = Draft {
+    let message = UnnumberedMessageRow {
         ingress: StanzaDedupId { session: 1, count },
         received,
         origin: None,

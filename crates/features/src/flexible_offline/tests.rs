@@ -7,7 +7,7 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, MessageLogPaging as _, MessageRow, MessageStoragePurpose, StanzaDedupId,
 };
-use rookery_storage_suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
 use rookery_xml::Element;
 
 use super::request::OfflineRetrievalRequest;
@@ -21,7 +21,7 @@ const ITEMS: &str = "<query xmlns='http://jabber.org/protocol/disco#items' node=
 fn fixture(messages: u64) -> (TestHost, Vec<StoredMessageId>) {
     let fixture = TestHost::new();
     let append = |count: u64, purpose| {
-        let message = Draft {
+        let message = UnnumberedMessageRow {
             ingress: StanzaDedupId { session: 1, count },
             received: 1_700_000_000_000 + count * 1000,
             origin: None,

@@ -7,6 +7,17 @@ use rookery_telemetry::{
 
 use super::resumption::{ResumeLookupResult, ResumeRequester};
 
+const SM_DETACHED_REFUSED_HELP: &str = "Sessions that could not wait for resumption after losing their connection, \
+    because a limit on detached sessions was reached.";
+const SM_DETACHED_ENDED_HELP: &str = "Sessions that lost their connection and ended without being resumed. `expired`: \
+    not resumed in time. `full`: too many stanzas were queued. `displaced`: the \
+    account had too many such sessions. `closed`: another session took the resource, \
+    or the account was removed. `stopped`: node shutdown.";
+const SM_RESUMPTIONS_HELP: &str = "Attempts to resume a stream, by where the session was (`store` is not used) and \
+    result. `h_invalid`: the client acknowledged more stanzas than it was sent. \
+    `out_of_order`: it had already bound a resource. `handover_failed`: the session's \
+    node did not hand it over.";
+
 label! {
     /// Whether a stream uses XEP-0198 for acknowledgements only or also for resumption, as a metric label.
     pub enum StreamManagementMode("mode") {
@@ -145,26 +156,16 @@ impl StreamManagementMetrics {
             ),
             ended: registry.counters(
                 "sm_detached_ended_total",
-                "Sessions that lost their connection and ended without being resumed. `expired`: \
-                 not resumed in time. `full`: too many stanzas were queued. `displaced`: the \
-                 account had too many such sessions. `closed`: another session took the resource, \
-                 or the account was removed. `stopped`: node shutdown.",
+                SM_DETACHED_ENDED_HELP,
             ),
-            detach_refused: registry.counter(
-                "sm_detached_refused_total",
-                "Sessions that could not wait for resumption after losing their connection, \
-                 because a limit on detached sessions was reached.",
-            ),
+            detach_refused: registry.counter("sm_detached_refused_total", SM_DETACHED_REFUSED_HELP),
             queue_limit: registry.counter(
                 "sm_queue_limit_closed_total",
                 "Streams closed because too many stanzas were unacknowledged.",
             ),
             resumptions: registry.counters2(
                 "sm_resumptions_total",
-                "Attempts to resume a stream, by where the session was (`store` is not used) and \
-                 result. `h_invalid`: the client acknowledged more stanzas than it was sent. \
-                 `out_of_order`: it had already bound a resource. `handover_failed`: the session's \
-                 node did not hand it over.",
+                SM_RESUMPTIONS_HELP,
             ),
         }
     }

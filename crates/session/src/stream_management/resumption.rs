@@ -118,6 +118,7 @@ mod tests {
             account: &romeo,
             handled: 7,
         };
+        let unknown = ResumeLookupResult::Unknown;
         let not_found = SmFailure::new(Condition::ItemNotFound);
         let rows = [
             ("own", unbound, own, Ok(())),
@@ -130,12 +131,7 @@ mod tests {
                     ..not_found
                 }),
             ),
-            (
-                "unknown",
-                unbound,
-                ResumeLookupResult::Unknown,
-                Err(not_found),
-            ),
+            ("unknown", unbound, unknown, Err(not_found)),
             (
                 "another's",
                 unbound,

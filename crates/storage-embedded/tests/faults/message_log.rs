@@ -19,7 +19,7 @@ use rookery_storage::message_log::{
     MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig};
-use rookery_storage_suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
 use rookery_telemetry::MetricRegistry;
 use rookery_testkit::{Disk, SurvivingWrites};
 
@@ -70,8 +70,8 @@ fn payload(sender: u64, mark: u64) -> Bytes {
 }
 
 /// The message that a sender writes to the next account, with rows for both.
-fn message(sender: u64, mark: u64, epochs: &[u64]) -> [Draft; 2] {
-    let row = |of: u64, with: u64, purpose| Draft {
+fn message(sender: u64, mark: u64, epochs: &[u64]) -> [UnnumberedMessageRow; 2] {
+    let row = |of: u64, with: u64, purpose| UnnumberedMessageRow {
         ingress: StanzaDedupId {
             session: sender,
             count: mark,

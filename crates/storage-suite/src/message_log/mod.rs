@@ -13,7 +13,7 @@ pub use paging::*;
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 
-use crate::{AppendDrafts as _, Draft};
+use crate::{AppendDrafts as _, UnnumberedMessageRow};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
@@ -106,8 +106,8 @@ fn juliet() -> BareJid {
 }
 
 /// A message for Romeo's archive, received `mark` milliseconds after the start.
-fn message(mark: u64) -> Draft {
-    Draft {
+fn message(mark: u64) -> UnnumberedMessageRow {
+    UnnumberedMessageRow {
         ingress: StanzaDedupId {
             session: 7,
             count: mark,
@@ -127,13 +127,16 @@ fn payload(mark: u64) -> Bytes {
 }
 
 /// Sets the purpose of a draft.
-fn with_purpose(mut message: Draft, purpose: &MessageStoragePurpose) -> Draft {
+fn with_purpose(
+    mut message: UnnumberedMessageRow,
+    purpose: &MessageStoragePurpose,
+) -> UnnumberedMessageRow {
     message.purpose = purpose.clone();
     message
 }
 
 /// Sets the correspondent of a draft.
-fn with_correspondent(mut message: Draft, with: &str) -> Draft {
+fn with_correspondent(mut message: UnnumberedMessageRow, with: &str) -> UnnumberedMessageRow {
     message.with = jid(with);
     message
 }
@@ -145,7 +148,7 @@ fn owed() -> MessageStoragePurpose {
 
 /// The row that a message becomes, as a lookup by id returns it.
 #[expect(clippy::unnecessary_wraps, reason = "it is compared with lookups")]
-fn row(message: &Draft, id: StoredMessageId) -> Option<MessageRow> {
+fn row(message: &UnnumberedMessageRow, id: StoredMessageId) -> Option<MessageRow> {
     Some(MessageRow {
         id,
         ingress: message.ingress,
@@ -157,7 +160,10 @@ fn row(message: &Draft, id: StoredMessageId) -> Option<MessageRow> {
 }
 
 /// Appends a new message, and returns the id of its row.
-async fn add(log: &impl MessageLog, message: Draft) -> Result<StoredMessageId, StoreError> {
+async fn add(
+    log: &impl MessageLog,
+    message: UnnumberedMessageRow,
+) -> Result<StoredMessageId, StoreError> {
     match log.append_drafts(vec![message]).await?[..] {
         [AppendOutcome::Stored(id)] => Ok(id),
         ref other => Err(StoreError::Corrupt(format!("not appended: {other:?}"))),

@@ -41,6 +41,7 @@ enum EntityKindProto {
     Account = 1,
     Room = 2,
     PubSub = 3,
+    SipDomain = 4,
 }
 
 impl VersionedRecord for CredentialsProto {
@@ -111,6 +112,7 @@ impl StoredEntityKind {
             Self::Account(credentials) => return credentials.to_record(),
             Self::Room => EntityKindProto::Room,
             Self::PubSub => EntityKindProto::PubSub,
+            Self::SipDomain => EntityKindProto::SipDomain,
         };
         let mut message = CredentialsProto::default();
         message.set_kind(kind);
@@ -134,6 +136,7 @@ impl StoredEntityKind {
             }
             Ok(EntityKindProto::Room) => Ok(Self::Room),
             Ok(EntityKindProto::PubSub) => Ok(Self::PubSub),
+            Ok(EntityKindProto::SipDomain) => Ok(Self::SipDomain),
             Err(_) => Err(RecordDecodeError::Field("the entity kind is unknown")),
         };
         entity.map_err(|error| StoreError::Corrupt(format!("{}: {error}", ScramCredentials::NAME)))
@@ -179,6 +182,7 @@ mod tests {
             without_keys,
             StoredEntityKind::Room,
             StoredEntityKind::PubSub,
+            StoredEntityKind::SipDomain,
         ] {
             assert_eq!(read("hall@a.example", &entity.to_record()), Ok(entity));
         }

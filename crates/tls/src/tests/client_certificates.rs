@@ -4,7 +4,8 @@ use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, Ser
 use rustls::version::{TLS12, TLS13};
 
 use super::{
-    Authority, Directory, Issued, client_config, connect, load, run_handshake, xmpp_address,
+    Authority, CertificateAndKey, Directory, client_config, connect, load, run_handshake,
+    xmpp_address,
 };
 use crate::{TlsConfig, TlsError, TlsHandshakeResult, TlsSessionInfo};
 
@@ -31,7 +32,7 @@ impl ClientAuthFixture {
         }
     }
 
-    fn connect_as(&self, identity: Option<&Issued>) -> Result<TlsSessionInfo, TlsError> {
+    fn connect_as(&self, identity: Option<&CertificateAndKey>) -> Result<TlsSessionInfo, TlsError> {
         let acceptor = load(&self.config, &[]).acceptor(&[]);
         let mut infos = Vec::new();
         for version in [&TLS12, &TLS13] {

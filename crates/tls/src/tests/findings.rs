@@ -3,7 +3,7 @@
 use rcgen::{CertificateParams, CustomExtension, DnType, IsCa, KeyPair, date_time_ymd};
 use rookery_lifecycle::Clock;
 
-use super::{Authority, Directory, Issued};
+use super::{Authority, CertificateAndKey, Directory};
 use crate::{
     CertificateWarning, HostTlsConfig, NodeTls, NodeTlsConfig, TlsConfig, certificate_warnings,
 };
@@ -17,7 +17,7 @@ fn params(names: &[&str]) -> CertificateParams {
     CertificateParams::new(names).unwrap()
 }
 
-fn issue_like_public_ca(authority: &Authority) -> Issued {
+fn issue_like_public_ca(authority: &Authority) -> CertificateAndKey {
     let mut params = params(&["example.net"]);
     let id = [1, 3, 6, 1, 5, 5, 7, 1, 1];
     let extension = CustomExtension::from_oid_content(&id, AUTHORITY_INFO_ACCESS.to_vec());
@@ -38,7 +38,7 @@ fn intermediate(root: &Authority) -> (Authority, String) {
 }
 
 /// The findings for a certificate of example.net with this chain.
-fn found(own: &Issued, chain: &[&str]) -> Vec<CertificateWarning> {
+fn found(own: &CertificateAndKey, chain: &[&str]) -> Vec<CertificateWarning> {
     let directory = Directory::new();
     let config = directory.default(own);
     directory.write("default.pem", &(own.certificate.pem() + &chain.concat()));
@@ -139,7 +139,7 @@ fn private_ca_and_self_signed_certificates_cause_no_definite_warning() {
     };
     let key = KeyPair::generate().unwrap();
     let certificate = params(&["example.net"]).self_signed(&key).unwrap();
-    assert_eq!(found(&Issued { certificate, key }, &[]), []);
+    assert_eq!(found(&CertificateAndKey { certificate, key }, &[]), []);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn node_certificate_that_peers_would_reject_causes_a_warning() {
     let (root, other) = (Authority::new(), Authority::new());
     let (middle, certificate) = intermediate(&root);
     let directory = Directory::new();
-    let found = |own: &Issued, chain: &str, authority: &Authority| {
+    let found = |own: &CertificateAndKey, chain: &str, authority: &Authority| {
         let HostTlsConfig { certificate, key } = directory.put("node", own);
         directory.write("node.pem", &(own.certificate.pem() + chain));
         let config = NodeTlsConfig {

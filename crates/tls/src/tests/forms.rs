@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 
-use super::{Authority, Directory, Issued};
+use super::{Authority, CertificateAndKey, Directory};
 use crate::certificate::CertificateChainAndKey;
 use crate::files::FileContents;
 use crate::{CertificateError, UnexpectedFileContent};
 
 /// The files that certbot writes: the host's certificate, the intermediate certificate and the key.
 struct Fullchain {
-    own: Issued,
+    own: CertificateAndKey,
     /// PEM certificates in order, from the leaf to the root.
     chain: [String; 3],
 }

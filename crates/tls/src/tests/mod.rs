@@ -32,7 +32,7 @@ struct Authority {
 }
 
 /// A certificate with its key.
-struct Issued {
+struct CertificateAndKey {
     certificate: rcgen::Certificate,
     key: KeyPair,
 }
@@ -69,13 +69,13 @@ impl Authority {
     }
 
     /// Issues a certificate for DNS names.
-    fn issue(&self, names: &[&str]) -> Issued {
+    fn issue(&self, names: &[&str]) -> CertificateAndKey {
         let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
         self.sign(&CertificateParams::new(names).unwrap())
     }
 
     /// Issues a certificate for XMPP addresses.
-    fn issue_to(&self, addresses: &[&str]) -> Issued {
+    fn issue_to(&self, addresses: &[&str]) -> CertificateAndKey {
         let mut params = CertificateParams::default();
         params
             .subject_alt_names
@@ -83,16 +83,16 @@ impl Authority {
         self.sign(&params)
     }
 
-    fn sign(&self, params: &CertificateParams) -> Issued {
+    fn sign(&self, params: &CertificateParams) -> CertificateAndKey {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer()).unwrap();
-        Issued { certificate, key }
+        CertificateAndKey { certificate, key }
     }
 }
 
-// === impl Issued ===
+// === impl CertificateAndKey ===
 
-impl Issued {
+impl CertificateAndKey {
     fn der(&self) -> &CertificateDer<'static> {
         self.certificate.der()
     }
@@ -120,7 +120,7 @@ impl Directory {
     }
 
     /// Writes `NAME.pem` and `NAME.key`.
-    fn put(&self, name: &str, issued: &Issued) -> HostTlsConfig {
+    fn put(&self, name: &str, issued: &CertificateAndKey) -> HostTlsConfig {
         HostTlsConfig {
             certificate: Some(self.write(&format!("{name}.pem"), &issued.certificate.pem())),
             key: Some(self.write(&format!("{name}.key"), &issued.key.serialize_pem())),
@@ -128,7 +128,7 @@ impl Directory {
     }
 
     /// Writes the certificate and key, and returns a configuration that uses them for all hosts.
-    fn default(&self, issued: &Issued) -> TlsConfig {
+    fn default(&self, issued: &CertificateAndKey) -> TlsConfig {
         let HostTlsConfig { certificate, key } = self.put("default", issued);
         TlsConfig {
             certificate,
@@ -154,7 +154,7 @@ fn load(config: &TlsConfig, hosts: &[(&str, HostTlsConfig)]) -> Arc<CertificateS
 fn client_config(
     roots: RootCertStore,
     versions: &[&'static SupportedProtocolVersion],
-    identity: Option<&Issued>,
+    identity: Option<&CertificateAndKey>,
 ) -> ClientConfig {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider)

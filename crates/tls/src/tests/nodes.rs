@@ -5,13 +5,17 @@ use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Authority, Directory, Issued};
+use super::{Authority, CertificateAndKey, Directory};
 use crate::{NodeTls, NodeTlsConfig};
 
 const CLUSTER: &str = "verona.example";
 
 /// A node's files: its certificate and its trusted CAs.
-fn files(directory: &Directory, issued: &Issued, authorities: &[&Authority]) -> NodeTlsConfig {
+fn files(
+    directory: &Directory,
+    issued: &CertificateAndKey,
+    authorities: &[&Authority],
+) -> NodeTlsConfig {
     let pair = directory.put("node", issued);
     let authorities: String = authorities.iter().map(|one| one.pem()).collect();
     NodeTlsConfig {
@@ -22,7 +26,7 @@ fn files(directory: &Directory, issued: &Issued, authorities: &[&Authority]) -> 
     }
 }
 
-fn node(issued: &Issued, authorities: &[&Authority]) -> NodeTls {
+fn node(issued: &CertificateAndKey, authorities: &[&Authority]) -> NodeTls {
     let directory = Directory::new();
     let config = files(&directory, issued, authorities);
     NodeTls::load(&config).unwrap().unwrap()

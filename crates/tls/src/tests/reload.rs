@@ -7,7 +7,9 @@ use std::time::Duration;
 use rookery_lifecycle::{Clock, DrainTrigger, TaskScope};
 use rookery_telemetry::MetricRegistry;
 
-use super::{Authority, Directory, Issued, client_config, connect, load, presented, run_handshake};
+use super::{
+    Authority, CertificateAndKey, Directory, client_config, connect, load, presented, run_handshake,
+};
 use crate::{
     CertificateError, CertificateStore, NodeTls, NodeTlsConfig, TlsConfig, TlsHandshakeResult,
 };
@@ -20,7 +22,7 @@ struct SecretVolume {
 }
 
 impl SecretVolume {
-    fn new(issued: &Issued) -> Self {
+    fn new(issued: &CertificateAndKey) -> Self {
         let mut volume = Self {
             directory: Directory::new(),
             version: 0,
@@ -32,7 +34,7 @@ impl SecretVolume {
         volume
     }
 
-    fn swap(&mut self, issued: &Issued) {
+    fn swap(&mut self, issued: &CertificateAndKey) {
         let old = self.directory.path(&format!("..{}", self.version));
         self.version += 1;
         let name = format!("..{}", self.version);

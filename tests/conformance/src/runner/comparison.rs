@@ -10,7 +10,7 @@ use crate::{expectation, template};
 
 /// A stanza that a scene expects and the server did not send.
 #[derive(Debug)]
-pub struct Difference {
+pub struct MissingStanza {
     /// The line of the script.
     pub line: usize,
     /// The stanza's id, or else its name and the id of the last stanza that had one.
@@ -26,7 +26,7 @@ impl SceneRunner<'_> {
     ///
     /// # Errors
     /// A step other than receiving fails.
-    pub async fn compare(&mut self, scene: &Scene) -> Result<Vec<Difference>, SceneFailure> {
+    pub async fn compare(&mut self, scene: &Scene) -> Result<Vec<MissingStanza>, SceneFailure> {
         let (mut differences, mut last_id) = (Vec::new(), "start".to_owned());
         for step in &scene.steps {
             let failed = |cause| SceneFailure {
@@ -46,7 +46,7 @@ impl SceneRunner<'_> {
                 last_id = id.unwrap_or(last_id);
                 if let Err(details) = self.take(&element, &mut events) {
                     let line = step.line;
-                    differences.push(Difference { line, key, details });
+                    differences.push(MissingStanza { line, key, details });
                 }
             }
         }

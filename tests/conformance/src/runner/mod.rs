@@ -7,10 +7,10 @@ mod comparison;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use rookery_testkit::{Client, ClientError, Server, Trust};
+use rookery_testkit::{Client, ClientError, Server, TestTlsConnector};
 use rookery_xml::Element;
 
-pub use self::comparison::Difference;
+pub use self::comparison::MissingStanza;
 use crate::actor::{Actor, ActorEvent, Disposition, to_xml};
 use crate::authorities::ClientAuthorities;
 use crate::error::{SceneFailure, StepError};
@@ -37,7 +37,7 @@ pub struct Endpoint {
 #[derive(Debug)]
 pub struct SceneRunner<'a> {
     server: &'a Endpoint,
-    trust: &'a Trust,
+    trust: &'a TestTlsConnector,
     authorities: Option<&'a ClientAuthorities>,
     names: AccountNames,
     actors: BTreeMap<String, Actor>,
@@ -51,7 +51,12 @@ pub struct SceneRunner<'a> {
 
 impl<'a> SceneRunner<'a> {
     /// Creates a runner without actors. The scene's accounts must exist, with `suffix` appended to their names.
-    pub fn new(server: &'a Endpoint, trust: &'a Trust, accounts: &[String], suffix: &str) -> Self {
+    pub fn new(
+        server: &'a Endpoint,
+        trust: &'a TestTlsConnector,
+        accounts: &[String],
+        suffix: &str,
+    ) -> Self {
         Self {
             server,
             trust,
@@ -172,7 +177,7 @@ impl<'a> SceneRunner<'a> {
     }
 
     /// Builds TLS settings that present this client certificate.
-    fn certified(&self, certificate: &Certificate) -> Result<Trust, StepError> {
+    fn certified(&self, certificate: &Certificate) -> Result<TestTlsConnector, StepError> {
         let owners = certificate.owners.iter();
         let owners = owners.map(|local| format!("{}@{HOST}", self.names.local(local)));
         let authorities = self.authorities.ok_or_else(|| {
@@ -180,7 +185,7 @@ impl<'a> SceneRunner<'a> {
         })?;
         let issued = authorities.issue(certificate.validity, &owners.collect::<Vec<_>>());
         let issued = issued.map_err(|error| StepError::Script(error.to_string()))?;
-        Trust::pem_with(&self.server.authority, &[], &issued)
+        TestTlsConnector::pem_with(&self.server.authority, &[], &issued)
             .map_err(|error| StepError::Script(error.to_string()))
     }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use rookery_testkit::{ClientError, Cluster, Network, Options, Server};
+use rookery_testkit::{ClientError, Cluster, Network, Server, ServerOptions};
 use tokio::time::{Instant, sleep};
 
 use super::pair::PairLedger;
@@ -144,13 +144,13 @@ async fn retry<F: Future<Output = Result<(), ClientError>>>(act: impl Fn(u64) ->
 async fn survives(fault: NodeFault, node: usize) {
     let pairs = env_number("LEDGER_CLIENTS", 60) / 2;
     let names = |index| [sender_name(index), recipient_name(index)];
-    let options = Options {
+    let options = ServerOptions {
         accounts: (0..pairs).flat_map(names).collect(),
         // Raise the offline message limit: clients of a frozen node stay offline for long, and
         // messages beyond the limit would only be archived.
         extra: "[auth]\niterations = 4096\n[router]\noffline_messages = 100000\n".to_owned(),
         program: older_binary(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let Some(network) = fault.network() else {
         return;

@@ -18,7 +18,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use rookery_testkit::{ClientError, Disk, Options, Server, SurvivingWrites, Trust};
+use rookery_testkit::{
+    ClientError, Disk, Server, ServerOptions, SurvivingWrites, TestTlsConnector,
+};
 
 use pair::PairLedger;
 use progress::{EventCounter, SeededRng};
@@ -55,7 +57,7 @@ struct Round<'a> {
     next: Cell<usize>,
     /// Index of the node that gets no new connections.
     excluded: Cell<Option<usize>>,
-    trust: Trust,
+    trust: TestTlsConnector,
     progress: EventCounter,
     /// Counts bounced messages.
     refused: EventCounter,
@@ -127,12 +129,12 @@ fn recipient_jid(index: usize) -> String {
 async fn play(plan: LedgerPlan) -> Vec<PairLedger> {
     let names = |index| [sender_name(index), recipient_name(index)];
     let environment = plan.disk.as_ref().map(Disk::environment);
-    let options = Options {
+    let options = ServerOptions {
         accounts: (0..plan.pairs).flat_map(names).collect(),
         extra: format!("[auth]\niterations = 4096\n{}", plan.extra),
         environment: environment.unwrap_or_default(),
         data: plan.disk.as_ref().map(Disk::seen),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let mut server = Server::start(options).await.unwrap();
     let pairs = vec![RefCell::<PairLedger>::default(); plan.pairs];

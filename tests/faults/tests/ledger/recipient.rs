@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use rookery_testkit::{Client, ClientError, Received, Server};
+use rookery_testkit::{Client, ClientError, Server, ServerEvent};
 use rookery_xml::Element;
 
 use super::pair::PairLedger;
@@ -127,7 +127,7 @@ async fn receive_plain(
         }
         // Stanzas that arrive before the closing tag count as delivered.
         client.send("</stream:stream>").await?;
-        while let Received::Element(element) = client.receive().await? {
+        while let ServerEvent::Element(element) = client.receive().await? {
             record_if_message(pair, &element);
         }
         round.progress.increment();

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use rookery_testkit::{Client, ClientError, Received};
+use rookery_testkit::{Client, ClientError, ServerEvent};
 use sha1::{Digest as _, Sha1};
 
 use crate::row::ConnectionStage;
@@ -34,7 +34,7 @@ pub(crate) async fn negotiate(
         .send(format!("<stream:stream to='{NAME}' {COMPONENT}>"))
         .await?;
     let header = match client.receive().await? {
-        Received::Header(header) => header,
+        ServerEvent::Header(header) => header,
         received => return Err(unexpected("a header", received)),
     };
     if stage == ConnectionStage::Greeted {
@@ -47,7 +47,7 @@ pub(crate) async fn negotiate(
     if answer.name() == "handshake" {
         return Ok(client);
     }
-    Err(unexpected("<handshake/>", Received::Element(answer)))
+    Err(unexpected("<handshake/>", ServerEvent::Element(answer)))
 }
 
 /// Builds the `<handshake/>` for this stream id.
@@ -57,7 +57,7 @@ fn handshake(id: &str) -> String {
     format!("<handshake>{}</handshake>", digits.concat())
 }
 
-fn unexpected(expected: &'static str, received: Received) -> ClientError {
+fn unexpected(expected: &'static str, received: ServerEvent) -> ClientError {
     ClientError::Unexpected {
         expected,
         received: Box::new(received),

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use rookery_testkit::http::{self, Answer};
-use rookery_testkit::{Client, Options, Server};
+use rookery_testkit::http::{self, RawHttpResponse};
+use rookery_testkit::{Client, Server, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -18,10 +18,10 @@ struct HttpFixture {
 
 impl HttpFixture {
     async fn start() -> Self {
-        let options = Options {
+        let options = ServerOptions {
             accounts: vec!["romeo".to_owned()],
             extra: "[uploads]\nbytes_per_account = 1000000\n".to_owned(),
-            ..Options::default()
+            ..ServerOptions::default()
         };
         let server = Server::start(options).await.unwrap();
         let romeo = server.log_in("romeo", "here").await.unwrap();
@@ -44,13 +44,13 @@ impl HttpFixture {
         (path("put"), path("get"))
     }
 
-    async fn put(&self, path: &str, body: &[u8]) -> Answer {
+    async fn put(&self, path: &str, body: &[u8]) -> RawHttpResponse {
         http::request(self.server.http, ("PUT", path), "", body)
             .await
             .unwrap()
     }
 
-    async fn get(&self, path: &str, headers: &str) -> Answer {
+    async fn get(&self, path: &str, headers: &str) -> RawHttpResponse {
         http::request(self.server.http, ("GET", path), headers, b"")
             .await
             .unwrap()
@@ -255,9 +255,9 @@ async fn a_websocket_opens_with_and_without_a_trailing_slash() {
 #[tokio::test]
 async fn an_empty_address_disables_the_http_listener() {
     let none = ("ROOKERY_LISTENER_HTTP_ADDRESS".to_owned(), String::new());
-    let options = Options {
+    let options = ServerOptions {
         environment: vec![none],
-        ..Options::default()
+        ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
     let refused = http::request(server.http, ("GET", "/"), "", b"").await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_testkit::{Options, Server, http};
+use rookery_testkit::{Server, ServerOptions, http};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
@@ -12,9 +12,9 @@ const DEADLINE: Duration = Duration::from_secs(25);
 
 async fn start(environment: &[(&str, &str)]) -> Server {
     let owned = |(name, value): &(&str, &str)| (format!("ROOKERY_{name}"), (*value).to_owned());
-    let options = Options {
+    let options = ServerOptions {
         environment: environment.iter().map(owned).collect(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     Server::start(options).await.unwrap()
 }

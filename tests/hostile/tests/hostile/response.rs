@@ -1,6 +1,6 @@
 //! Checks the server's response against a row's expected outcome.
 
-use rookery_testkit::{Client, ClientError, Received};
+use rookery_testkit::{Client, ClientError, ServerEvent};
 use rookery_xml::Element;
 
 use crate::row::{ConnectionStage, ExpectedOutcome};
@@ -26,10 +26,10 @@ pub(crate) async fn check(
 }
 
 /// Receives the next event, skipping stream headers.
-async fn next(client: &mut Client) -> Result<Received, String> {
+async fn next(client: &mut Client) -> Result<ServerEvent, String> {
     loop {
         match client.receive().await {
-            Ok(Received::Header(_)) => {}
+            Ok(ServerEvent::Header(_)) => {}
             Ok(received) => return Ok(received),
             Err(error) => return Err(error.to_string()),
         }
@@ -38,9 +38,9 @@ async fn next(client: &mut Client) -> Result<Received, String> {
 
 async fn closed(client: &mut Client) -> Result<(), String> {
     match next(client).await? {
-        Received::Closed => Ok(()),
-        Received::StreamEnd => match next(client).await? {
-            Received::Closed => Ok(()),
+        ServerEvent::Closed => Ok(()),
+        ServerEvent::StreamEnd => match next(client).await? {
+            ServerEvent::Closed => Ok(()),
             received => Err(format!("after the end: {}", shown(&received))),
         },
         received => Err(shown(&received)),
@@ -58,7 +58,7 @@ async fn alerted(client: &mut Client) -> Result<(), String> {
 /// Expects a stream error and the closing stream tag (RFC 6120 §4.9.1.1). The server must close the connection
 /// once the client has closed its side.
 async fn ended(client: &mut Client, condition: &str) -> Result<(), String> {
-    let Received::Element(error) = next(client).await? else {
+    let ServerEvent::Element(error) = next(client).await? else {
         return Err("the connection ended without an error".to_owned());
     };
     let named = error
@@ -69,14 +69,14 @@ async fn ended(client: &mut Client, condition: &str) -> Result<(), String> {
         return Err(describe(&error));
     }
     match next(client).await? {
-        Received::StreamEnd => {}
+        ServerEvent::StreamEnd => {}
         received => return Err(format!("after the error: {}", shown(&received))),
     }
     drop(client.send("</stream:stream>").await);
     // After malformed XML, the server may not recognise the closing tag.
     drop(client.shut_down().await);
     match next(client).await? {
-        Received::Closed => Ok(()),
+        ServerEvent::Closed => Ok(()),
         received => Err(format!("after the end: {}", shown(&received))),
     }
 }
@@ -93,8 +93,8 @@ async fn ignored(client: &mut Client, stage: ConnectionStage) -> Result<(), Stri
         .await
         .map_err(|error| error.to_string())?;
     match next(client).await? {
-        Received::Element(answer) if answer.attribute("id") == Some("after") => Ok(()),
-        Received::Element(answer) if named(&answer, SASL) == Some("aborted") => Ok(()),
+        ServerEvent::Element(answer) if answer.attribute("id") == Some("after") => Ok(()),
+        ServerEvent::Element(answer) if named(&answer, SASL) == Some("aborted") => Ok(()),
         received => Err(shown(&received)),
     }
 }
@@ -102,7 +102,7 @@ async fn ignored(client: &mut Client, stage: ConnectionStage) -> Result<(), Stri
 async fn answered(client: &mut Client, outcome: &ExpectedOutcome) -> Result<(), String> {
     let own = client.jid().to_owned();
     let answer = match next(client).await? {
-        Received::Element(answer) => answer,
+        ServerEvent::Element(answer) => answer,
         received => return Err(shown(&received)),
     };
     let holds = match outcome {
@@ -144,9 +144,9 @@ fn named<'a>(error: &'a Element, namespace: &str) -> Option<&'a str> {
     conditions.next().map(Element::name)
 }
 
-fn shown(received: &Received) -> String {
+fn shown(received: &ServerEvent) -> String {
     match received {
-        Received::Element(element) => describe(element),
+        ServerEvent::Element(element) => describe(element),
         other => format!("{other:?}"),
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use rookery_testkit::{Client, ClientError, Options, Server, free_address};
+use rookery_testkit::{Client, ClientError, Server, ServerOptions, free_address};
 use tokio::time::timeout;
 
 use crate::component;
@@ -35,10 +35,10 @@ pub(crate) struct Canary {
 impl TestServers {
     /// Starts the shared servers with these accounts.
     pub(crate) async fn start(accounts: Vec<String>) -> Self {
-        let options = |extra: &str| Options {
+        let options = |extra: &str| ServerOptions {
             accounts: accounts.clone(),
             extra: format!("[log]\nlevel = \"warn\"\n[auth]\niterations = 4096\n{extra}"),
-            ..Options::default()
+            ..ServerOptions::default()
         };
         let short_timeouts = "failures_per_address = 3\n[limits]\nunauthenticated_per_address = 20\n[stream]\n\
                        negotiation_timeout_seconds = 4\nclose_timeout_seconds = 1\n";
@@ -65,11 +65,11 @@ impl TestServers {
     }
 
     /// The options for a dedicated server.
-    pub(crate) fn options(settings: &str, accounts: &[&str]) -> Options {
-        Options {
+    pub(crate) fn options(settings: &str, accounts: &[&str]) -> ServerOptions {
+        ServerOptions {
             accounts: accounts.iter().map(|name| (*name).to_owned()).collect(),
             extra: format!("[log]\nlevel = \"warn\"\n{settings}"),
-            ..Options::default()
+            ..ServerOptions::default()
         }
     }
 

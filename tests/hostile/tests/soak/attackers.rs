@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use rookery_testkit::{Client, ClientError, Received, Server};
+use rookery_testkit::{Client, ClientError, Server, ServerEvent};
 use tokio::time::{sleep, timeout};
 
 use crate::{SoakContext, users};
@@ -108,7 +108,7 @@ async fn guess_passwords(server: &Server, user: &str, attack: usize) -> Result<(
     while let Err(ClientError::Unexpected { received, .. }) =
         client.authenticate(user, "1234").await
     {
-        if matches!(*received, Received::StreamEnd | Received::Closed) {
+        if matches!(*received, ServerEvent::StreamEnd | ServerEvent::Closed) {
             break;
         }
     }

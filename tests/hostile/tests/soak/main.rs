@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, join, join_all};
-use rookery_testkit::{Options, Server};
+use rookery_testkit::{Server, ServerOptions};
 use tokio::time::Instant;
 
 use crate::phones::PhoneCounters;
@@ -72,7 +72,7 @@ async fn server() -> Server {
     let attackers = (0..ATTACKERS).map(attackers::attacker);
     let phones = (0..PHONES).flat_map(|number| [phones::phone(number), phones::caller(number)]);
     let phones = phones.chain([phones::SERVICE.to_owned()]);
-    let options = Options {
+    let options = ServerOptions {
         accounts: talkers
             .chain(others)
             .chain(slow)
@@ -83,7 +83,7 @@ async fn server() -> Server {
             "[session]\nmax_outgoing_bytes = 1048576\nresume_timeout_seconds = 5\n[stream]\nnegotiation_timeout_seconds = 5\n\
                 [auth]\niterations = 4096\n[log]\nlevel = \"warn\"\n"
                 .to_owned(),
-        ..Options::default()
+        ..ServerOptions::default()
     };
     Server::start(options).await.unwrap()
 }

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use rookery_testkit::{Client, ClientError, Received, Server};
+use rookery_testkit::{Client, ClientError, Server, ServerEvent};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::SoakContext;
@@ -179,7 +179,7 @@ pub(crate) async fn message_phone(soak: &SoakContext, number: usize) {
                 caller.tell(&to, "and another thing").await.unwrap();
                 device.tell("talker0@localhost", "from my desk").await.unwrap();
             }
-            received = caller.receive() => assert!(matches!(received, Ok(Received::Element(_)))),
+            received = caller.receive() => assert!(matches!(received, Ok(ServerEvent::Element(_)))),
         }
     }
     caller.log_out().await.unwrap();
@@ -191,7 +191,7 @@ pub(crate) async fn run_push_service(soak: &SoakContext) {
     let mut service = soak.server.log_in(SERVICE, "app").await.unwrap();
     let end = soak.end + 3 * OFFLINE_TIME;
     while let Ok(received) = service.receive_until(end).await {
-        let Received::Element(iq) = received else {
+        let ServerEvent::Element(iq) = received else {
             panic!("{received:?}");
         };
         if iq.name() != "iq" || iq.attribute("type") != Some("set") {

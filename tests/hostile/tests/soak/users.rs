@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_testkit::{Client, ClientError, Received, Server};
+use rookery_testkit::{Client, ClientError, Server, ServerEvent};
 use rookery_xml::Element;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -72,8 +72,8 @@ pub(crate) async fn run_talker(soak: &SoakContext, number: usize) {
     client.log_out().await.unwrap();
 }
 
-fn record_latency(soak: &SoakContext, received: Received) {
-    let Received::Element(element) = received else {
+fn record_latency(soak: &SoakContext, received: ServerEvent) {
+    let ServerEvent::Element(element) = received else {
         panic!("{received:?}");
     };
     let body = element

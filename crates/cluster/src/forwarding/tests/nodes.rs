@@ -14,7 +14,7 @@ use rookery_lifecycle::TaskScope;
 use rookery_routing::NodeProcessId;
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::Wire;
+use rookery_testkit::FaultyTcpProxy;
 use rookery_wire::{RpcCallerIdentity, SameClusterInterceptor};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -196,9 +196,9 @@ impl ForwardingNode {
     }
 
     /// Routes peer messages to a node through a test proxy.
-    pub(super) async fn wire_to(&self, node: NodeId) -> Wire {
+    pub(super) async fn wire_to(&self, node: NodeId) -> FaultyTcpProxy {
         let address = self.view.address(node).unwrap();
-        let wire = Wire::to(&address).await.unwrap();
+        let wire = FaultyTcpProxy::to(&address).await.unwrap();
         self.view.set(node, Some(&wire.address));
         wire
     }

@@ -4,7 +4,9 @@ use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use rookery_testkit::{Client, ClientError, Disk, Options, Received, Server, free_address};
+use rookery_testkit::{
+    Client, ClientError, Disk, Server, ServerEvent, ServerOptions, free_address,
+};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -48,7 +50,7 @@ pub(super) async fn secrets_are_guessed_only_so_often(
         let mut guess = match component::negotiate(address, source, ConnectionStage::Greeted).await
         {
             Ok(guess) => guess,
-            Err(ClientError::Unexpected { received, .. }) if *received == Received::Closed => {
+            Err(ClientError::Unexpected { received, .. }) if *received == ServerEvent::Closed => {
                 refused = true;
                 break;
             }
@@ -102,7 +104,7 @@ pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
     let disk = spawn_blocking(Disk::new).await??;
     let disk = disk.slow(Duration::from_millis(100));
     let address = free_address()?;
-    let server = Server::start(Options {
+    let server = Server::start(ServerOptions {
         data: Some(disk.seen()),
         environment: disk.environment(),
         ..TestServers::options(&component::settings(address), &["flooder", "friend"])

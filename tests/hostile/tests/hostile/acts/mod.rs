@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
-use rookery_testkit::{Client, ClientError, Received, Server};
+use rookery_testkit::{Client, ClientError, Server, ServerEvent};
 use rookery_xml::Element;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpSocket, TcpStream};
@@ -163,9 +163,9 @@ async fn received(client: &mut Client) -> Result<Vec<Element>, Box<dyn Error>> {
         let mut elements = Vec::new();
         loop {
             match client.receive().await? {
-                Received::Element(element) => elements.push(element),
-                Received::Closed => return Ok::<_, ClientError>(elements),
-                Received::Header(_) | Received::StreamEnd => {}
+                ServerEvent::Element(element) => elements.push(element),
+                ServerEvent::Closed => return Ok::<_, ClientError>(elements),
+                ServerEvent::Header(_) | ServerEvent::StreamEnd => {}
             }
         }
     };

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_testkit::{Client, ClientError, Received, Server};
+use rookery_testkit::{Client, ClientError, Server, ServerEvent};
 use tokio::time::{Instant, timeout};
 
 use super::logins::{begin, secured};
@@ -25,7 +25,7 @@ async fn is_refused(server: &Server, source: IpAddr) -> Result<bool, Box<dyn Err
     let mut client = Client::connect_from(source, server.c2s).await?;
     match client.receive_until(Instant::now() + QUIET_PERIOD).await {
         Err(ClientError::Silence) => Ok(false),
-        Ok(Received::Header(_)) => {
+        Ok(ServerEvent::Header(_)) => {
             let told = received(&mut client).await?;
             let told = told.first().and_then(|error| error.children().next());
             let told = told.ok_or("refused without a stream error")?;

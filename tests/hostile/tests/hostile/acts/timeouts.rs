@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rookery_testkit::{Client, Received};
+use rookery_testkit::{Client, ServerEvent};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -175,7 +175,7 @@ pub(super) async fn a_stanza_byte_by_byte_arrives_whole(
     }
     let arrived = timeout(LONG_TIMEOUT, client.receive()).await??;
     check(
-        matches!(arrived, Received::Element(it) if it.name() == "message"),
+        matches!(arrived, ServerEvent::Element(it) if it.name() == "message"),
         "it did not arrive",
     )
 }
