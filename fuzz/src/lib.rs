@@ -7,6 +7,7 @@
 
 #[cfg(feature = "configuration")]
 pub mod configuration;
+pub mod cpim;
 pub mod data_form;
 pub mod jid;
 pub mod negotiation;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::{fs, panic};
 
 use rookery_fuzz::{
-    configuration, data_form, jid, negotiation, proxy_header, records, sasl, scanner, stanza,
+    configuration, cpim, data_form, jid, negotiation, proxy_header, records, sasl, scanner, stanza,
     stream_management,
 };
 use rookery_stanza::BareJid;
@@ -106,4 +106,9 @@ fn accepted_data_forms_survive_a_round_trip() {
 #[test]
 fn proxy_headers_parse_the_same_however_input_is_split() {
     check_corpus("proxy_header", proxy_header::check);
+}
+
+#[test]
+fn accepted_cpim_and_pidf_map_to_well_formed_stanzas() {
+    check_corpus("cpim", cpim::check);
 }

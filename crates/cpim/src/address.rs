@@ -1,0 +1,127 @@
+//! Maps JIDs to and from `sip:`, `im:` and `pres:` URIs (RFC 7247 §6).
+//!
+//! RFC 7247 replaces the escapes of RFC 3922 §3, such as `#26;`, with those of XEP-0106, such as `\26`.
+//! An address is refused unless its mapping is unique, so that no user can appear under the name of another. The only
+//! exception is case: JIDs are lower case.
+
+use std::borrow::Cow;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use rookery_stanza::Jid;
+use rookery_stanza::jid::enforce_localpart;
+
+use crate::MappingError;
+use crate::jid_escaping::{escape, unescape};
+
+/// The bytes to percent-encode in every part of every URI.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'!')
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'\'')
+    .remove(b'*')
+    .remove(b'+')
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'/')
+    .remove(b'_')
+    .remove(b'~');
+
+/// The bytes to percent-encode in the user part of a SIP URI. §6.2 allows `;` and `?` there, but many parsers take
+/// them for the start of the URI's parameters.
+const RESERVED_IN_SIP_USER: &AsciiSet =
+    &RESERVED.remove(b'(').remove(b')').remove(b',').remove(b'=');
+
+/// The bytes to percent-encode in the local part of an `im:` or `pres:` URI. Dots stay, as in RFC 3922 §3.2.
+const RESERVED_IN_MAILBOX: &AsciiSet = &RESERVED.remove(b'=').remove(b'?');
+
+/// The scheme of a URI that names a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UriScheme {
+    /// `sip:` (RFC 3261 §19.1).
+    Sip,
+    /// `im:`, an instant inbox (RFC 3860).
+    Im,
+    /// `pres:`, a source of presence (RFC 3859).
+    Pres,
+}
+
+impl UriScheme {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Sip => "sip",
+            Self::Im => "im",
+            Self::Pres => "pres",
+        }
+    }
+}
+
+/// Maps a JID to a URI (§6.5). A resource becomes the `gr` parameter of a SIP URI; the other schemes drop it.
+///
+/// # Errors
+/// The JID has no localpart, or its URI would also be that of another JID.
+pub fn jid_to_uri(jid: &Jid, scheme: UriScheme) -> Result<String, MappingError> {
+    let localpart = jid.local().ok_or(MappingError::Address)?;
+    let name = unescape(localpart);
+    if name_to_localpart(&name)? != localpart {
+        return Err(MappingError::Address);
+    }
+    let reserved = match scheme {
+        UriScheme::Sip => RESERVED_IN_SIP_USER,
+        UriScheme::Im | UriScheme::Pres => RESERVED_IN_MAILBOX,
+    };
+    let user = utf8_percent_encode(&name, reserved);
+    let host = idna::domain_to_ascii(jid.domain()).map_err(|_| MappingError::Address)?;
+    let mut uri = format!("{}:{user}@{host}", scheme.as_str());
+    if let (UriScheme::Sip, Some(resource)) = (scheme, jid.resource()) {
+        uri.push_str(";gr=");
+        uri.extend(utf8_percent_encode(resource, RESERVED));
+    }
+    Ok(uri)
+}
+
+/// Maps a `sip:`, `im:` or `pres:` URI to a JID (§6.4). A `gr` parameter becomes the resource.
+///
+/// # Errors
+/// The URI has another scheme, names no user, or has no JID of its own.
+pub fn uri_to_jid(uri: &str) -> Result<Jid, MappingError> {
+    let (scheme, rest) = uri.split_once(':').ok_or(MappingError::Address)?;
+    let schemes = [UriScheme::Sip, UriScheme::Im, UriScheme::Pres];
+    if !schemes
+        .iter()
+        .any(|it| it.as_str().eq_ignore_ascii_case(scheme))
+    {
+        return Err(MappingError::Scheme);
+    }
+    let (user, rest) = rest.split_once('@').ok_or(MappingError::Address)?;
+    // A colon starts a password (RFC 3261 §19.1.1).
+    let user = user.split_once(':').map_or(user, |(user, _)| user);
+    let rest = rest.split_once('?').map_or(rest, |(rest, _)| rest);
+    let mut parts = rest.split(';');
+    let host = parts.next().unwrap_or_default();
+    let host = match host.rsplit_once(':') {
+        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
+        _ => host,
+    };
+    let mut parameters = parts.filter_map(|part| part.split_once('='));
+    let instance = parameters.find(|(name, _)| name.eq_ignore_ascii_case("gr"));
+    let resource = instance.map(|(_, value)| decode(value)).transpose()?;
+    let resource = resource.as_deref().filter(|it| !it.is_empty());
+    let localpart = name_to_localpart(&decode(user)?)?;
+    Jid::from_parts(Some(&localpart), host, resource).map_err(|_| MappingError::Address)
+}
+
+fn decode(text: &str) -> Result<Cow<'_, str>, MappingError> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    decoded.map_err(|_| MappingError::Address)
+}
+
+/// Escapes a user name. Refuses one that normalisation would turn into another name, such as one in fullwidth letters.
+fn name_to_localpart(name: &str) -> Result<String, MappingError> {
+    let escaped = escape(&name.to_lowercase());
+    // XEP-0106 §3.2: a localpart must not start or end with an escaped space.
+    let is_trimmed = name.trim_matches(' ') == name;
+    let enforced = enforce_localpart(&escaped).ok();
+    let unchanged = enforced.filter(|it| is_trimmed && *it == escaped);
+    unchanged.ok_or(MappingError::Address)
+}
