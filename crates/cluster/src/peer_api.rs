@@ -7,7 +7,9 @@ use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::BoxStream;
 use rookery_routing::MemberId;
 use rookery_wire::forwarding::{Batch, Progress};
-use rookery_wire::sessions::{GiveRequest, GiveResponse, RebalanceRequest, TakeRequest};
+use rookery_wire::sessions::{
+    GiveRequest, GiveResponse, RebalanceRequest, RelayRequest, TakeRequest,
+};
 use tonic::Status;
 
 /// A peer's progress reports on the messages that it receives.
@@ -50,15 +52,15 @@ pub trait PeerApi: Send + Sync + fmt::Debug {
         ))))
     }
 
-    /// Forwards a client's HTTP request to the member that hosts its BOSH session.
+    /// Forwards a request to a BOSH session or a service on that member.
     fn relay(
         &self,
         _member: MemberId,
         _address: &str,
-        _request: Bytes,
+        _request: RelayRequest,
     ) -> BoxFuture<'static, Result<Bytes, Status>> {
         Box::pin(ready(Err(Status::unimplemented(
-            "HTTP sessions are not supported",
+            "relayed requests are not supported",
         ))))
     }
 }

@@ -288,10 +288,10 @@ impl PeerApi for PeerChannels {
         &self,
         member: MemberId,
         address: &str,
-        body: Bytes,
+        request: RelayRequest,
     ) -> BoxFuture<'static, Result<Bytes, Status>> {
         let mut client = self.sessions(member, address);
-        let mut request = Request::new(RelayRequest { body });
+        let mut request = Request::new(request);
         request.set_timeout(RELAY_TIMEOUT);
         Box::pin(async move {
             let answer = client.relay(request).await?;

@@ -14,6 +14,7 @@
 //! This crate does not know actors, sockets, the store or the routing table.
 
 mod budget;
+mod client_addresses;
 mod credit;
 mod home;
 mod metrics;
@@ -28,6 +29,7 @@ mod session_transfer;
 mod settlement;
 
 pub use budget::SessionQueueByteLimit;
+pub use client_addresses::{ClientAddressGuard, ClientAddresses};
 pub use credit::{
     FlowControlPermit, InFlightCounter, SenderCredit, StanzaAndByteCount, WeakInFlightCounter,
 };

@@ -244,6 +244,18 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// Returns the message if the node is down, or if the queue is full and the message may be refused.
     fn post(&self, to: NodeId, envelope: PeerEnvelope) -> Result<u64, Box<PeerEnvelope>>;
 
+    /// Sends a request to the service of `domain` on another node, and waits for its answer. Unlike a peer message,
+    /// the request is neither ordered nor resent. `None` if no answer comes.
+    fn call_service(
+        &self,
+        node: NodeId,
+        domain: &str,
+        request: Bytes,
+    ) -> BoxFuture<'static, Option<Bytes>> {
+        let _ = (node, domain, request);
+        Box::pin(std::future::ready(None))
+    }
+
     /// The sequence number up to which the node `by` has acknowledged all peer messages as processed.
     fn settled_up_to(&self, by: NodeId) -> u64;
 

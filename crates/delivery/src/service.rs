@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_stanza::{
     BareJid, Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaErrorType, StanzaType,
@@ -146,6 +147,13 @@ pub trait DomainService: Send + Sync + fmt::Debug {
         let _ = notice;
     }
 
+    /// Answers a request that the same service on another node has sent with
+    /// [`ClusterNodes::call_service`](crate::ClusterNodes::call_service). `None` if it has no answer.
+    fn answer_call(&self, domain: &str, request: Bytes) -> BoxFuture<'static, Option<Bytes>> {
+        let _ = (domain, request);
+        Box::pin(std::future::ready(None))
+    }
+
     /// Handles a membership change: local homes may belong to other nodes now, and sessions may have crashed with
     /// their nodes.
     fn nodes_changed(&self) {}
@@ -179,8 +187,13 @@ pub trait ServiceStanzaSink: Send + Sync + fmt::Debug {
     fn submit_with_backpressure(&self, batch: Vec<RoutedStanzas>)
     -> Option<BoxFuture<'static, ()>>;
 
-    /// Looks up the sessions that are bound to these full JIDs.
+    /// Looks up the sessions that are bound to these full JIDs. A bare JID matches any session of its account.
     fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>>;
+
+    /// Resolves once no node may still restore the sessions that it saved when it stopped, or this node stops serving.
+    fn sessions_restored(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
 
     /// Whether `domain` hosts local rooms.
     fn has_rooms(&self, domain: &str) -> bool {
@@ -409,6 +422,14 @@ impl DomainServices {
     /// Passes a notice from another node to the federation service.
     pub fn notify(&self, notice: &FederationBlockNotice) {
         self.federation.iter().for_each(|it| it.notify(notice));
+    }
+
+    /// Passes a request from another node to the service of `domain`: see [`DomainService::answer_call`].
+    pub async fn answer_call(&self, domain: &str, request: Bytes) -> Option<Bytes> {
+        self.by_domain
+            .get(domain)?
+            .answer_call(domain, request)
+            .await
     }
 
     /// Notifies all services of a membership change.

@@ -78,6 +78,8 @@ pub struct VirtualHost {
 pub struct VirtualHosts {
     by_name: Arc<BTreeMap<String, Arc<VirtualHost>>>,
     components: Arc<BTreeSet<String>>,
+    /// Remote domains that a gateway reaches, whether or not federation is on.
+    gateway_domains: Arc<BTreeSet<String>>,
     /// Whether federation is on, so that all unknown domains are remote.
     federation_enabled: bool,
 }
@@ -125,6 +127,7 @@ impl VirtualHosts {
         Self {
             by_name: Arc::new(hosts.into_iter().map(named).collect()),
             components: Arc::default(),
+            gateway_domains: Arc::default(),
             federation_enabled: false,
         }
     }
@@ -134,6 +137,15 @@ impl VirtualHosts {
     pub fn with_federation(self, has_others: bool) -> Self {
         Self {
             federation_enabled: has_others,
+            ..self
+        }
+    }
+
+    /// Sets the normalised remote domains that a gateway reaches. Their users count as users of another server.
+    #[must_use]
+    pub fn with_gateway_domains(self, domains: impl IntoIterator<Item = String>) -> Self {
+        Self {
+            gateway_domains: Arc::new(domains.into_iter().collect()),
             ..self
         }
     }
@@ -167,7 +179,7 @@ impl VirtualHosts {
         Self {
             by_name: Arc::new(by_name.collect()),
             components: Arc::new(components),
-            federation_enabled: self.federation_enabled,
+            ..self
         }
     }
 
@@ -190,13 +202,14 @@ impl VirtualHosts {
         }
     }
 
-    /// Whether this normalised domain belongs to a component or, if federation is on, to a remote server.
+    /// Whether this normalised domain belongs to a component, a gateway or, if federation is on, to a remote server.
     pub fn is_component(&self, domain: &str) -> bool {
         if self.federation_enabled {
             return !self.by_name.contains_key(domain);
         }
         // Most servers have no components, so skip the lookup.
         !self.components.is_empty() && self.components.contains(domain)
+            || self.gateway_domains.contains(domain)
     }
 
     /// Whether a normalised domain is one of this server's hosts or components.

@@ -138,6 +138,12 @@ impl TaskScope {
                 "background tasks did not finish in time at shutdown; cancelling them"
             );
         }
+        self.cancel().await;
+    }
+
+    /// Cancels all tasks, and waits until they are dropped. Use it for tasks that never finish by themselves.
+    pub async fn cancel(&self) {
+        self.tasks.close();
         self.cancelled.cancel();
         self.tasks.wait().await;
     }

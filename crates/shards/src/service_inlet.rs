@@ -69,7 +69,7 @@ impl AccountRouter {
         }
         if let Some(nodes) = &self.shards.nodes {
             let mut sessions = nodes.sessions(&client.bare()).into_iter();
-            let session = sessions.find(|(session, _)| session.jid == client);
+            let session = sessions.find(|(session, _)| client.is_bare() || session.jid == client);
             return match session {
                 Some((session, _)) => BindStatus::Session(session.id),
                 None if nodes.is_any_serving() => BindStatus::Unbound,
@@ -90,14 +90,23 @@ impl AccountRouter {
     /// Returns `Unknown` if this node stops serving first, so that the requesting room is not kept
     /// from moving or closing.
     async fn session_after_restore(&self, client: Jid) -> BindStatus {
+        if self.until_restored().await {
+            self.session_at(client).await
+        } else {
+            BindStatus::Unknown
+        }
+    }
+
+    /// Waits until no node may still restore saved sessions. Returns false if this node stops serving first.
+    async fn until_restored(&self) -> bool {
         let mut restored = pin!(self.shards.restoring.read());
         while timeout(RESTORE_POLL_INTERVAL, &mut restored).await.is_err() {
             let nodes = self.shards.nodes.as_ref();
             if nodes.is_some_and(|nodes| !nodes.is_serving()) {
-                return BindStatus::Unknown;
+                return false;
             }
         }
-        self.session_at(client).await
+        true
     }
 
     /// Routes a stanza from a service to a shard or another service, or bounces it.
@@ -305,6 +314,11 @@ impl ServiceStanzaSink for AccountRouter {
             bound
         }
         .boxed()
+    }
+
+    fn sessions_restored(&self) -> BoxFuture<'static, ()> {
+        let router = self.clone();
+        async move { router.until_restored().map(drop).await }.boxed()
     }
 
     fn written(&self, kind: StanzaType) {

@@ -81,13 +81,14 @@ impl InputQueue {
         self.push_front((AccountInput::Registered(sessions), InputOrigin::default()));
     }
 
-    /// The session with this full JID, if it is still queued to be added to the account after a change of node.
+    /// The session with this JID, if it is still queued to be added to the account after a restart or a change of node.
+    /// A bare JID matches any session.
     pub fn registration(&self, jid: &Jid) -> Option<SessionId> {
         let registered = self.list.iter().filter_map(|(input, _)| match input {
             AccountInput::Registered(sessions) => Some(sessions),
             _ => None,
         });
-        let session = registered.flatten().find(|it| it.key.jid == *jid)?;
+        let session = (registered.flatten()).find(|it| jid.is_bare() || it.key.jid == *jid)?;
         Some(session.key.id)
     }
 

@@ -250,9 +250,13 @@ impl Account {
         (bound.collect(), waiting.collect())
     }
 
-    /// The session that has this full JID.
+    /// The session that has this full JID. For a bare JID, any session.
     pub fn session_at(&self, jid: &Jid) -> Option<SessionId> {
-        self.sessions.at(jid).map(|session| session.key.id)
+        let any = || self.sessions.iter().next().filter(|_| jid.is_bare());
+        self.sessions
+            .at(jid)
+            .or_else(any)
+            .map(|session| session.key.id)
     }
 
     /// Handles one input, and adds the resulting store writes and actions to `step`.

@@ -19,6 +19,8 @@ mod service;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use rookery_delivery::{
     ClusterEventHandler, ClusterNodes, ComponentRouteRegistrar, DomainServices, LocalSessions,
     NodeId, PeerEnvelope, SessionId, SessionKey, UnprocessedPeerMessageRef,
@@ -29,7 +31,9 @@ use rookery_routing::{
     SessionRoute,
 };
 use rookery_stanza::BareJid;
+use rookery_wire::sessions::RelayRequest;
 use tokio::sync::{mpsc, watch};
+use tonic::Status;
 
 use crate::forwarding::PeerForwarder;
 use crate::peer_api::PeerApi;
@@ -112,6 +116,7 @@ impl ClusterRouter {
         scope: &TaskScope,
     ) -> Result<(), TaskSpawnError> {
         self.forwarder.open(Arc::clone(&homes));
+        self.sessions_service.open_services(services.clone());
         let view = Arc::clone(self);
         scope.spawn(
             "routing events",
@@ -142,6 +147,25 @@ impl ClusterRouter {
         self.sessions_service.open(local_sessions);
     }
 
+    /// Sends a request to a BOSH session or a service on another node. `None` if no answer comes.
+    fn relay(&self, node: NodeId, request: RelayRequest) -> BoxFuture<'static, Option<Bytes>> {
+        let members = self.table.members();
+        let call = || {
+            let member = members.owner(run_of(node)?)?;
+            Some(
+                self.peers
+                    .relay(member, &members.get(member)?.address, request),
+            )
+        };
+        let call = call();
+        Box::pin(async move {
+            let log = |status: &Status| {
+                tracing::debug!(node = node.0, %status, "cannot relay a request to another node");
+            };
+            call?.await.inspect_err(log).ok()
+        })
+    }
+
     /// Looks up a session's entry in the routing table.
     fn route(&self, session: &SessionKey) -> Option<SessionRoute> {
         let mut routes = self.table.routes(&session.jid.bare()).into_iter();
@@ -164,6 +188,16 @@ impl ClusterNodes for ClusterRouter {
         let home = self.table.home(account)?;
         let run = self.table.members().run(home)?;
         (run != self.run).then(|| node_id(run))
+    }
+
+    fn call_service(
+        &self,
+        node: NodeId,
+        domain: &str,
+        body: Bytes,
+    ) -> BoxFuture<'static, Option<Bytes>> {
+        let service = domain.to_owned();
+        self.relay(node, RelayRequest { body, service })
     }
 
     fn epoch(&self, account: &BareJid) -> Option<u64> {

@@ -17,7 +17,7 @@ use rookery_routing::{
     MemberState, NodeProcessId, OnResourceConflict, RouteChange, RouteChangeOutcome, SessionRoute,
 };
 use rookery_stanza::BareJid;
-use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, TakeRequest};
+use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, RelayRequest, TakeRequest};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
@@ -57,19 +57,11 @@ impl ClusterSessionTransfer {
 
     /// Forwards a client's HTTP request to the node that hosts its BOSH session; `None` if that node is unreachable.
     pub async fn relay(&self, run: NodeId, request: Bytes) -> Option<Bytes> {
-        let members = self.view.table.members();
-        let id = members.owner(run_of(run)?)?;
-        let address = Arc::clone(&members.get(id)?.address);
-        let answer = self.view.peers.relay(id, &address, request).await;
-        answer
-            .inspect_err(|status| {
-                tracing::debug!(
-                    node = id.0,
-                    %status,
-                    "cannot forward a BOSH request to the node that hosts its session"
-                );
-            })
-            .ok()
+        let request = RelayRequest {
+            body: request,
+            service: String::new(),
+        };
+        self.view.relay(run, request).await
     }
 
     /// Registers this node's BOSH sessions, so that other nodes can forward HTTP requests to them.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    ForwardedBoshHandler, LocalSessions, NodeId, SessionId, SessionMoveError, SessionMoveReason,
+    DomainServices, ForwardedBoshHandler, LocalSessions, NodeId, SessionId, SessionMoveError,
+    SessionMoveReason,
 };
 use rookery_stanza::{BareJid, Jid};
 use rookery_wire::RpcCallerIdentity;
@@ -23,6 +24,7 @@ pub struct SessionTransferService {
     local_sessions: Arc<SetOnce<Arc<dyn LocalSessions>>>,
     pub(super) arriving: Arc<MigratingSessions>,
     http_sessions: Arc<SetOnce<Arc<dyn ForwardedBoshHandler>>>,
+    services: Arc<SetOnce<DomainServices>>,
     pub(crate) rebalancing: Arc<RebalanceState>,
 }
 
@@ -34,6 +36,15 @@ impl SessionTransferService {
         if self.local_sessions.set(local_sessions).is_err() {
             tracing::error!(
                 "bug: the local sessions were registered twice; the second registration is ignored"
+            );
+        }
+    }
+
+    /// Registers this node's services, so that other nodes can call them.
+    pub(super) fn open_services(&self, services: DomainServices) {
+        if self.services.set(services).is_err() {
+            tracing::error!(
+                "bug: the services were registered twice; the second registration is ignored"
             );
         }
     }
@@ -122,8 +133,15 @@ impl Sessions for SessionTransferService {
         &self,
         request: Request<RelayRequest>,
     ) -> Result<Response<RelayResponse>, Status> {
-        let over_http = self.http_sessions.get().ok_or_else(not_ready_status)?;
-        let body = over_http.answer(request.into_inner().body).await;
+        let RelayRequest { body, service } = request.into_inner();
+        let body = if service.is_empty() {
+            let over_http = self.http_sessions.get().ok_or_else(not_ready_status)?;
+            over_http.answer(body).await
+        } else {
+            let services = self.services.get().ok_or_else(not_ready_status)?;
+            let answer = services.answer_call(&service, body).await;
+            answer.ok_or_else(|| Status::unavailable("the service has no answer"))?
+        };
         Ok(Response::new(RelayResponse { body }))
     }
 }

@@ -11,7 +11,7 @@ use rookery_delivery::{ServiceStanza, StanzaSourceNode, UnreachableReason};
 use rookery_stanza::BareJid;
 use rookery_storage::{FencedStoreWriter, StoreError, WriteFencingToken};
 
-use super::input::{DeliverStanza, NodesChanged, ServiceActorInput};
+use super::input::{DeliverEvent, DeliverStanza, NodesChanged, ServiceActorInput};
 use super::{
     ServiceActors, ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine,
     StoredServiceState,
@@ -124,7 +124,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
                 let step = entity.handle(&arrived);
                 self.perform_or_hold(turn, (step, Some(arrived)));
             }
-            ServiceActorInput::Event(event) => {
+            ServiceActorInput::Event(event) | ServiceActorInput::ExternalEvent(event) => {
                 for step in entity.handle_event(event) {
                     self.perform_or_hold(turn, (step, None));
                 }
@@ -180,7 +180,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
 
     fn open(&mut self, context: &mut Context<Self>) {
         self.entity = None;
-        if !self.has_stanzas() {
+        if !self.queue.iter().any(ServiceActorInput::needs_state) {
             if !self.is_backing_off || self.homes.is_stopping() {
                 self.is_done = true;
                 return;
@@ -403,17 +403,11 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
             .map_or(ServiceIdleState::Missing, E::usage)
     }
 
-    fn has_stanzas(&self) -> bool {
-        self.queue
-            .iter()
-            .any(|it| matches!(it, ServiceActorInput::Stanza(_)))
-    }
-
     /// Empties the queue, and returns its stanzas.
     fn take_stanzas(&mut self) -> Vec<ServiceStanza> {
         let stanzas = self.queue.drain(..).filter_map(|input| match input {
             ServiceActorInput::Stanza(stanza) => Some(stanza),
-            ServiceActorInput::Event(_) | ServiceActorInput::NodesChanged => None,
+            _ => None,
         });
         stanzas.collect()
     }
@@ -441,6 +435,19 @@ impl<E: ServiceStateMachine> Handler<DeliverStanza> for ServiceActor<E> {
         }
         self.queue.push_back(ServiceActorInput::Stanza(stanza));
         self.process_queue(Vec::new(), context);
+    }
+}
+
+impl<E: ServiceStateMachine> Handler<DeliverEvent<E::Event>> for ServiceActor<E> {
+    type Result = ();
+
+    fn handle(&mut self, DeliverEvent(event): DeliverEvent<E::Event>, context: &mut Self::Context) {
+        self.received += 1;
+        if self.queue.len() < E::MAX_QUEUED {
+            self.queue
+                .push_back(ServiceActorInput::ExternalEvent(event));
+            self.process_queue(Vec::new(), context);
+        }
     }
 }
 

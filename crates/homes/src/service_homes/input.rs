@@ -1,4 +1,4 @@
-//! The inputs of the actor of a room or pubsub service.
+//! The inputs of the actor that runs a room, a pubsub service or a SIP domain.
 
 use actix::Message;
 use rookery_delivery::ServiceStanza;
@@ -9,10 +9,24 @@ pub(super) struct DeliverStanza(pub(super) ServiceStanza);
 
 #[derive(Message)]
 #[rtype(result = "()")]
+pub(super) struct DeliverEvent<V>(pub(super) V);
+
+#[derive(Message)]
+#[rtype(result = "()")]
 pub(super) struct NodesChanged;
 
 pub(super) enum ServiceActorInput<V> {
     Stanza(ServiceStanza),
+    /// The result of one of the state machine's own timers or tasks.
     Event(V),
+    /// An event that the service has sent. Like a stanza, it makes the actor load the state machine.
+    ExternalEvent(V),
     NodesChanged,
+}
+
+impl<V> ServiceActorInput<V> {
+    /// Whether the state machine must be loaded from the store for this input.
+    pub(super) fn needs_state(&self) -> bool {
+        matches!(self, Self::Stanza(_) | Self::ExternalEvent(_))
+    }
 }

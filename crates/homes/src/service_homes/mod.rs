@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix::dev::channel::channel;
-use actix::{Addr, ArbiterHandle, Context};
+use actix::prelude::SendError;
+use actix::{Actor, Addr, ArbiterHandle, Context, Handler, Message};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
@@ -28,7 +29,7 @@ pub use entity::{
     ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
     StoredServiceState,
 };
-use input::{DeliverStanza, NodesChanged};
+use input::{DeliverEvent, DeliverStanza, NodesChanged};
 
 /// How often a stopping node checks whether its homes have closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -81,6 +82,36 @@ impl<E: ServiceStateMachine> ServiceActors<E> {
         key: BareJid,
         stanza: ServiceStanza,
     ) -> Result<(), Box<RejectedStanza>> {
+        let sent = self.send(service, key, DeliverStanza(stanza));
+        sent.map_err(|DeliverStanza(service_stanza)| {
+            let why = UnreachableReason::NotReading;
+            Box::new(RejectedStanza {
+                service_stanza,
+                why,
+            })
+        })
+    }
+
+    /// Passes an event to the home of `key`, which starts if necessary.
+    ///
+    /// The event is dropped if the home's queue is full, its state cannot be loaded, or it moves to another node first.
+    pub fn deliver_event(self: &Arc<Self>, service: &Arc<E::Service>, key: BareJid, event: E::Event)
+    where
+        E::Event: Send,
+    {
+        drop(self.send(service, key, DeliverEvent(event)));
+    }
+
+    fn send<M>(
+        self: &Arc<Self>,
+        service: &Arc<E::Service>,
+        key: BareJid,
+        message: M,
+    ) -> Result<(), M>
+    where
+        M: Message<Result = ()> + Send + 'static,
+        ServiceActor<E>: Handler<M> + Actor<Context = Context<ServiceActor<E>>>,
+    {
         let mut homes = self.homes.lock();
         let entry = homes
             .entry(key.clone())
@@ -91,14 +122,8 @@ impl<E: ServiceStateMachine> ServiceActors<E> {
         }
         entry
             .address
-            .try_send(DeliverStanza(stanza))
-            .map_err(|error| {
-                let (outward, why) = (error.into_inner().0, UnreachableReason::NotReading);
-                Box::new(RejectedStanza {
-                    service_stanza: outward,
-                    why,
-                })
-            })?;
+            .try_send(message)
+            .map_err(SendError::into_inner)?;
         entry.sent += 1;
         Ok(())
     }

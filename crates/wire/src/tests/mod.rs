@@ -185,6 +185,7 @@ fn directory(lines: &mut GoldenChecker) {
 fn sessions(lines: &mut GoldenChecker) {
     lines.add(RelayRequest {
         body: text("<body/>"),
+        service: String::new(),
     });
     lines.add(RelayResponse {
         body: text("<body/>"),
