@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use actix::ArbiterHandle;
 use rookery_auth::Authenticator;
-use rookery_delivery::{AccountHomes, LocalSessions, SessionTransfer};
+use rookery_delivery::{AccountHomes, ClientAddresses, LocalSessions, SessionTransfer};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_lifecycle::{Clock, DrainSignal, Lease, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_telemetry::MetricRegistry;
@@ -73,6 +73,8 @@ pub struct C2sDependencies {
     pub authenticator: Authenticator,
     /// The TLS certificates of the served hosts.
     pub certificates: Arc<CertificateStore>,
+    /// Where to list the addresses of the connected clients; `None` if no service needs them.
+    pub client_addresses: Option<ClientAddresses>,
     /// Time source for timeouts and rate limits.
     pub clock: Clock,
     /// The enabled server features, which add their own stream features.
@@ -172,7 +174,6 @@ pub fn listen(
         features,
         default_host,
         scope,
-        drain,
         ..
     } = services;
     let can_resume = config.session.resumption().is_some();
@@ -201,8 +202,9 @@ pub fn listen(
         admission: ClientConnectionLimiter::new(limits.clone()),
         login_limit,
         authenticator,
+        client_addresses: services.client_addresses,
         clock: services.clock,
-        drain,
+        drain: services.drain,
         homes: services.homes,
         lease: services.lease,
         metrics,

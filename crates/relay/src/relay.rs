@@ -4,25 +4,22 @@ use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_lifecycle::{
-    DrainSignal, IpRateLimiter, ListenError, ListenerOptions, RefillRate, ReloadableSettings,
-    TaskScope, TokenBucket, handle_accept,
+    DrainSignal, IpRateLimiter, ListenError, ListenerOptions, ReloadableSettings, TaskScope,
+    handle_accept,
 };
 use rookery_telemetry::{Counter, Gauge, MetricRegistry};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::RelayConfig;
-use crate::socks5;
+use crate::{socks5, transfer};
 
-const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
+pub(crate) const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 1024,
     keepalive: Duration::from_secs(120),
 };
@@ -35,13 +32,9 @@ const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECTIONS_PER_MINUTE: u32 = 60;
 /// Maximum number of networks that the connection rate limiter tracks.
 const MAX_TRACKED_NETWORKS: usize = 10_000;
-/// A stream is closed after this long without traffic in either direction.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How many tasks the proxy may run in addition to one per transfer (`max_streams`). The extra tasks serve clients
 /// that are still waiting for the other side of their transfer.
 const SPARE_TASK_SLOTS: usize = 1024;
-/// Size of the copy buffer.
-const BUFFER_BYTES: usize = 32 * 1024;
 
 /// The SOCKS5 bytestreams proxy (XEP-0065), which pairs client connections and copies bytes between them. Cheap to
 /// clone.
@@ -200,61 +193,20 @@ impl Socks5Relay {
             waiting.remove(stream).unwrap_or_default()
         };
         let both: [TcpStream; 2] = sockets.try_into().map_err(|_| StreamActivationError)?;
-        let [one, other] = both.map(TcpStream::into_split);
         let relay = self.clone();
-        let carrying = async move {
-            relay.shared.streams.add(1);
-            let carried = AtomicU64::new(0);
-            let there = relay.copy_bytes(one.0, other.1, &carried);
-            let back = relay.copy_bytes(other.0, one.1, &carried);
-            let ended = tokio::select! {
-                ended = async { tokio::join!(there, back) } => Some(ended),
-                () = wait_until_idle(&carried) => None,
-            };
-            relay.shared.streams.add(-1);
-            tracing::debug!(?ended, "SOCKS5 file transfer ended");
-        };
-        let carrying = self.shared.tasks.spawn("stream", carrying);
-        carrying.map_err(|_| StreamActivationError)
+        let task = async move { relay.copy(both, Duration::MAX).await };
+        self.shared
+            .tasks
+            .spawn("stream", task)
+            .map_err(|_| StreamActivationError)
     }
 
-    /// Copies one direction of a stream, within the rate limit.
-    async fn copy_bytes(
-        &self,
-        mut from: OwnedReadHalf,
-        mut to: OwnedWriteHalf,
-        carried: &AtomicU64,
-    ) -> io::Result<()> {
+    /// Copies bytes between two connections, within the relay's rate limit: see [`transfer::copy`].
+    pub(crate) async fn copy(&self, sockets: [TcpStream; 2], linger: Duration) {
         let rate = self.shared.config.get().bytes_per_second;
-        let rate = RefillRate::new(rate, rate);
-        let mut bucket = rate.map(|rate| TokenBucket::new(rate, Instant::now()));
-        let mut piece = vec![0; BUFFER_BYTES];
-        loop {
-            let read = from.read(&mut piece).await?;
-            if read == 0 {
-                return to.shutdown().await;
-            }
-            to.write_all(piece.get(..read).unwrap_or_default()).await?;
-            self.shared.bytes.add(read as u64);
-            carried.fetch_add(read as u64, Ordering::Relaxed);
-            if let (Some(rate), Some(bucket)) = (rate, &mut bucket)
-                && let Some(pause) = bucket.spend(rate, read, Instant::now())
-            {
-                sleep(pause).await;
-            }
-        }
-    }
-}
-
-/// Returns once no bytes were copied for a whole idle period.
-async fn wait_until_idle(carried: &AtomicU64) {
-    let mut before = None;
-    loop {
-        let now = carried.load(Ordering::Relaxed);
-        if before == Some(now) {
-            return;
-        }
-        before = Some(now);
-        sleep(IDLE_TIMEOUT).await;
+        self.shared.streams.add(1);
+        let outcome = transfer::copy(sockets, rate, linger, &self.shared.bytes).await;
+        self.shared.streams.add(-1);
+        tracing::debug!(?outcome, "relayed transfer ended");
     }
 }

@@ -10,13 +10,21 @@ use rookery_delivery::{
     UnreachableReason,
 };
 use rookery_lifecycle::TaskScope;
-use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns};
+use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType};
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
+use crate::discovery::ProxyIdentity;
 use crate::relay::{Socks5Relay, StreamActivationError};
 
 const NAMESPACE: &str = "http://jabber.org/protocol/bytestreams";
+
+/// The proxy in service discovery (§4).
+const IDENTITY: ProxyIdentity = ProxyIdentity {
+    kind: "bytestreams",
+    name: "File transfer relay",
+    feature: NAMESPACE,
+};
 
 /// The XMPP service through which clients discover the SOCKS5 relay and activate streams. Cheap to clone.
 #[derive(Clone)]
@@ -77,18 +85,9 @@ impl Socks5ProxyServiceState {
         from: &Jid,
         domain: &str,
     ) -> Result<Option<Element>, StanzaError> {
-        let named = |name, namespace| request.child(name, namespace).ok().flatten();
         let is_get = request.kind == StanzaType::Iq(IqType::Get);
-        if is_get && named("ping", ns::PING).is_some() {
-            return Ok(None);
-        }
-        if is_get && named("query", ns::DISCO_ITEMS).is_some() {
-            return Ok(Some(Element::new("query", ns::DISCO_ITEMS)));
-        }
-        if is_get && named("query", ns::DISCO_INFO).is_some() {
-            return Ok(Some(info()));
-        }
-        let query = named("query", NAMESPACE).ok_or(Condition::ServiceUnavailable)?;
+        let query = request.child("query", NAMESPACE).ok().flatten();
+        let query = query.ok_or(Condition::ServiceUnavailable)?;
         if !self.hosts.contains(from.domain()) {
             return Err(Condition::Forbidden.into());
         }
@@ -115,19 +114,6 @@ impl Socks5ProxyServiceState {
     }
 }
 
-/// The service's disco#info (§4).
-fn info() -> Element {
-    let identity = Element::new("identity", ns::DISCO_INFO)
-        .with_attribute("category", "proxy")
-        .with_attribute("type", "bytestreams")
-        .with_attribute("name", "File transfer relay");
-    let features = [NAMESPACE, ns::DISCO_INFO, ns::DISCO_ITEMS, ns::PING];
-    let query = Element::new("query", ns::DISCO_INFO).with_child(identity);
-    features.into_iter().fold(query, |query, var| {
-        query.with_child(Element::new("feature", ns::DISCO_INFO).with_attribute("var", var))
-    })
-}
-
 impl DomainService for Socks5ProxyXmppService {
     fn domains(&self) -> Vec<String> {
         self.shared.stream_hosts.keys().cloned().collect()
@@ -145,10 +131,12 @@ impl DomainService for Socks5ProxyXmppService {
         let reply = match (&stanza.from, &stanza.to) {
             _ if !stanza.is_request() => None,
             (Some(from), Some(to)) if to.local().is_none() => {
-                match self.shared.answer(&stanza, from, to.domain()) {
-                    Ok(payload) => Some(stanza.result_reply(payload)),
-                    Err(error) => stanza.error_reply(&error),
-                }
+                IDENTITY.answer(&stanza).or_else(|| {
+                    match self.shared.answer(&stanza, from, to.domain()) {
+                        Ok(payload) => Some(stanza.result_reply(payload)),
+                        Err(error) => stanza.error_reply(&error),
+                    }
+                })
             }
             _ => stanza.error_reply(&Condition::ServiceUnavailable.into()),
         };

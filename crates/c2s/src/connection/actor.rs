@@ -143,7 +143,7 @@ impl Handler<SessionToConnectionMessage> for ClientConnectionActor {
             SessionToConnectionMessage::Close(close) => connection.shut_down(close, ctx),
             SessionToConnectionMessage::Fail(error) => connection.fail(*error, ctx),
             SessionToConnectionMessage::Abandon => {
-                connection.abandon(ConnectionCloseReason::Timeout)
+                connection.abandon(ConnectionCloseReason::Timeout);
             }
         }
     }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use actix::{Addr, AsyncContext};
 use rookery_delivery::{
-    BindParams, BindRefused, SenderCredit, SessionCloseReason, SessionDelivery, SessionId,
-    SessionQueueByteLimit, StanzaAndByteCount,
+    BindParams, BindRefused, ClientAddressGuard, SenderCredit, SessionCloseReason, SessionDelivery,
+    SessionId, SessionQueueByteLimit, StanzaAndByteCount,
 };
 use rookery_session::{
     ConnectionClosed, ConnectionId, SessionActor, SessionBindRequest, SessionBindSuccess,
     UnattachedResumedSession,
 };
-use rookery_stanza::{Condition, IqType, StanzaError, StanzaType};
+use rookery_stanza::{Condition, IqType, Jid, StanzaError, StanzaType};
 use rookery_stream::{BindOptions, StreamInput};
 use rookery_telemetry::span;
 
@@ -32,6 +32,8 @@ pub(super) struct AttachedSession {
     pub(super) bound: bool,
     /// Counts the bound session in the gauge of sessions by TLS version, SASL mechanism and channel binding.
     pub(super) security_gauge: Option<SessionGaugeGuard>,
+    /// Lists the client's address, if a service needs it.
+    address_guard: Option<Box<ClientAddressGuard>>,
     /// Whether the session was notified that this connection sends nothing more to the client.
     pub(super) is_close_reported: bool,
     /// Output held back before the resource is bound or after the stream has ended.
@@ -60,6 +62,7 @@ impl AttachedSession {
             }),
             bound: false,
             security_gauge: None,
+            address_guard: None,
             is_close_reported: false,
             held: Vec::new(),
         }
@@ -157,8 +160,14 @@ impl C2sConnection {
                 tracing::debug!(stream, %jid, peer = %self.info.peer, "session bound");
                 let login = self.context.metrics.login_seconds.of(self.info.profile);
                 login.observe(self.info.accepted.elapsed());
-                self.handle_input(StreamInput::Bound { jid, outcomes }, ctx);
-                self.mark_session_bound();
+                self.handle_input(
+                    StreamInput::Bound {
+                        jid: jid.clone(),
+                        outcomes,
+                    },
+                    ctx,
+                );
+                self.mark_session_bound(jid);
                 if self.context.drain.is_draining() {
                     // The node is draining, and may have told its sessions to close before this session existed. So
                     // close this session here.
@@ -179,11 +188,13 @@ impl C2sConnection {
     }
 
     /// Marks the session as bound and queues the output that was held back.
-    pub(super) fn mark_session_bound(&mut self) {
+    pub(super) fn mark_session_bound(&mut self, jid: Jid) {
         let Some(attached) = &mut self.attached else {
             return;
         };
         attached.bound = true;
+        let addresses = self.context.client_addresses.as_ref();
+        attached.address_guard = addresses.map(|it| Box::new(it.insert(jid, self.info.peer)));
         self.info.login_span = None;
         if let Some(login) = self.info.authenticated.take() {
             login.record_success();

@@ -106,7 +106,7 @@ impl C2sConnection {
         let reply_wanted = !matches!(request, LoginRequest::Abort);
         match self.context.authenticator.step(login, request) {
             LoginStepResult::Done(login, reply) if reply_wanted => {
-                self.on_login_reply(login, reply, ctx)
+                self.on_login_reply(login, reply, ctx);
             }
             LoginStepResult::Done(login, _) => self.login = Some(login),
             LoginStepResult::Pending(step) => {

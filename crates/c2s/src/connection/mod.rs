@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 use crate::admission::ClientConnectionSlot;
 use crate::context::ClientConnectionContext;
-use crate::handshakes::HandshakeTurnFuture;
+use crate::handshakes::HandshakeReadPermitFuture;
 use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
 use crate::outgoing::{ClientOutputItem, ClientOutputQueue};
 use crate::security::LoginSecurityLabels;
@@ -91,7 +91,7 @@ struct PendingLogin {
     /// TLS details for the authenticator.
     tls: Option<rookery_auth::TlsAuthDetails>,
     /// Completes when this unauthenticated connection may read again. Such connections take turns, to limit CPU use.
-    turn: Option<HandshakeTurnFuture>,
+    turn: Option<HandshakeReadPermitFuture>,
 }
 
 /// A connection's peer address, its slot in the connection limits, and its data for metrics and tracing.

@@ -103,8 +103,14 @@ impl C2sConnection {
                 let stream = self.negotiation.stream_id();
                 tracing::debug!(stream, %jid, peer = %self.info.peer, "session resumed");
                 self.attached = AttachedSession::resumed(claim, budget, &self.context);
-                self.handle_input(StreamInput::Resumed { jid, reply }, ctx);
-                self.mark_session_bound();
+                self.handle_input(
+                    StreamInput::Resumed {
+                        jid: jid.clone(),
+                        reply,
+                    },
+                    ctx,
+                );
+                self.mark_session_bound(jid);
             }
             Err(ResumeRefusal::Failed(failed)) => self.refuse_resume(failed, ctx),
             // The session has just moved to another cluster node, so look it up again.

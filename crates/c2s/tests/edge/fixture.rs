@@ -414,6 +414,7 @@ async fn services(
     let juliet = format!("{JULIET}@localhost");
     accounts.create(&juliet, PASSWORD.to_owned()).await.unwrap();
     C2sDependencies {
+        client_addresses: None,
         arbiters: (0..2).map(|_| Arbiter::new().handle()).collect(),
         authenticator,
         certificates: CertificateStore::load(&tls, &[], clock.clone(), &registry).unwrap(),

@@ -1,0 +1,195 @@
+//! One port of the PASS service (XEP-0003): accepts callers one at a time, and connects each to the port's owner.
+
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rookery_lifecycle::handle_accept;
+use rookery_stanza::{BareJid, IqType, Jid, Stanza, StanzaType};
+use rookery_xml::Element;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::{NAMESPACE, PassState, address_element};
+
+/// How long the owner has to accept a caller and to connect.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long after one side has disconnected the other is disconnected too. It lets the last bytes arrive.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// The pause after a caller that was not connected, so that callers cannot flood the owner with requests.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
+
+/// A port that a user has opened.
+#[derive(Debug)]
+pub(super) struct PassPort {
+    number: u16,
+    pub(super) owner: Jid,
+    /// The service's domain at which the owner has opened the port.
+    pub(super) domain: BareJid,
+    is_oneshot: bool,
+    closed: CancellationToken,
+    expired: Notify,
+    /// The id of the request that announces a caller, and the channel for whether the owner accepts.
+    awaited: Mutex<Option<(String, oneshot::Sender<bool>)>>,
+}
+
+impl PassPort {
+    pub(super) fn new(number: u16, owner: Jid, domain: BareJid, is_oneshot: bool) -> Self {
+        Self {
+            number,
+            owner,
+            domain,
+            is_oneshot,
+            closed: CancellationToken::new(),
+            expired: Notify::new(),
+            awaited: Mutex::default(),
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !self.closed.is_cancelled()
+    }
+
+    /// Stops listening. A transfer in progress continues.
+    pub(super) fn close(&self) {
+        self.closed.cancel();
+    }
+
+    /// Like [`close`](Self::close), and notifies the owner.
+    pub(super) fn expire_now(&self) {
+        self.expired.notify_one();
+    }
+
+    /// Handles a stanza that may be the owner's answer about a caller.
+    pub(super) fn handle_response(&self, response: &Stanza) {
+        let is_answer = |(id, _): &mut (String, _)| {
+            response.id.as_deref() == Some(id) && response.from.as_ref() == Some(&self.owner)
+        };
+        if let Some((_, answer)) = self.awaited.lock().take_if(is_answer) {
+            // The send fails if the request has timed out.
+            answer
+                .send(response.kind == StanzaType::Iq(IqType::Result))
+                .unwrap_or_default();
+        }
+    }
+
+    fn request(&self, id: String, children: impl IntoIterator<Item = Element>) -> Stanza {
+        let query = children
+            .into_iter()
+            .fold(Element::new("query", NAMESPACE), Element::with_child);
+        let request = Stanza::iq(IqType::Set, id).with_payload(query);
+        request
+            .with_from(self.domain.to_jid())
+            .with_to(self.owner.clone())
+    }
+}
+
+/// Serves a port until it has closed and its last transfer has ended.
+pub(super) async fn serve(
+    state: Arc<PassState>,
+    port: Arc<PassPort>,
+    listener: TcpListener,
+    lifetime: Duration,
+) {
+    let relay = &state.dependencies.relay;
+    let mut closed = pin!(async {
+        tokio::select! {
+            () = port.closed.cancelled() => None,
+            () = port.expired.notified() => Some("expire"),
+            () = sleep(lifetime) => Some("expire"),
+        }
+    });
+    let (reason, transfer) = loop {
+        let sockets = tokio::select! {
+            reason = &mut closed => break (reason, None),
+            sockets = Box::pin(next_pair(&state, &port, &listener)) => sockets,
+        };
+        let mut transfer = Box::pin(relay.copy(sockets, LINGER));
+        if port.is_oneshot {
+            break (Some("oneshot"), Some(transfer));
+        }
+        tokio::select! {
+            reason = &mut closed => break (reason, Some(transfer)),
+            () = &mut transfer => {}
+        }
+    };
+    drop(listener);
+    port.close();
+    if transfer.is_none() {
+        state.ports.lock().remove(&port.number);
+    }
+    let notice = reason.map(|reason| {
+        let flags = [reason, "close"].map(|name| Element::new(name, NAMESPACE));
+        let proxy = state.address_element("proxy", port.number);
+        port.request(
+            format!("pass-close-{}", port.number),
+            flags.into_iter().chain([proxy]),
+        )
+    });
+    state.send(notice, None).await;
+    if let Some(transfer) = transfer {
+        transfer.await;
+        state.ports.lock().remove(&port.number);
+    }
+}
+
+/// Waits for a caller whom the owner accepts. Returns the caller's connection and the owner's.
+async fn next_pair(state: &PassState, port: &PassPort, listener: &TcpListener) -> [TcpStream; 2] {
+    loop {
+        if let Some((caller, address)) = handle_accept(listener.accept().await, "pass").await
+            && let Ok(Some(owner)) =
+                timeout(CONNECT_TIMEOUT, connect_owner(state, port, address)).await
+        {
+            return [caller, owner];
+        }
+        sleep(REFUSAL_PAUSE).await;
+    }
+}
+
+/// Announces a caller to the owner, and waits for the owner's connection (§"Incoming Connections").
+async fn connect_owner(
+    state: &PassState,
+    port: &PassPort,
+    caller: SocketAddr,
+) -> Option<TcpStream> {
+    let owner_address = owner_address(state, port).await?;
+    let (number, listener) = state.bind(|_| true)?;
+    let (id, (answer, answered)) = (
+        format!("pass-{number}-{}", caller.port()),
+        oneshot::channel(),
+    );
+    *port.awaited.lock() = Some((id.clone(), answer));
+    let addresses = [
+        address_element("client", caller),
+        state.address_element("proxy", number),
+    ];
+    state.send(Some(port.request(id, addresses)), None).await;
+    answered.await.ok().filter(|is_accepted| *is_accepted)?;
+    loop {
+        // The protocol does not authenticate this connection, so it must come from the owner's XMPP client's address.
+        let (socket, peer) = listener.accept().await.ok()?;
+        if peer.ip().to_canonical() == owner_address {
+            return Some(socket);
+        }
+    }
+}
+
+/// The IP address of the owner's XMPP connection, which may be on another node.
+async fn owner_address(state: &PassState, port: &PassPort) -> Option<IpAddr> {
+    if let Some(address) = state.dependencies.clients.get(&port.owner) {
+        return Some(address);
+    }
+    let nodes = state.dependencies.nodes.as_ref()?;
+    let mut sessions = nodes.sessions(&port.owner.bare()).into_iter();
+    let (_, node) = sessions.find(|(session, _)| session.jid == port.owner)?;
+    let answer = nodes
+        .call_service(node, port.domain.as_str(), port.owner.to_string().into())
+        .await?;
+    str::from_utf8(&answer).ok()?.parse().ok()
+}
