@@ -40,6 +40,7 @@ pub(crate) fn check(config: &RookeryConfig) -> Vec<(String, String)> {
     }
     found.listeners(config);
     found.crate_sections(config);
+    found.keyed_sections(config);
     for (key, threads) in [
         ("runtime.arbiters", config.runtime.arbiters),
         ("runtime.control_threads", config.runtime.control_threads),
@@ -149,7 +150,7 @@ impl ConfigValidator {
         }
     }
 
-    /// Checks that the MUC and pubsub domains are valid and not served by anything else.
+    /// Checks that the MUC, pubsub and SIP domains are valid and not served by anything else.
     fn service_domains(&mut self, config: &RookeryConfig) {
         let hosts = config.host.iter().map(|host| (&host.name, "[[host]]"));
         let components = config.component.iter();
@@ -165,8 +166,17 @@ impl ConfigValidator {
             let domains = domains.iter().flatten().enumerate();
             domains.map(move |(index, name)| (table, format!("{table}.{index}"), name))
         });
-        for (table, key, name) in named {
+        let sip = config.sip.domain.iter().enumerate();
+        let sip = sip.map(|(index, it)| {
+            (
+                "[[sip.domain]]",
+                format!("sip.domain.{index}.name"),
+                &it.name,
+            )
+        });
+        for (table, key, name) in named.chain(sip) {
             match domain(name) {
+                _ if name.is_empty() => self.add(key, "is missing; set it to a domain"),
                 Ok(name) => {
                     if let Some(other) = names.insert(name.clone(), table) {
                         self.add(key, format!("{name} is served by {other} already"));
@@ -300,10 +310,18 @@ impl ConfigValidator {
                 "needs listener.http.address: the CA validates the HTTP challenge there",
             );
         }
+    }
+
+    /// Runs the validation of the crates whose errors begin with their key.
+    fn keyed_sections(&mut self, config: &RookeryConfig) {
         self.add_keyed_error(rookery_admin::AdminTokens::new(&config.admin.token).err());
         self.add_keyed_error(config.auth.validate().err());
         self.add_keyed_error(config.listener.component.validate().err());
         self.add_keyed_error(config.federation.validate().err());
+        self.add_keyed_error(config.listener.pass.validate().err());
+        for problem in config.sip.problems() {
+            self.add_keyed_error(Some(problem));
+        }
         self.add_keyed_error(config.muc.validate().err());
         self.add_keyed_error(config.pubsub.validate().err());
         self.add_keyed_error(config.log.validate().err());

@@ -25,6 +25,8 @@ pub struct RookeryConfig {
     pub listener: ListenersConfig,
     /// Server-to-server federation.
     pub federation: rookery_s2s::FederationConfig,
+    /// The gateway to SIP domains.
+    pub sip: rookery_sip::SipConfig,
     /// The TLS certificate for hosts without their own.
     pub tls: rookery_tls::TlsConfig,
     /// Automatic certificates from an ACME certificate authority.
@@ -140,6 +142,8 @@ pub struct ListenersConfig {
     pub http: rookery_web::HttpListenerConfig,
     /// The file transfer proxy.
     pub relay: rookery_relay::RelayConfig,
+    /// The historical Proxy Accept Socket Service.
+    pub pass: rookery_relay::PassConfig,
     /// HTTP for operators.
     pub ops: rookery_web::OpsListenerConfig,
 }
@@ -207,6 +211,7 @@ impl Default for RookeryConfig {
             component: Vec::new(),
             listener: ListenersConfig::default(),
             federation: rookery_s2s::FederationConfig::default(),
+            sip: rookery_sip::SipConfig::default(),
             tls: rookery_tls::TlsConfig::default(),
             acme: rookery_acme::AcmeConfig::default(),
             store: StoreConfig::default(),

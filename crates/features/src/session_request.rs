@@ -38,7 +38,7 @@ impl Feature for LegacySessionFeature {
                 title: "XMPP: Instant Messaging and Presence (obsolete)",
                 version: "",
                 status: SupportStatus::Partial,
-                note: "Only the session request (§3), which does nothing.",
+                note: "Replaced by RFC 6121, which also serves RFC 3921 clients. Their session request (§3) succeeds and does nothing. Privacy lists (§10) are a host setting.",
             }],
             ..FeatureSpec::EMPTY
         }

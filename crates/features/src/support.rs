@@ -34,8 +34,19 @@ pub fn support_table(specs: &[FeatureSpec]) -> String {
         }
         table.push_str("|\n");
     }
-    table
+    table + PROCESS_DOCUMENTS
 }
+
+/// The end of the support table: XEPs that belong in a complete list, but specify no protocol.
+const PROCESS_DOCUMENTS: &str = "
+These documents describe how the XMPP Standards Foundation works. They have nothing to implement.
+
+| document | title |
+|---|---|
+| [XEP-0001](https://xmpp.org/extensions/xep-0001.html) | XMPP Extension Protocols |
+| [XEP-0002](https://xmpp.org/extensions/xep-0002.html) | Special Interest Groups (SIGs) |
+| [XEP-0019](https://xmpp.org/extensions/xep-0019.html) | Streamlining the SIGs |
+";
 
 /// The description of the project, `docs/protocol/rookery.doap`: RDF/XML (XEP-0453).
 pub fn doap(specs: &[FeatureSpec]) -> String {

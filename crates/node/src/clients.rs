@@ -45,6 +45,12 @@ impl NodeContext {
             arbiters: arbiters.handles(),
             authenticator,
             certificates: certificates.clone(),
+            client_addresses: self
+                .config
+                .listener
+                .pass
+                .is_enabled()
+                .then(|| self.client_addresses.clone()),
             clock: self.clock.clone(),
             features,
             homes,

@@ -240,7 +240,7 @@ impl ClusterMembership {
             );
         }
         self.node.stop().await;
-        self.scope.close(Duration::ZERO).await;
+        self.scope.cancel().await;
     }
 }
 

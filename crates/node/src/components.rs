@@ -1,6 +1,7 @@
 //! Loads the configured external components (XEP-0114) and their secrets.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use rookery_component::{
     ComponentCredentials, ComponentRegistry, ComponentRosterAccess, ComponentSecret,
@@ -32,7 +33,7 @@ pub(crate) fn load(
 }
 
 /// All service domains: those of components and of the given services.
-pub(crate) fn domains(config: &RookeryConfig, services: [&dyn DomainService; 4]) -> Vec<String> {
+pub(crate) fn domains(config: &RookeryConfig, services: &[Arc<dyn DomainService>]) -> Vec<String> {
     let components = config.component.iter().filter_map(name);
     let others = services.iter().flat_map(|service| service.domains());
     components.chain(others).collect()

@@ -197,6 +197,8 @@ impl NodeError {
             ("listener.ops.address", &config.listener.ops.address),
             ("federation.address", &config.federation.address),
             ("federation.tls_address", &config.federation.tls_address),
+            ("sip.address", &config.sip.address),
+            ("sip.tls_address", &config.sip.tls_address),
         ];
         let named = listeners
             .iter()

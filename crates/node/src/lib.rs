@@ -41,6 +41,7 @@ mod scopes;
 mod service_names;
 mod settings;
 mod signals;
+mod sip;
 mod slow_waits;
 mod stopwatch;
 mod stores;
@@ -68,6 +69,7 @@ pub use federation::{check as check_federation, check_files as check_federation_
 pub use files::{
     open as open_files, open_with_secret as open_files_with_secret, warning as uploads_warning,
 };
+pub use sip::check_files as check_sip_files;
 pub use stores::{OpenedStoreBackend, OpenedStores};
 pub use threads::control_runtime;
 

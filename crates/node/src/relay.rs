@@ -1,11 +1,12 @@
-//! Sets up the file transfer proxy and its advertised addresses.
+//! Sets up the file transfer proxy with its advertised addresses, and the PASS service (XEP-0003).
 
 use std::io;
 use std::sync::Arc;
 
 use rookery_delivery::ServiceStanzaSink;
+use rookery_homes::ServiceActorDeps;
 use rookery_lifecycle::ListenError;
-use rookery_relay::{Socks5ProxyXmppService, Socks5Relay};
+use rookery_relay::{PassDependencies, PassService, Socks5ProxyXmppService, Socks5Relay};
 use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
@@ -54,9 +55,17 @@ pub(crate) fn open(
 ) -> Result<(), NodeError> {
     let config = &context.config.listener.relay;
     let scope = &context.scopes.listeners;
-    match context.relay.relay().listen(scope, &context.drain_signal) {
+    match context
+        .built_in
+        .relay
+        .relay()
+        .listen(scope, &context.drain_signal)
+    {
         Ok(_) => {
-            context.relay.open(inlet, context.scopes.accounts.clone());
+            context
+                .built_in
+                .relay
+                .open(inlet, context.scopes.accounts.clone());
             Ok(())
         }
         Err(ListenError::Bind { address, source })
@@ -68,4 +77,27 @@ pub(crate) fn open(
         }
         Err(error) => Err(context.listen_error(error)),
     }
+}
+
+/// Creates the PASS service, with the domain `pass.HOST` for each host if it is on. [`open_pass`] starts it.
+pub(crate) fn prepare_pass(config: &RookeryConfig) -> PassService {
+    let hosts = accounts::normalized_hosts(config).filter(|_| config.listener.pass.is_enabled());
+    let hosts: Vec<String> = hosts.map(|(jid, _)| jid.domain().to_owned()).collect();
+    PassService::new(&service_names::domains(config, &hosts, None, "pass"))
+}
+
+pub(crate) fn open_pass(context: &NodeContext, routing: &ServiceActorDeps) {
+    context.built_in.pass.open(PassDependencies {
+        config: context.config.listener.pass.clone(),
+        hosts: context
+            .hosts
+            .iter()
+            .map(|host| host.name().to_owned())
+            .collect(),
+        relay: context.built_in.relay.relay().clone(),
+        clients: context.client_addresses.clone(),
+        router: Arc::clone(&routing.inlet),
+        nodes: routing.nodes.clone(),
+        scope: context.scopes.pass.clone(),
+    });
 }

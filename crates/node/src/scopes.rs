@@ -13,6 +13,8 @@ const MAX_FEDERATION_TASKS: usize = 65_536;
 const MAX_ACCOUNT_TASKS: usize = 65_536;
 /// Limit of concurrent administration operations.
 const MAX_ADMIN_TASKS: usize = 16;
+/// Limit of tasks for the ports and replies of the PASS service.
+const MAX_PASS_TASKS: usize = 65_536;
 /// Limit of cluster tasks: the listener, voter management, proposals, and two for each of possibly hundreds of peers.
 const MAX_CLUSTER_TASKS: usize = 4096;
 
@@ -24,6 +26,7 @@ pub(crate) struct NodeTaskScopes {
     pub(crate) federation: TaskScope,
     pub(crate) accounts: TaskScope,
     pub(crate) admin: TaskScope,
+    pub(crate) pass: TaskScope,
     pub(crate) cluster: TaskScope,
 }
 
@@ -38,6 +41,7 @@ impl NodeTaskScopes {
             federation: scope("servers", MAX_FEDERATION_TASKS),
             accounts: scope("accounts", MAX_ACCOUNT_TASKS),
             admin: scope("admin", MAX_ADMIN_TASKS),
+            pass: scope("pass", MAX_PASS_TASKS),
             cluster: scope("cluster", MAX_CLUSTER_TASKS),
         }
     }

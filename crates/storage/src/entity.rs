@@ -1,10 +1,10 @@
-//! The kinds of stored entity: accounts, rooms and pubsub services.
+//! The kinds of stored entity: accounts, rooms, pubsub services and SIP domains.
 
 use std::fmt;
 
 use crate::credentials::ScramCredentials;
 
-/// The kind of a stored entity: an account, a room or a pubsub service. Each has a JID, records and a message log.
+/// The kind of a stored entity, such as an account or a room. Each has a JID, records and a message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoredEntityKind {
     /// A user's account.
@@ -13,14 +13,16 @@ pub enum StoredEntityKind {
     Room,
     /// A pubsub service (XEP-0060).
     PubSub,
+    /// A domain of the SIP gateway.
+    SipDomain,
 }
 
 impl StoredEntityKind {
-    /// The account's credentials; `None` for a room or a pubsub service.
+    /// The account's credentials; `None` for any other kind.
     pub fn credentials(&self) -> Option<&ScramCredentials> {
         match self {
             Self::Account(credentials) => Some(credentials),
-            Self::Room | Self::PubSub => None,
+            Self::Room | Self::PubSub | Self::SipDomain => None,
         }
     }
 }
@@ -31,6 +33,7 @@ impl fmt::Display for StoredEntityKind {
             Self::Account(_) => "an account",
             Self::Room => "a room",
             Self::PubSub => "a pubsub service",
+            Self::SipDomain => "a SIP domain",
         })
     }
 }

@@ -29,6 +29,7 @@ pub const ALL: &[&str] = &[
     "pubsub_node",
     "push",
     "removed_contact",
+    "sip.subscription",
     "vcard",
     "vcard_avatar",
 ];

@@ -96,7 +96,10 @@ impl LogConfig {
         // Silence libraries that log routine work at `info` or above. The cluster logs the relevant openraft events
         // itself. actix_http logs every malformed request as an error; the HTTP listener counts them instead.
         let quiet = "actix_server=warn,actix_http=off,openraft=off";
-        let quiet = format!("{quiet},{}", self.level);
+        // rsipstack logs whole SIP messages, so no setting may turn it on.
+        let is_allowed = |directive: &&str| !directive.trim().starts_with("rsipstack");
+        let level: Vec<_> = self.level.split(',').filter(is_allowed).collect();
+        let quiet = format!("{quiet},{},rsipstack=off", level.join(","));
         EnvFilter::try_new(quiet).map_err(|_| unknown())
     }
 }

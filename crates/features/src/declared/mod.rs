@@ -1,10 +1,12 @@
 //! Standards that other crates implement, and that have no handler in this crate.
 
+mod gateway;
 mod login;
 
 use rookery_extension::{FeatureSpec, SupportStatus, SupportedStandard};
 use rookery_stanza::ns;
 
+use self::gateway::{CPIM, SIP};
 use self::login::{AUTHENTICATION, PASSWORDS, SASL2, TOKENS};
 
 /// Declares the standards that other crates implement, for service discovery and the support table. Low-level crates
@@ -27,6 +29,8 @@ pub const SPECS: &[FeatureSpec] = &[
     COMPONENTS,
     ROOMS,
     RELAY,
+    CPIM,
+    SIP,
     WEB,
     OFFLINE,
 ];
@@ -34,13 +38,22 @@ pub const SPECS: &[FeatureSpec] = &[
 const RELAY: FeatureSpec = FeatureSpec {
     name: "relay",
     source: "crates/relay",
-    standards: &[SupportedStandard {
-        document: "XEP-0065",
-        title: "SOCKS5 Bytestreams",
-        version: "1.8.2",
-        status: SupportStatus::Partial,
-        note: "The proxy (relay), over TCP.",
-    }],
+    standards: &[
+        SupportedStandard {
+            document: "XEP-0003",
+            title: "Proxy Accept Socket Service (PASS)",
+            version: "1.4",
+            status: SupportStatus::Complete,
+            note: "Historical and obsolete. Off by default; every port expires.",
+        },
+        SupportedStandard {
+            document: "XEP-0065",
+            title: "SOCKS5 Bytestreams",
+            version: "1.8.2",
+            status: SupportStatus::Partial,
+            note: "The server acts as the proxy for file transfers, over TCP. The optional UDP mode is not supported.",
+        },
+    ],
     ..FeatureSpec::EMPTY
 };
 
@@ -59,7 +72,7 @@ const WEB: FeatureSpec = FeatureSpec {
             title: "Bidirectional-streams Over Synchronous HTTP (BOSH)",
             version: "1.11.2",
             status: SupportStatus::Partial,
-            note: "Without the optional acknowledgements and multiple streams per session.",
+            note: "Two optional parts are missing: acknowledgements of HTTP requests, and several XMPP streams in one BOSH session.",
         },
         complete(
             "XEP-0156",
@@ -92,7 +105,7 @@ const PAYLOADS: FeatureSpec = FeatureSpec {
             title: "Data Forms",
             version: "2.13.2",
             status: SupportStatus::Partial,
-            note: "Forms that the server itself reads and writes. Result tables are written but not read.",
+            note: "The server uses forms in its own protocols. It sends forms with several result rows, such as search results, but does not parse them.",
         },
         complete("XEP-0068", "Field Standardization for Data Forms", "1.3.0"),
         complete("XEP-0082", "XMPP Date and Time Profiles", "1.1.1"),
@@ -126,7 +139,15 @@ const DIRECT_TLS: FeatureSpec = FeatureSpec {
 const STREAMS: FeatureSpec = FeatureSpec {
     name: "streams",
     source: "crates/stream",
-    standards: &[rfc("RFC 6120", "XMPP: Core", SupportStatus::Complete, "")],
+    standards: &[
+        rfc(
+            "RFC 3920",
+            "XMPP: Core (obsolete)",
+            SupportStatus::Partial,
+            "Replaced by RFC 6120, whose streams also serve RFC 3920 clients. They must offer TLS 1.2 and SCRAM or PLAIN: there is no DIGEST-MD5.",
+        ),
+        rfc("RFC 6120", "XMPP: Core", SupportStatus::Complete, ""),
+    ],
     ..FeatureSpec::EMPTY
 };
 
@@ -201,7 +222,7 @@ const PASSING_THROUGH: FeatureSpec = FeatureSpec {
             "RFC 3923",
             "XMPP: End-to-End Signing and Object Encryption",
             SupportStatus::Complete,
-            ROUTED,
+            "Clients sign and encrypt. The server delivers, stores and federates their objects unchanged, and the SIP gateway unwraps and wraps them (§8).",
         ),
         SupportedStandard {
             document: "XEP-0085",

@@ -1,23 +1,19 @@
 //! The shared dependencies of a node, and the constructors of its subsystems.
 
 mod operators;
+mod services;
 
 use std::sync::Arc;
 
 use rookery_component::ComponentRegistry;
-use rookery_delivery::{DomainService, DomainServices};
+use rookery_delivery::{ClientAddresses, DomainService, DomainServices};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_features::archive::retention;
 use rookery_files::UploadManager;
-use rookery_homes::ServiceActorDeps;
 use rookery_lifecycle::{Clock, DrainSignal, ListenError, ReloadableSettings};
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
-use rookery_muc::MucService;
-use rookery_pubsub_service::PubsubService;
-use rookery_relay::Socks5ProxyXmppService;
 use rookery_s2s::FederationService;
 use rookery_shards::AccountRouter;
-use rookery_storage::StoreAndMessageLog;
 use rookery_storage::message_log::MessageLog;
 use rookery_storage_embedded::StoreLock;
 use rookery_telemetry::{MetricRegistry, Tracer};
@@ -34,11 +30,9 @@ use crate::scopes::NodeTaskScopes;
 use crate::settings::RunningSettings;
 use crate::stores::OpenedStores;
 use crate::threads::{self, WorkerThreads};
-use crate::{
-    certificates, clients, components, development, federation, files, gates, memory, pubsub,
-    relay, rooms, slow_waits,
-};
+use crate::{certificates, clients, components, development, files, gates, memory, slow_waits};
 use rookery_config::{LoadedConfig, RookeryConfig};
+use services::BuiltInServices;
 
 /// The dependencies that all subsystems of a node share.
 #[derive(Debug)]
@@ -55,10 +49,9 @@ pub(crate) struct NodeContext {
     pub(crate) drain_signal: DrainSignal,
     pub(crate) hosts: VirtualHosts,
     pub(crate) components: ComponentRegistry,
-    pub(crate) rooms: MucService,
-    pub(crate) pubsub: PubsubService,
-    pub(crate) relay: Socks5ProxyXmppService,
-    upload: rookery_features::UploadService,
+    pub(crate) built_in: BuiltInServices,
+    /// The addresses of the connected clients. Empty unless the PASS service is on.
+    pub(crate) client_addresses: ClientAddresses,
     /// Federation with remote servers.
     pub(crate) federation: FederationService,
     /// The services with domains of their own, such as rooms and pubsub.
@@ -108,27 +101,17 @@ impl NodeContext {
         let reporter = slow_waits::report(health.wait_status().clone());
         scopes.node.spawn("slow waits", reporter)?;
         start_tracing(&config, &registry, &control, &scopes.node)?;
-        let rooms = rooms::prepare(&config, &clock, &registry);
-        let pubsub = pubsub::prepare(&config, &clock, &registry);
-        let relay = relay::prepare(&config, &control, &registry);
-        let upload = files::service(&config);
+        let built_in = BuiltInServices::prepare(&config, &clock, &control, &registry);
         let servers = FederationService::prepare(&config.federation, &registry, &clock);
         let hosts = accounts::hosts(&config)
             .with_federation(config.federation.is_enabled())
-            .with_components(components::domains(
-                &config,
-                [&rooms, &pubsub, &relay, &upload],
-            ))
+            .with_gateway_domains(built_in.sip.domains())
+            .with_components(components::domains(&config, &built_in.local()))
             .with_privileges(&components::privileges(&config));
         let components = components::load(&config, &hosts, &registry)?;
-        let all: [Arc<dyn DomainService>; 5] = [
-            Arc::new(components.clone()),
-            Arc::new(rooms.clone()),
-            Arc::new(pubsub.clone()),
-            Arc::new(relay.clone()),
-            Arc::new(upload.clone()),
-        ];
-        let mut services = DomainServices::new(all);
+        let others: [Arc<dyn DomainService>; 2] =
+            [Arc::new(components.clone()), Arc::new(built_in.sip.clone())];
+        let mut services = DomainServices::new(others.into_iter().chain(built_in.local()));
         if config.federation.is_enabled() {
             let names = hosts.iter().map(|host| host.name().to_owned());
             services = services.with_federation(Arc::new(servers.clone()), names.collect());
@@ -143,10 +126,8 @@ impl NodeContext {
             drain_signal: signal,
             hosts,
             components,
-            rooms,
-            pubsub,
-            relay,
-            upload,
+            built_in,
+            client_addresses: ClientAddresses::default(),
             federation: servers,
             services,
             directory,
@@ -331,57 +312,6 @@ impl NodeContext {
             stream.set(config.stream.clone());
         });
         Ok(listening)
-    }
-
-    /// Opens the upload service, if uploads are enabled.
-    pub(crate) fn open_upload(
-        &self,
-        files: Option<UploadManager>,
-        stores: &OpenedStores,
-        router: &AccountRouter,
-    ) {
-        let Some(files) = files else { return };
-        self.upload.open(rookery_features::UploadServiceContext {
-            files,
-            store: stores.store(),
-            hosts: self.hosts.clone(),
-            inlet: Arc::new(router.clone()),
-            scope: self.scopes.accounts.clone(),
-        });
-    }
-
-    /// Opens federation, rooms, pubsub and the file transfer proxy.
-    pub(crate) fn open_services(
-        &self,
-        stores: &OpenedStores,
-        arbiters: &WorkerThreads,
-        certificates: &Arc<CertificateStore>,
-        router: &AccountRouter,
-        cluster: Option<&ClusterMembership>,
-    ) -> Result<(), NodeError> {
-        federation::open(self, certificates, router, cluster)?;
-        let environment = ServiceActorDeps {
-            entities: StoreAndMessageLog {
-                store: stores.store(),
-                log: stores.log(),
-            },
-            arbiters: arbiters.handles(),
-            inlet: Arc::new(router.clone()),
-            nodes: cluster.map(ClusterMembership::nodes),
-            clock: self.clock.clone(),
-        };
-        let (scope, secret) = (self.scopes.accounts.clone(), self.directory.secret()?);
-        self.rooms.open(environment.clone(), scope, secret.to_vec());
-        self.pubsub.open(environment);
-        let (rooms, pubsub) = (self.rooms.clone(), self.pubsub.clone());
-        let relay = self.relay.relay().clone();
-        self.settings.on_change(move |config| {
-            rooms.configure(config.muc.clone());
-            pubsub.configure(config.pubsub.clone());
-            relay.configure(config.listener.relay.clone());
-        });
-        relay::open(self, Arc::new(router.clone()))?;
-        federation::listen(self)
     }
 
     pub(crate) fn listen_error(&self, error: ListenError) -> NodeError {

@@ -287,7 +287,7 @@ fn with_node_operations(
     context: &NodeContext,
 ) -> AdminOperations {
     let operations = operations
-        .with_rooms(Arc::new(RoomAdmin(context.rooms.clone())))
+        .with_rooms(Arc::new(RoomAdmin(context.built_in.rooms.clone())))
         .with_settings(Arc::new(context.settings.clone()));
     let operations = if context.config.federation.is_enabled() {
         operations.with_streams(Arc::new(FederationAdmin(context.federation.clone())))

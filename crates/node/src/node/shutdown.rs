@@ -77,7 +77,7 @@ impl ServerNode {
             ops.stop().await;
         }
         wait.end();
-        scopes.node.close(Duration::ZERO).await;
+        scopes.node.cancel().await;
         tracing::info!("shutdown complete");
     }
 
@@ -104,6 +104,7 @@ impl ServerNode {
         scopes.listeners.close(TASK_GRACE).await;
         scopes.federation.close(TASK_GRACE).await;
         scopes.admin.close(TASK_GRACE).await;
+        scopes.pass.cancel().await;
         to_save
     }
 

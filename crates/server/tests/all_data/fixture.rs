@@ -2,13 +2,15 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery_testkit::{Client, Options, Server};
+use rookery_testkit::{Client, Server, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Nothing expires, so that the data of an earlier version stays readable.
 const SETTINGS: &str = "[auth]\niterations = 4096\n[uploads]\nmax_age_days = 0\n[archive]\nmax_age_days = 0\n\
     [features.strangers]\nmessages = \"refuse\"\n[federation]\naddress = [\"127.0.0.1:0\"]\nname_servers = [\"127.0.0.1:9\"]\n";
+/// A SIP domain whose proxy never answers.
+const SIP: &str = "[sip]\naddress = [\"127.0.0.1:0\"]\n[[sip.domain]]\nname = \"sip.example\"\nproxy = \"127.0.0.1:9\"\n";
 const HOST: &str = "[[host]]\nname = \"localhost\"\nprivacy_lists = true\ninvitations = true\nuser_search = true\n";
 
 const ALICE: &str = "alice@localhost";
@@ -20,10 +22,10 @@ const COMMANDS: &str = "http://jabber.org/protocol/commands";
 const FILE: &str = "the uploaded text";
 
 /// The options of a server for the fixture, with `store` as its `[store]` section.
-pub(crate) fn options(store: &str) -> Options {
-    Options {
+pub(crate) fn options(store: &str) -> ServerOptions {
+    ServerOptions {
         extra: format!("{SETTINGS}{store}{HOST}"),
-        ..Options::default()
+        ..ServerOptions::default()
     }
 }
 
@@ -101,11 +103,16 @@ async fn unauthenticated(server: &Server) -> Client {
 }
 
 /// Starts a server and fills it. Alice stays connected, because some records exist only while she is online.
-pub(crate) async fn start(options: Options) -> (Server, Client) {
+pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
+    // The previous release has no SIP gateway.
+    let has_gateway = options.program.is_none();
+    if has_gateway {
+        options.extra.push_str(SIP);
+    }
     let accounts = ["alice", "bob", "carol", "dave"]
         .map(str::to_owned)
         .to_vec();
-    let mut server = Server::start(Options {
+    let mut server = Server::start(ServerOptions {
         accounts,
         ..options
     })
@@ -136,6 +143,16 @@ pub(crate) async fn start(options: Options) -> (Server, Client) {
     alice.become_available(0).await.unwrap();
     add_contacts(&server, &mut alice).await;
     add_records(&mut alice).await;
+    if has_gateway {
+        alice
+            .send("<presence to='romeo@sip.example' type='subscribe'/>")
+            .await
+            .unwrap();
+        server
+            .until_metric("rookery_sip_subscriptions", 1.0)
+            .await
+            .unwrap();
+    }
     add_room_and_service(&mut alice).await;
     add_logins(&server, &mut alice).await;
     add_upload(&server, &mut alice).await;

@@ -12,7 +12,7 @@ use rookery_storage::backup::{AccountBackup, AccountExportStore};
 use rookery_storage::kinds;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
-use rookery_testkit::{Options, Redis, Server, hex_files};
+use rookery_testkit::{Redis, Server, ServerOptions, hex_files};
 
 #[track_caller]
 fn run(server: &Server, arguments: &[&str]) {
@@ -161,7 +161,7 @@ async fn all_data_of_the_previous_release_is_readable() {
     let mut files = include_str!("1ca6625.hex").to_owned();
     if let Some(program) = std::env::var_os("ALL_DATA_FORMER") {
         let program = Some(program.into());
-        let (mut former, _alice) = fixture::start(Options {
+        let (mut former, _alice) = fixture::start(ServerOptions {
             program,
             ..fixture::options("")
         })
@@ -180,7 +180,7 @@ async fn all_data_of_the_previous_release_is_readable() {
     let folder = tempfile::tempdir().unwrap();
     hex_files::unpack(&files, folder.path()).unwrap();
     let data = Some(folder.path().to_owned());
-    let server = Server::start(Options {
+    let server = Server::start(ServerOptions {
         data,
         ..fixture::options("")
     })

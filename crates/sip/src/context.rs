@@ -1,0 +1,65 @@
+//! The state that all parts of a running gateway share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rookery_delivery::{
+    ClusterNodes, FlowControlPermit, NodeId, RoutedPayload, RoutedStanzas, ServiceStanzaSink,
+};
+use rookery_homes::ServiceActors;
+use rookery_lifecycle::{Clock, TaskScope};
+use rookery_stanza::{BareJid, Stanza, StanzaDedupId};
+
+use crate::config::SipConfig;
+use crate::home::{SipDomainEvent, SipDomainState};
+use crate::inbound::AwaitedBounces;
+use crate::metrics::SipMetrics;
+use crate::outbound::OutboundQueues;
+use crate::transport::{SipEndpoint, SipProxy};
+
+/// The state that all parts of a running gateway share.
+pub(crate) struct GatewayContext {
+    pub(crate) config: SipConfig,
+    /// The XMPP domains whose users may use the gateway.
+    pub(crate) hosts: BTreeSet<String>,
+    /// The proxy of each SIP domain.
+    pub(crate) proxies: BTreeMap<BareJid, SipProxy>,
+    pub(crate) endpoint: Arc<SipEndpoint>,
+    pub(crate) homes: Arc<ServiceActors<SipDomainState>>,
+    pub(crate) outbound: OutboundQueues,
+    pub(crate) bounces: AwaitedBounces,
+    pub(crate) router: Arc<dyn ServiceStanzaSink>,
+    pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
+    /// One task for each SIP transaction in progress.
+    pub(crate) tasks: TaskScope,
+    pub(crate) clock: Clock,
+    pub(crate) metrics: SipMetrics,
+}
+
+impl GatewayContext {
+    /// The node that handles a SIP domain; `None` if it is this node.
+    pub(crate) fn other_home(&self, domain: &BareJid) -> Option<NodeId> {
+        self.nodes.as_ref()?.home(domain)
+    }
+
+    /// Passes an event to the actor of a SIP domain, if that runs on this node.
+    pub(crate) fn send_event(self: &Arc<Self>, domain: &BareJid, event: SipDomainEvent) {
+        if self.other_home(domain).is_none() && !self.homes.is_stopping() {
+            self.homes.deliver_event(self, domain.clone(), event);
+        }
+    }
+
+    /// Routes a stanza to an XMPP user. Waits while the server is overloaded.
+    pub(crate) async fn route(
+        &self,
+        stanza: Stanza,
+        dedup_id: Option<StanzaDedupId>,
+        permit: Option<FlowControlPermit>,
+    ) {
+        let content = RoutedPayload::One(stanza, dedup_id);
+        let batch = vec![RoutedStanzas { content, permit }];
+        if let Some(accepted) = self.router.submit_with_backpressure(batch) {
+            accepted.await;
+        }
+    }
+}

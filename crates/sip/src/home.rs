@@ -1,0 +1,290 @@
+//! Runs the presence subscriptions of one SIP domain in its actor: stores them, and starts their SIP requests.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use rookery_delivery::{BindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
+use rookery_homes::{
+    ScheduledStep, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
+    StoredServiceState,
+};
+use rookery_stanza::{PresenceType, StanzaType};
+use rookery_storage::{FencedStoreWriter, StoreError, StoredEntityKind, records};
+use tokio::sync::oneshot;
+
+use crate::context::GatewayContext;
+use crate::message::{SipRequest, SipResponse};
+use crate::metrics::{RequestDirection, SipRefusalReason};
+use crate::presence::{PresenceActions, PresenceGateway, PresenceLimits, RECORD_KIND, SipUsers};
+
+/// An input of a SIP domain's actor other than a stanza.
+#[derive(Debug)]
+pub(crate) enum SipDomainEvent {
+    /// Time has passed. The first tick on a node also loads the domain's subscriptions.
+    Tick,
+    /// A SUBSCRIBE or NOTIFY from a SIP user.
+    Request {
+        users: SipUsers,
+        request: SipRequest,
+        reply: oneshot::Sender<SipResponse>,
+    },
+    /// The final response to one of the gateway's requests.
+    Response {
+        users: SipUsers,
+        request: SipRequest,
+        response: SipResponse,
+    },
+    /// For each of these subscriptions, whether its XMPP user has a session.
+    SessionsChecked(Vec<(SipUsers, bool)>),
+}
+
+/// The actions for one input, and the response to send once their writes are durable.
+#[derive(Default)]
+pub(crate) struct SipDomainStep {
+    actions: PresenceActions,
+    reply: Option<(oneshot::Sender<SipResponse>, SipResponse)>,
+}
+
+/// The state of a SIP domain that this node handles.
+pub(crate) struct SipDomainState {
+    context: Arc<GatewayContext>,
+    writer: FencedStoreWriter,
+    is_stored: bool,
+    presence: PresenceGateway,
+    /// The numbers of inbound and outbound subscriptions that this domain has added to the gauge.
+    counted: [usize; 2],
+}
+
+// === impl SipDomainStep ===
+
+impl ScheduledStep for SipDomainStep {
+    fn has_writes(&self) -> bool {
+        !self.actions.writes.is_empty()
+    }
+
+    fn only_appends(&self) -> bool {
+        !self.has_writes()
+    }
+
+    fn ends_batch(&self) -> bool {
+        false
+    }
+
+    fn sends(&self) -> bool {
+        true
+    }
+}
+
+// === impl SipDomainState ===
+
+impl SipDomainState {
+    fn actions(&self) -> PresenceActions {
+        PresenceActions::at(self.context.clock.unix_millis())
+    }
+
+    fn update_gauge(&mut self, counts: [usize; 2]) {
+        let directions = [RequestDirection::In, RequestDirection::Out];
+        for ((direction, counted), count) in directions.into_iter().zip(self.counted).zip(counts) {
+            let change = count.cast_signed() - counted.cast_signed();
+            self.context
+                .metrics
+                .subscriptions
+                .of(direction)
+                .add(change as i64);
+        }
+        self.counted = counts;
+    }
+
+    fn start_request(&self, users: SipUsers, request: SipRequest) {
+        let (context, domain) = (Arc::clone(&self.context), self.writer.entity().clone());
+        let task = async move {
+            let Some(proxy) = context.proxies.get(&domain) else {
+                return;
+            };
+            let response = proxy.send(request.clone()).await;
+            context.send_event(
+                &domain,
+                SipDomainEvent::Response {
+                    users,
+                    request,
+                    response,
+                },
+            );
+        };
+        // The subscription retries a request that gets no response.
+        if self.context.tasks.spawn("presence request", task).is_err() {
+            self.context
+                .metrics
+                .count_refusal(SipRefusalReason::Overload);
+        }
+    }
+}
+
+impl ServiceStateMachine for SipDomainState {
+    type Service = GatewayContext;
+    type Event = SipDomainEvent;
+    type Step = SipDomainStep;
+    type Written = ();
+
+    const KIND: StoredEntityKind = StoredEntityKind::SipDomain;
+    const RECORDS: &'static [&'static str] = &[RECORD_KIND];
+    const MAX_QUEUED: usize = 65_536;
+
+    fn open(
+        context: Arc<GatewayContext>,
+        stored: StoredServiceState,
+    ) -> StoreFuture<(Self, Vec<SipDomainStep>)> {
+        let limits = PresenceLimits {
+            subscriptions: context.config.max_subscriptions,
+            subscriptions_per_user: context.config.max_subscriptions_per_user,
+            seconds: context.config.subscription_seconds,
+        };
+        // Before its session is restored, a user would answer the probes of the stored watchers as offline.
+        let sessions_restored = context.router.sessions_restored();
+        let is_stored = stored.state.is_some();
+        let records = stored.state.unwrap_or_default().data;
+        let presence = PresenceGateway::restore(limits, &records).map(|presence| Self {
+            context,
+            writer: stored.handle,
+            is_stored,
+            presence,
+            counted: [0; 2],
+        });
+        sessions_restored
+            .map(|()| Ok((presence?, Vec::new())))
+            .boxed()
+    }
+
+    fn handle(&mut self, arrived: &ServiceStanza) -> SipDomainStep {
+        let mut actions = self.actions();
+        self.presence.handle_stanza(&arrived.stanza, &mut actions);
+        SipDomainStep {
+            actions,
+            reply: None,
+        }
+    }
+
+    fn handle_event(&mut self, event: SipDomainEvent) -> Vec<SipDomainStep> {
+        let (mut actions, mut answer) = (self.actions(), None);
+        match event {
+            SipDomainEvent::Tick => self.presence.tick(&mut actions),
+            SipDomainEvent::Request {
+                users,
+                request,
+                reply,
+            } => {
+                answer = Some((
+                    reply,
+                    self.presence.handle_request(&users, &request, &mut actions),
+                ));
+            }
+            SipDomainEvent::Response {
+                users,
+                request,
+                response,
+            } => {
+                self.presence
+                    .handle_response(&users, &request, &response, &mut actions);
+            }
+            SipDomainEvent::SessionsChecked(results) => {
+                for (users, has_session) in results {
+                    self.presence
+                        .handle_session_check(&users, has_session, &mut actions);
+                }
+            }
+        }
+        vec![SipDomainStep {
+            actions,
+            reply: answer,
+        }]
+    }
+
+    fn nodes_changed(&mut self, _: &mut ServiceOutput<Self>) {}
+
+    fn write(&mut self, steps: Vec<&mut SipDomainStep>) -> StoreFuture<()> {
+        let writes = steps
+            .into_iter()
+            .flat_map(|it| std::mem::take(&mut it.actions.writes));
+        let (writes, writer, is_stored) = (writes.collect(), self.writer.clone(), self.is_stored);
+        Box::pin(async move {
+            if !is_stored {
+                writer.create().await?;
+            }
+            // The limit on subscriptions bounds the size.
+            writer.update(writes, u64::MAX).await.map(drop)
+        })
+    }
+
+    fn written(&mut self, _: Vec<&mut SipDomainStep>, (): ()) {
+        self.is_stored = true;
+    }
+
+    fn perform(
+        &mut self,
+        step: SipDomainStep,
+        cause: Option<&ServiceStanza>,
+        output: &mut ServiceOutput<Self>,
+    ) {
+        let SipDomainStep { actions, reply } = step;
+        if let Some((reply, response)) = reply {
+            // The requester may have timed out.
+            drop(reply.send(response));
+        }
+        output
+            .stanzas
+            .extend(actions.stanzas.into_iter().map(|stanza| RoutedStanzas {
+                content: RoutedPayload::One(stanza, None),
+                permit: cause.and_then(|it| it.permit.clone()),
+            }));
+        for (users, request) in actions.requests {
+            self.start_request(users, request);
+        }
+        if !actions.session_checks.is_empty() {
+            let checks = actions.session_checks;
+            let accounts = checks.iter().map(|users| users.xmpp.to_jid()).collect();
+            output.spawn(self.context.router.bind_statuses(accounts).map(|statuses| {
+                let have_sessions = statuses.into_iter().map(|it| it != BindStatus::Unbound);
+                Some(SipDomainEvent::SessionsChecked(
+                    checks.into_iter().zip(have_sessions).collect(),
+                ))
+            }));
+        }
+        if actions.is_over_limit {
+            self.context
+                .metrics
+                .count_refusal(SipRefusalReason::Subscriptions);
+        }
+        self.update_gauge(self.presence.counts());
+    }
+
+    /// Bounces a subscription request. Keeps other presence until the store works again, because nobody would resend
+    /// it.
+    fn refuse(
+        _: &GatewayContext,
+        arrived: ServiceStanza,
+        error: &StoreError,
+        output: &mut ServiceOutput<Self>,
+    ) -> Option<ServiceStanza> {
+        if arrived.stanza.kind != StanzaType::Presence(PresenceType::Subscribe) {
+            return Some(arrived);
+        }
+        let bounce = arrived
+            .stanza
+            .error_reply(&records::to_stanza_error(error))?;
+        output.stanzas.push(RoutedStanzas {
+            content: RoutedPayload::One(bounce, None),
+            permit: arrived.permit,
+        });
+        None
+    }
+
+    fn usage(&self) -> ServiceIdleState {
+        ServiceIdleState::InUse
+    }
+}
+
+impl Drop for SipDomainState {
+    fn drop(&mut self) {
+        self.update_gauge([0; 2]);
+    }
+}

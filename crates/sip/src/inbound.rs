@@ -1,0 +1,211 @@
+//! Answers SIP users' requests, on the cluster node that handles their domain.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prost::Message;
+use rookery_cpim::{MappingError, uri_to_jid};
+use rookery_delivery::{CompletedStanzaNumbers, SenderCredit, StanzaAndByteCount};
+use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::context::GatewayContext;
+use crate::home::SipDomainEvent;
+use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
+use crate::metrics::SipRefusalReason;
+use crate::presence::SipUsers;
+use crate::{pager, status};
+
+/// How long a request is retried while its domain moves between nodes. Longer than it takes to declare a frozen node
+/// dead, and shorter than the sender's timeout of 32 s (RFC 3261 §17.1.2.2).
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// How long to wait for another node's answer before looking up the domain's node again.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(5);
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The messages from SIP users that are being delivered, each with the error that it has bounced with, if any.
+#[derive(Debug, Default)]
+pub(crate) struct AwaitedBounces(Mutex<HashMap<MessageKey, AwaitedBounce>>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct MessageKey {
+    sip_user: BareJid,
+    xmpp_user: BareJid,
+    id: Arc<str>,
+}
+
+#[derive(Debug, Default)]
+struct AwaitedBounce {
+    /// The number of requests that wait. It exceeds 1 if a request has arrived twice.
+    requests: usize,
+    error: Option<StanzaError>,
+}
+
+/// Keeps an entry in [`AwaitedBounces`] until it is dropped.
+struct BounceGuard<'a> {
+    bounces: &'a AwaitedBounces,
+    key: MessageKey,
+}
+
+// === impl AwaitedBounces ===
+
+impl AwaitedBounces {
+    /// Records a message error from an XMPP user. It is dropped if its request has been answered already.
+    pub(crate) fn record(&self, bounce: &Stanza) {
+        let (Some(to), Some(from), Some(id)) = (&bounce.to, &bounce.from, &bounce.id) else {
+            return;
+        };
+        let key = MessageKey {
+            sip_user: to.bare(),
+            xmpp_user: from.bare(),
+            id: Arc::clone(id),
+        };
+        let error = bounce.child("error", ns::CLIENT).ok().flatten();
+        if let Some(awaited) = self.0.lock().get_mut(&key) {
+            awaited.error = error.as_ref().map(StanzaError::parse);
+        }
+    }
+
+    fn watch(&self, key: MessageKey) -> BounceGuard<'_> {
+        self.0.lock().entry(key.clone()).or_default().requests += 1;
+        BounceGuard { bounces: self, key }
+    }
+}
+
+impl BounceGuard<'_> {
+    fn error(&self) -> Option<StanzaError> {
+        self.bounces.0.lock().get(&self.key)?.error.clone()
+    }
+}
+
+impl Drop for BounceGuard<'_> {
+    fn drop(&mut self) {
+        let mut all = self.bounces.0.lock();
+        if let Some(awaited) = all.get_mut(&self.key) {
+            awaited.requests -= 1;
+            if awaited.requests == 0 {
+                all.remove(&self.key);
+            }
+        }
+    }
+}
+
+/// Answers a request from a user of `domain`, on this node or by relaying it to another.
+///
+/// Retries are safe: a message has an id for deduplication, and a SUBSCRIBE or NOTIFY is idempotent.
+pub(crate) async fn answer(
+    context: &Arc<GatewayContext>,
+    domain: &BareJid,
+    request: &SipRequest,
+) -> SipResponse {
+    let attempt = async || match (&context.nodes, context.other_home(domain)) {
+        (Some(nodes), Some(node)) => {
+            let call = nodes.call_service(node, domain.as_str(), request.encode_to_vec().into());
+            SipResponse::decode(timeout(RELAY_TIMEOUT, call).await.ok()??).ok()
+        }
+        _ => answer_here(context, domain, request).await,
+    };
+    let answered = timeout(ANSWER_TIMEOUT, async {
+        loop {
+            match attempt().await {
+                None if !context.homes.is_stopping() => sleep(RETRY_INTERVAL).await,
+                response => return response,
+            }
+        }
+    });
+    answered.await.ok().flatten().unwrap_or_else(|| {
+        context.metrics.count_refusal(SipRefusalReason::Overload);
+        SipResponse::new(503)
+    })
+}
+
+/// Answers a request on this node. `None` if the caller must try again, because the domain has moved or its actor is
+/// overloaded.
+pub(crate) async fn answer_here(
+    context: &Arc<GatewayContext>,
+    domain: &BareJid,
+    request: &SipRequest,
+) -> Option<SipResponse> {
+    if context.other_home(domain).is_some() || context.homes.is_stopping() {
+        return None;
+    }
+    let (from, to) = match addresses(context, request) {
+        Ok(addresses) => addresses,
+        Err(response) => return Some(response),
+    };
+    if request.method() == SipMethod::Message {
+        let response = deliver_message(context, request, from, to).await;
+        // After a move, a bounce has gone to the domain's new node.
+        return context.other_home(domain).is_none().then_some(response);
+    }
+    let (reply, response) = oneshot::channel();
+    let event = SipDomainEvent::Request {
+        users: SipUsers {
+            sip: from.bare(),
+            xmpp: to,
+        },
+        request: request.clone(),
+        reply,
+    };
+    context.send_event(domain, event);
+    response.await.ok()
+}
+
+/// The sender and the recipient of a request.
+///
+/// The recipient is a bare JID, because the XMPP session in a `gr` parameter may have ended.
+fn addresses(
+    context: &GatewayContext,
+    request: &SipRequest,
+) -> Result<(Jid, BareJid), SipResponse> {
+    let unmappable = |error| status::from_mapping_error(error, pager::ACCEPT);
+    let (uri, to) = (uri_to_jid(&request.uri), request.jid("To"));
+    if [&uri, &to].contains(&&Err(MappingError::Scheme)) {
+        return Err(unmappable(MappingError::Scheme));
+    }
+    // The Request-URI has this server's own address inside a dialog, and after some proxies.
+    let uri = uri.ok().filter(|_| request.tag("To").is_none());
+    let mut candidates = uri.into_iter().chain(to.ok());
+    let to = candidates.find(|jid| context.hosts.contains(jid.domain()));
+    let to = to.ok_or_else(|| SipResponse::new(404))?;
+    Ok((request.jid("From").map_err(unmappable)?, to.bare()))
+}
+
+/// Delivers a MESSAGE request. Answers only once the message is stored, delivered or bounced.
+async fn deliver_message(
+    context: &GatewayContext,
+    request: &SipRequest,
+    from: Jid,
+    to: BareJid,
+) -> SipResponse {
+    if pager::is_status_report(request) {
+        return SipResponse::new(200);
+    }
+    let sip_user = from.bare();
+    let message = match pager::to_message(request, from, &to) {
+        Ok(message) => message,
+        Err(error) => return status::from_mapping_error(error, pager::ACCEPT),
+    };
+    let bounce = context.bounces.watch(MessageKey {
+        sip_user,
+        xmpp_user: to,
+        id: message.id.clone().unwrap_or_default(),
+    });
+    // A bounce carries the message's permit, so it is recorded before the permit is released.
+    let (completed, no_load) = (CompletedStanzaNumbers::new(), StanzaAndByteCount::default());
+    let permit = SenderCredit::new(no_load).take(no_load, context.clock.now().into_std());
+    let permit = permit.report_when_settled(&completed, 0..1);
+    context
+        .route(message, Some(pager::dedup_id(request)), Some(permit))
+        .await;
+    completed.next().await;
+    bounce
+        .error()
+        .as_ref()
+        .map_or_else(|| SipResponse::new(200), status::from_stanza_error)
+}

@@ -1,0 +1,107 @@
+//! The metrics of the SIP gateway.
+
+use rookery_telemetry::{CounterFamily, CounterFamily3, Gauge, GaugeFamily, MetricRegistry, label};
+
+use crate::message::SipMethod;
+
+label! {
+    /// Which side sent a request.
+    pub(crate) enum RequestDirection("direction") {
+        /// From a SIP user.
+        In = "in",
+        /// To a SIP user.
+        Out = "out",
+    }
+}
+
+label! {
+    /// The class of a request's final response.
+    pub(crate) enum ResponseClass("status") {
+        /// Success.
+        Success = "2xx",
+        /// A redirection.
+        Redirection = "3xx",
+        /// A failure of the request.
+        ClientError = "4xx",
+        /// A failure of the server.
+        ServerError = "5xx",
+        /// A refusal by the user.
+        GlobalFailure = "6xx",
+        /// The proxy could not be reached, or did not respond in time.
+        None = "none",
+    }
+}
+
+label! {
+    /// Why the gateway refused a request, a connection or a stanza.
+    pub(crate) enum SipRefusalReason("reason") {
+        /// The source address is not that of the sender's proxy.
+        Untrusted = "untrusted",
+        /// The SIP message cannot be parsed.
+        Malformed = "malformed",
+        /// `sip.requests_per_second` was exceeded.
+        Rate = "rate",
+        /// Too many transactions or connections are open, or the domain's node does not answer.
+        Overload = "overload",
+        /// `sip.max_queued_messages` was reached.
+        QueueFull = "queue_full",
+        /// `sip.max_subscriptions` or `sip.max_subscriptions_per_user` was reached.
+        Subscriptions = "subscriptions",
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct SipMetrics {
+    requests: CounterFamily3<RequestDirection, SipMethod, ResponseClass>,
+    refused: CounterFamily<SipRefusalReason>,
+    pub(crate) subscriptions: GaugeFamily<RequestDirection>,
+    pub(crate) queued_messages: Gauge,
+}
+
+impl ResponseClass {
+    pub(crate) fn of(status: u32) -> Self {
+        match status {
+            ..300 => Self::Success,
+            300..400 => Self::Redirection,
+            400..500 => Self::ClientError,
+            500..600 => Self::ServerError,
+            600.. => Self::GlobalFailure,
+        }
+    }
+}
+
+impl SipMetrics {
+    pub(crate) fn new(registry: &MetricRegistry) -> Self {
+        Self {
+            requests: registry.counters3(
+                "sip_requests_total",
+                "SIP requests from (in) and to (out) SIP users, by the class of their final response. none: the proxy could not be reached, or did not respond.",
+            ),
+            refused: registry.counters(
+                "sip_refused_total",
+                "Requests, connections and stanzas that the SIP gateway refused. untrusted: the source is not the proxy of the sender's domain. rate, queue_full, subscriptions: a limit under [sip] was reached.",
+            ),
+            subscriptions: registry.gauges(
+                "sip_subscriptions",
+                "Presence subscriptions of SIP users to XMPP users (in), and of XMPP users to SIP users (out).",
+            ),
+            queued_messages: registry.gauge(
+                "sip_queued_messages",
+                "Messages to SIP users that are queued or await a response.",
+            ),
+        }
+    }
+
+    pub(crate) fn count_request(
+        &self,
+        direction: RequestDirection,
+        method: SipMethod,
+        class: ResponseClass,
+    ) {
+        self.requests.of(direction, method, class).increment();
+    }
+
+    pub(crate) fn count_refusal(&self, reason: SipRefusalReason) {
+        self.refused.of(reason).increment();
+    }
+}

@@ -1,0 +1,151 @@
+//! A SIP dialog (RFC 3261 §12): what both sides of a subscription must repeat in each of its requests.
+
+use prost::Message;
+use rookery_cpim::{HeaderValue, UriScheme, jid_to_uri};
+
+use super::SipUsers;
+use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
+
+/// Maximum size of a dialog. Its peer chooses most of it.
+const MAX_DIALOG_BYTES: usize = 4096;
+
+/// A dialog, in its stored form.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct Dialog {
+    #[prost(string, tag = "1")]
+    call_id: String,
+    /// The `From` header of the gateway's requests, with its tag.
+    #[prost(string, tag = "2")]
+    pub(super) local: String,
+    /// Their `To` header. It has a tag once the peer has answered.
+    #[prost(string, tag = "3")]
+    remote: String,
+    /// Their Request-URI: the peer's latest `Contact`.
+    #[prost(string, tag = "4")]
+    target: String,
+    /// Their `Route` headers.
+    #[prost(string, repeated, tag = "5")]
+    routes: Vec<String>,
+    /// The `CSeq` number of the gateway's last request.
+    #[prost(uint32, tag = "6")]
+    pub(super) local_sequence: u32,
+    /// The `CSeq` number of the peer's last request.
+    #[prost(uint32, tag = "7")]
+    remote_sequence: u32,
+}
+
+impl Dialog {
+    /// Starts a dialog from the XMPP user to the SIP user. `None` if one of them has no SIP URI.
+    pub(super) fn start(users: &SipUsers) -> Option<Self> {
+        let local = jid_to_uri(users.xmpp.as_jid(), UriScheme::Sip).ok()?;
+        let target = jid_to_uri(users.sip.as_jid(), UriScheme::Sip).ok()?;
+        Some(Self {
+            call_id: random_id() + &random_id(),
+            local: format!("<{local}>;tag={}", random_id()),
+            remote: format!("<{target}>"),
+            target,
+            ..Self::default()
+        })
+    }
+
+    /// Accepts the dialog that a SUBSCRIBE starts (§12.1.1).
+    pub(super) fn accept(request: &SipRequest) -> Result<Self, SipResponse> {
+        let text = |name| request.text(name).unwrap_or_default();
+        let mut dialog = Self {
+            call_id: text("Call-ID").to_owned(),
+            local: format!("{};tag={}", text("To"), random_id()),
+            ..Self::default()
+        };
+        dialog.receive(request)?;
+        if dialog.target.is_empty() {
+            return Err(SipResponse::because(400, "Missing Contact Header"));
+        }
+        Ok(dialog)
+    }
+
+    /// Whether the peer has answered.
+    pub(super) fn is_established(&self) -> bool {
+        tag(&self.remote).is_some()
+    }
+
+    /// Whether a request from the peer belongs to this dialog. One without a `To` tag does if it repeats the request
+    /// that started the dialog.
+    pub(super) fn matches(&self, request: &SipRequest) -> bool {
+        request.text("Call-ID") == Some(&self.call_id)
+            && request
+                .tag("To")
+                .is_none_or(|it| Some(it) == tag(&self.local))
+            && tag(&self.remote).is_none_or(|it| Some(it) == request.tag("From"))
+    }
+
+    /// Whether `request` is the gateway's latest in this dialog.
+    pub(super) fn is_latest(&self, request: &SipRequest) -> bool {
+        request.text("Call-ID") == Some(&self.call_id)
+            && request.tag("From") == tag(&self.local)
+            && request.number("CSeq") == Some(self.local_sequence)
+    }
+
+    /// Records a request from the peer (§12.2.2).
+    pub(super) fn receive(&mut self, request: &SipRequest) -> Result<(), SipResponse> {
+        let sequence = request.number("CSeq").unwrap_or_default();
+        if sequence < self.remote_sequence {
+            return Err(SipResponse::because(500, "CSeq Out Of Order"));
+        }
+        if !self.learn(request, "From", request.list("Record-Route")) {
+            return Err(SipResponse::new(513));
+        }
+        self.remote_sequence = sequence;
+        Ok(())
+    }
+
+    /// Records a successful response to the gateway's SUBSCRIBE (§12.1.2).
+    pub(super) fn confirm(&mut self, response: &SipResponse) {
+        // After a fork, another device's NOTIFY may have established the dialog (RFC 3856 §6.9).
+        if tag(&self.remote).is_none_or(|it| Some(it) == response.tag("To")) {
+            let mut routes = response.list("Record-Route");
+            routes.reverse();
+            self.learn(response, "To", routes);
+        }
+    }
+
+    /// Takes the target from a message of the peer, and from its first also the tag and the routes. Returns false, and
+    /// changes nothing, if the dialog would become too large.
+    fn learn(&mut self, message: &impl SipHeaders, remote_header: &str, routes: Vec<&str>) -> bool {
+        let mut changed = self.clone();
+        if !self.is_established() {
+            message
+                .text(remote_header)
+                .unwrap_or_default()
+                .clone_into(&mut changed.remote);
+            changed.routes = routes.into_iter().map(str::to_owned).collect();
+        }
+        let contact = message
+            .list("Contact")
+            .first()
+            .map(|it| HeaderValue::parse(it).value);
+        if let Some(contact) = contact.filter(|it| it.bytes().all(|byte| byte.is_ascii_graphic())) {
+            contact.clone_into(&mut changed.target);
+        }
+        let fits = changed.encoded_len() <= MAX_DIALOG_BYTES;
+        if fits {
+            *self = changed;
+        }
+        fits
+    }
+
+    /// Builds the gateway's next request (§12.2.1.1).
+    pub(super) fn request(&mut self, method: SipMethod) -> SipRequest {
+        self.local_sequence += 1;
+        let request = SipRequest::new(method, self.target.clone(), self.local_sequence)
+            .with("From", &self.local)
+            .with("To", &self.remote)
+            .with("Call-ID", &self.call_id);
+        self.routes
+            .iter()
+            .fold(request, |request, route| request.with("Route", route))
+    }
+}
+
+fn tag(header: &str) -> Option<&str> {
+    HeaderValue::parse(header).parameter("tag")
+}

@@ -1,0 +1,279 @@
+//! The presence subscriptions between XMPP users and the users of one SIP domain (RFC 8048, RFC 6665). No I/O.
+//!
+//! * `subscription`: an XMPP user watches a SIP user. The gateway sends SUBSCRIBE and receives NOTIFY.
+//! * `watchers`: a SIP user watches an XMPP user. The gateway receives SUBSCRIBE and sends NOTIFY.
+//!
+//! The XMPP roster decides who may see whom. The gateway stores only what it needs to continue on another node.
+
+mod dialog;
+mod subscription;
+mod table;
+#[cfg(test)]
+mod tests;
+mod watchers;
+
+use rookery_cpim::{PIDF, UriScheme, jid_to_uri};
+use rookery_stanza::{BareJid, Condition, PresenceType, Stanza, StanzaError, StanzaType};
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
+
+use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
+use crate::status;
+use subscription::Subscription;
+use table::SubscriptionTable;
+use watchers::Watchers;
+
+/// The kind of the records that a SIP domain stores.
+pub(crate) const RECORD_KIND: &str = "sip.subscription";
+
+/// How long the gateway waits for the outcome of a request, in milliseconds. The transport reports a timeout earlier,
+/// so this expires only if the outcome was dropped under overload.
+const OUTCOME_TIMEOUT_MS: u64 = 45_000;
+
+/// The two users of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SipUsers {
+    pub(crate) sip: BareJid,
+    pub(crate) xmpp: BareJid,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PresenceLimits {
+    /// Maximum subscriptions in each direction.
+    pub(crate) subscriptions: usize,
+    pub(crate) subscriptions_per_user: usize,
+    /// The lifetime of a SIP subscription between refreshes.
+    pub(crate) seconds: u32,
+}
+
+/// What the caller must do after one input. The writes must be durable before anything is sent.
+#[derive(Debug, Default)]
+pub(crate) struct PresenceActions {
+    /// The time of the input, in milliseconds since 1970.
+    now: u64,
+    pub(crate) writes: Vec<AccountRecordWrite>,
+    pub(crate) stanzas: Vec<Stanza>,
+    pub(crate) requests: Vec<(SipUsers, SipRequest)>,
+    /// Subscriptions for which the caller must find out whether the XMPP user has a session.
+    pub(crate) session_checks: Vec<SipUsers>,
+    /// Whether a limit has refused a subscription.
+    pub(crate) is_over_limit: bool,
+}
+
+/// All presence subscriptions of one SIP domain.
+#[derive(Debug)]
+pub(crate) struct PresenceGateway {
+    limits: PresenceLimits,
+    subscriptions: SubscriptionTable<Subscription>,
+    watchers: SubscriptionTable<Watchers>,
+}
+
+// === impl SipUsers ===
+
+impl SipUsers {
+    /// Builds presence from the SIP user to the XMPP user.
+    fn presence(&self, kind: PresenceType) -> Stanza {
+        Stanza::presence(kind)
+            .with_from(self.sip.to_jid())
+            .with_to(self.xmpp.to_jid())
+    }
+}
+
+// === impl PresenceActions ===
+
+impl PresenceActions {
+    pub(crate) fn at(now: u64) -> Self {
+        Self {
+            now,
+            ..Self::default()
+        }
+    }
+
+    /// The time `seconds` from now.
+    fn in_seconds(&self, seconds: u32) -> u64 {
+        self.now + u64::from(seconds) * 1000
+    }
+}
+
+// === impl PresenceGateway ===
+
+impl PresenceGateway {
+    /// Rebuilds the stored subscriptions. The next ticks bring them up to date.
+    ///
+    /// # Errors
+    /// A record is damaged, or a newer version wrote it.
+    pub(crate) fn restore(
+        limits: PresenceLimits,
+        records: &[AccountRecord],
+    ) -> Result<Self, StoreError> {
+        Ok(Self {
+            limits,
+            subscriptions: SubscriptionTable::restore(records)?,
+            watchers: SubscriptionTable::restore(records)?,
+        })
+    }
+
+    /// The numbers of subscriptions by SIP users and by XMPP users.
+    pub(crate) fn counts(&self) -> [usize; 2] {
+        [self.watchers.len(), self.subscriptions.len()]
+    }
+
+    pub(crate) fn tick(&mut self, actions: &mut PresenceActions) {
+        self.subscriptions.tick(actions);
+        self.watchers.tick(actions);
+    }
+
+    /// Handles presence from an XMPP user to a SIP user.
+    pub(crate) fn handle_stanza(&mut self, stanza: &Stanza, actions: &mut PresenceActions) {
+        let (StanzaType::Presence(kind), Some(from), Some(to)) =
+            (stanza.kind, &stanza.from, &stanza.to)
+        else {
+            return;
+        };
+        let users = SipUsers {
+            sip: to.bare(),
+            xmpp: from.bare(),
+        };
+        match kind {
+            PresenceType::Subscribe | PresenceType::Probe => {
+                if let Err(error) = self.admit_subscription(&users, actions) {
+                    actions.stanzas.extend(stanza.error_reply(&error));
+                }
+                let seconds = self.limits.seconds;
+                self.subscriptions.update(&users, actions, |it, actions| {
+                    it.request_presence(&users, stanza, seconds, actions);
+                });
+            }
+            PresenceType::Unsubscribe => {
+                self.subscriptions.update(&users, actions, |it, actions| {
+                    it.unsubscribe(&users, actions);
+                });
+            }
+            _ => {
+                self.watchers.update(&users, actions, |it, actions| {
+                    it.handle_stanza(&users, stanza, actions);
+                });
+            }
+        }
+    }
+
+    /// Adds an XMPP user's subscription, unless it exists.
+    fn admit_subscription(
+        &mut self,
+        users: &SipUsers,
+        actions: &mut PresenceActions,
+    ) -> Result<(), StanzaError> {
+        for user in [&users.sip, &users.xmpp] {
+            jid_to_uri(user.as_jid(), UriScheme::Sip).map_err(status::unmappable_stanza)?;
+        }
+        if self.subscriptions.admit(users, self.limits) {
+            return Ok(());
+        }
+        actions.is_over_limit = true;
+        Err(StanzaError::new(Condition::ResourceConstraint)
+            .with_text("too many presence subscriptions to SIP users"))
+    }
+
+    /// Handles a SUBSCRIBE or NOTIFY from a SIP user.
+    pub(crate) fn handle_request(
+        &mut self,
+        users: &SipUsers,
+        request: &SipRequest,
+        actions: &mut PresenceActions,
+    ) -> SipResponse {
+        if !request.header("Event").is_some_and(|it| it.is("presence")) {
+            return SipResponse::new(489).with("Allow-Events", "presence");
+        }
+        let response = if request.method() == SipMethod::Notify {
+            let notify =
+                |it: &mut Subscription, actions: &mut _| it.handle_notify(users, request, actions);
+            let response = self.subscriptions.update(users, actions, notify).flatten();
+            // The last NOTIFY of a subscription comes after the gateway has ended it.
+            let is_last = request
+                .header("Subscription-State")
+                .is_some_and(|it| it.is("terminated"));
+            response.or_else(|| is_last.then(|| SipResponse::new(200)))
+        } else {
+            self.handle_subscribe(users, request, actions)
+        };
+        response.unwrap_or_else(|| SipResponse::new(481))
+    }
+
+    /// Returns `None` if the request belongs to an unknown dialog.
+    fn handle_subscribe(
+        &mut self,
+        users: &SipUsers,
+        request: &SipRequest,
+        actions: &mut PresenceActions,
+    ) -> Option<SipResponse> {
+        let accepted = request.list("Accept");
+        let is_pidf = |it: &&str| {
+            [PIDF, "application/*", "*/*"]
+                .iter()
+                .any(|pidf| rookery_cpim::HeaderValue::parse(it).is(pidf))
+        };
+        if !accepted.is_empty() && !accepted.iter().any(is_pidf) {
+            return Some(SipResponse::new(406).with("Accept", PIDF));
+        }
+        let is_new = request.tag("To").is_none();
+        if is_new && !self.watchers.admit(users, self.limits) {
+            actions.is_over_limit = true;
+            return Some(
+                SipResponse::because(480, "Too Many Subscriptions").with("Retry-After", 600),
+            );
+        }
+        let seconds = self.limits.seconds;
+        let subscribe = |it: &mut Watchers, actions: &mut _| {
+            it.handle_subscribe(users, request, seconds, actions)
+        };
+        let response = self.watchers.update(users, actions, subscribe).flatten()?;
+        if is_new {
+            // The SIP user's client has probably just started.
+            self.subscriptions
+                .update(users, actions, |it, actions| it.retry_soon(actions));
+        } else if request.number("Expires") == Some(0)
+            && response.is_success()
+            && !self
+                .subscriptions
+                .get(users)
+                .is_some_and(Subscription::shows_online)
+        {
+            // RFC 8048 §5.3.3. It would be untrue while the SIP user's own notifications say otherwise.
+            actions
+                .stanzas
+                .push(users.presence(PresenceType::Unavailable));
+        }
+        Some(response)
+    }
+
+    /// Handles the final response to one of the gateway's requests.
+    pub(crate) fn handle_response(
+        &mut self,
+        users: &SipUsers,
+        request: &SipRequest,
+        response: &SipResponse,
+        actions: &mut PresenceActions,
+    ) {
+        if request.method() == SipMethod::Notify {
+            self.watchers.update(users, actions, |it, actions| {
+                it.handle_response(request, response, actions);
+            });
+        } else {
+            self.subscriptions.update(users, actions, |it, actions| {
+                it.handle_response(users, request, response, actions);
+            });
+        }
+    }
+
+    /// Handles the answer to one of [`PresenceActions::session_checks`].
+    pub(crate) fn handle_session_check(
+        &mut self,
+        users: &SipUsers,
+        has_session: bool,
+        actions: &mut PresenceActions,
+    ) {
+        let seconds = self.limits.seconds;
+        self.subscriptions.update(users, actions, |it, actions| {
+            it.handle_session_check(users, has_session, seconds, actions);
+        });
+    }
+}

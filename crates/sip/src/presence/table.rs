@@ -1,0 +1,195 @@
+//! The subscriptions of one direction, with their limits, timers and stored records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use rookery_stanza::BareJid;
+use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
+
+use super::{PresenceActions, PresenceLimits, RECORD_KIND, SipUsers};
+
+/// Maximum timers that one tick handles. It spreads out the requests after a restart.
+const MAX_DUE_PER_TICK: usize = 200;
+
+/// The state of the subscription of one user to another.
+pub(super) trait SubscriptionState: Default {
+    /// Whether the subscriber is the SIP user.
+    const IS_INBOUND: bool;
+
+    /// When [`handle_timer`](Self::handle_timer) must run next; `None` if the subscription has ended.
+    fn next_timer(&self) -> Option<u64>;
+
+    /// Does the work that is due.
+    fn handle_timer(&mut self, users: &SipUsers, actions: &mut PresenceActions);
+
+    fn to_record(&self) -> Vec<u8>;
+
+    fn from_record(record: &[u8]) -> Result<Self, StoreError>;
+}
+
+/// Sorts by subscriber, so that one user's subscriptions are adjacent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SubscriptionKey {
+    subscriber: BareJid,
+    contact: BareJid,
+}
+
+#[derive(Debug, Default)]
+struct TableEntry<S> {
+    state: S,
+    timer: u64,
+    /// The hash of the stored record, if there is one.
+    stored: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct SubscriptionTable<S> {
+    entries: BTreeMap<SubscriptionKey, Box<TableEntry<S>>>,
+    timers: BTreeSet<(u64, SubscriptionKey)>,
+}
+
+impl<S: SubscriptionState> SubscriptionTable<S> {
+    /// The first word of a record's name. The subscriber's and the contact's JID follow.
+    const DIRECTION: &str = if S::IS_INBOUND { "in" } else { "out" };
+
+    /// Builds the table from the records of its direction, each with a timer that is due.
+    pub(super) fn restore(records: &[AccountRecord]) -> Result<Self, StoreError> {
+        let mut table = Self::default();
+        for record in records {
+            let words: Vec<_> = record.name.split(' ').collect();
+            let &[direction, subscriber, contact] = words.as_slice() else {
+                return Err(StoreError::Corrupt(
+                    "a SIP subscription has an invalid name".to_owned(),
+                ));
+            };
+            if direction == Self::DIRECTION {
+                let key = SubscriptionKey {
+                    subscriber: BareJid::from_prepared(subscriber),
+                    contact: BareJid::from_prepared(contact),
+                };
+                let entry = TableEntry {
+                    state: S::from_record(&record.value)?,
+                    timer: 0,
+                    stored: Some(hash(&record.value)),
+                };
+                table.timers.insert((0, key.clone()));
+                table.entries.insert(key, Box::new(entry));
+            }
+        }
+        Ok(table)
+    }
+
+    fn key(users: &SipUsers) -> SubscriptionKey {
+        let SipUsers { sip, xmpp } = users.clone();
+        let (subscriber, contact) = if S::IS_INBOUND {
+            (sip, xmpp)
+        } else {
+            (xmpp, sip)
+        };
+        SubscriptionKey {
+            subscriber,
+            contact,
+        }
+    }
+
+    fn users(key: SubscriptionKey) -> SipUsers {
+        let SubscriptionKey {
+            subscriber,
+            contact,
+        } = key;
+        let (sip, xmpp) = if S::IS_INBOUND {
+            (subscriber, contact)
+        } else {
+            (contact, subscriber)
+        };
+        SipUsers { sip, xmpp }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn get(&self, users: &SipUsers) -> Option<&S> {
+        Some(&self.entries.get(&Self::key(users))?.state)
+    }
+
+    /// Adds an empty subscription unless it exists; the caller must then [`update`](Self::update) it. Returns false if
+    /// a limit forbids that.
+    pub(super) fn admit(&mut self, users: &SipUsers, limits: PresenceLimits) -> bool {
+        let key = Self::key(users);
+        if self.entries.contains_key(&key) {
+            return true;
+        }
+        let is_own = |(other, _): &(&SubscriptionKey, _)| other.subscriber == key.subscriber;
+        let own = self.entries.range(..&key).rev().take_while(is_own).count()
+            + self.entries.range(&key..).take_while(is_own).count();
+        let has_room = own < limits.subscriptions_per_user && self.len() < limits.subscriptions;
+        if has_room {
+            self.entries.insert(key, Box::default());
+        }
+        has_room
+    }
+
+    /// Changes a subscription, if it exists. Then resets its timer, and stores or removes its record.
+    pub(super) fn update<T>(
+        &mut self,
+        users: &SipUsers,
+        actions: &mut PresenceActions,
+        change: impl FnOnce(&mut S, &mut PresenceActions) -> T,
+    ) -> Option<T> {
+        let key = Self::key(users);
+        let entry = self.entries.get_mut(&key)?;
+        let result = change(&mut entry.state, actions);
+        self.timers.remove(&(entry.timer, key.clone()));
+        let (kind, name) = (
+            RECORD_KIND,
+            format!("{} {} {}", Self::DIRECTION, key.subscriber, key.contact),
+        );
+        let Some(timer) = entry.state.next_timer() else {
+            actions.writes.extend(
+                entry
+                    .stored
+                    .map(|_| AccountRecordWrite::Remove { kind, name }),
+            );
+            self.entries.remove(&key);
+            return Some(result);
+        };
+        entry.timer = timer;
+        self.timers.insert((timer, key));
+        let value = entry.state.to_record();
+        let stored = Some(hash(&value));
+        if std::mem::replace(&mut entry.stored, stored) != stored {
+            let terms = Vec::new();
+            actions.writes.push(AccountRecordWrite::Put {
+                kind,
+                name,
+                value,
+                terms,
+            });
+        }
+        Some(result)
+    }
+
+    /// Handles the timers that are due.
+    pub(super) fn tick(&mut self, actions: &mut PresenceActions) {
+        let due = self
+            .timers
+            .iter()
+            .take_while(|(timer, _)| *timer <= actions.now);
+        let due: Vec<_> = due
+            .take(MAX_DUE_PER_TICK)
+            .map(|(_, key)| key.clone())
+            .collect();
+        for users in due.into_iter().map(Self::users) {
+            self.update(&users, actions, |state, actions| {
+                state.handle_timer(&users, actions);
+            });
+        }
+    }
+}
+
+fn hash(record: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    record.hash(&mut hasher);
+    hasher.finish()
+}

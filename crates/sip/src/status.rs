@@ -1,0 +1,192 @@
+//! Maps SIP responses to and from stanza errors (RFC 7247 §7).
+
+use rookery_cpim::{MappingError, UriScheme, jid_to_uri, uri_to_jid};
+use rookery_stanza::{Condition, Jid, StanzaError};
+
+use crate::message::{SipHeaders, SipResponse};
+
+/// Maximum length of an error text that becomes a reason phrase, and the reverse.
+const MAX_TEXT_CHARACTERS: usize = 120;
+
+/// The error for an XMPP user whose request has failed (§7.2).
+pub(crate) fn to_stanza_error(response: &SipResponse) -> StanzaError {
+    let condition = match response.status {
+        301 | 410 => Condition::Gone,
+        380 | 406 | 415 | 416 | 421 | 482 | 483 | 488 | 505 | 606 => Condition::NotAcceptable,
+        401 => Condition::NotAuthorized,
+        403 => Condition::Forbidden,
+        404 | 481 | 484 | 485 | 604 => Condition::ItemNotFound,
+        405 | 420 | 439 | 501 => Condition::FeatureNotImplemented,
+        407 => Condition::RegistrationRequired,
+        408 | 504 => Condition::RemoteServerTimeout,
+        413 | 414 | 440 | 489 | 513 => Condition::PolicyViolation,
+        423 => Condition::ResourceConstraint,
+        491 => Condition::UnexpectedRequest,
+        502 => Condition::RemoteServerNotFound,
+        430 | 480 | 486 | 487 | 600.. => Condition::RecipientUnavailable,
+        ..400 => Condition::Redirect,
+        400..500 => Condition::BadRequest,
+        500..600 => Condition::InternalServerError,
+    };
+    let contact = response.list("Contact").first().copied();
+    let contact = contact.filter(|_| (300..400).contains(&response.status));
+    let new_address =
+        contact.and_then(|it| uri_to_jid(rookery_cpim::HeaderValue::parse(it).value).ok());
+    let text = format!("SIP {} {}", response.status, shorten(&response.reason));
+    StanzaError {
+        address: new_address.map(|jid| to_xmpp_uri(&jid).into()),
+        ..StanzaError::new(condition).with_text(text.trim_end().to_owned())
+    }
+}
+
+/// The `xmpp:` URI of a user (RFC 5122 §2.2).
+fn to_xmpp_uri(jid: &Jid) -> String {
+    let reserved = const {
+        &percent_encoding::NON_ALPHANUMERIC
+            .remove(b'.')
+            .remove(b'-')
+            .remove(b'_')
+    };
+    let encode = |part| percent_encoding::utf8_percent_encode(part, reserved);
+    format!(
+        "xmpp:{}@{}",
+        encode(jid.local().unwrap_or_default()),
+        encode(jid.domain())
+    )
+}
+
+/// The response for a SIP user whose stanza has bounced (§7.1). The gateway addresses only bare JIDs, so the codes are
+/// those that the table recommends for them.
+pub(crate) fn from_stanza_error(error: &StanzaError) -> SipResponse {
+    let new_address = error.address.as_deref().and_then(Jid::from_uri);
+    let new_address = new_address.and_then(|jid| jid_to_uri(&jid, UriScheme::Sip).ok());
+    let status = match error.condition {
+        Condition::Gone if new_address.is_some() => 301,
+        Condition::Redirect => 302,
+        Condition::BadRequest
+        | Condition::Conflict
+        | Condition::JidMalformed
+        | Condition::SubscriptionRequired
+        | Condition::UndefinedCondition
+        | Condition::UnexpectedRequest => 400,
+        Condition::NotAuthorized => 401,
+        // Not 503, which would make the proxy stop using this server (note 5).
+        Condition::NotAllowed | Condition::PolicyViolation | Condition::ServiceUnavailable => 403,
+        Condition::RemoteServerNotFound => 404,
+        Condition::RegistrationRequired => 407,
+        Condition::RemoteServerTimeout => 408,
+        Condition::Gone => 410,
+        Condition::InternalServerError | Condition::ResourceConstraint => 500,
+        Condition::FeatureNotImplemented => 501,
+        Condition::RecipientUnavailable => 600,
+        Condition::Forbidden => 603,
+        Condition::ItemNotFound => 604,
+        Condition::NotAcceptable => 606,
+    };
+    let response =
+        SipResponse::because(status, &shorten(error.text.as_deref().unwrap_or_default()));
+    match new_address.filter(|_| status < 400) {
+        Some(uri) => response.with("Contact", format!("<{uri}>")),
+        None => response,
+    }
+}
+
+fn shorten(text: &str) -> String {
+    text.chars().take(MAX_TEXT_CHARACTERS).collect()
+}
+
+/// The response to a request that cannot be mapped. `accept` lists the content types that the request may have.
+pub(crate) fn from_mapping_error(error: MappingError, accept: &str) -> SipResponse {
+    match error {
+        MappingError::Address => SipResponse::because(400, "Address Cannot Be Mapped To XMPP"),
+        MappingError::Scheme => SipResponse::new(416),
+        MappingError::ContentType => SipResponse::new(415)
+            .with("Accept", accept)
+            .with("Accept-Encoding", "identity"),
+        MappingError::RequiredExtension => SipResponse::because(488, &error.to_string()),
+        MappingError::Malformed(problem) => SipResponse::because(400, problem),
+    }
+}
+
+/// The error for a stanza that cannot be mapped.
+pub(crate) fn unmappable_stanza(error: MappingError) -> StanzaError {
+    let condition = match error {
+        MappingError::Address | MappingError::Scheme => Condition::JidMalformed,
+        _ => Condition::NotAcceptable,
+    };
+    StanzaError::new(condition).with_text(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn responses_map_to_the_conditions_of_rfc7247_table_3() {
+        let table = [
+            ("redirect", &[300, 302, 305, 399][..]),
+            ("gone", &[301, 410]),
+            (
+                "not-acceptable",
+                &[380, 406, 415, 416, 421, 482, 483, 488, 505, 606],
+            ),
+            ("bad-request", &[400, 402, 493, 499]),
+            ("not-authorized", &[401]),
+            ("forbidden", &[403]),
+            ("item-not-found", &[404, 481, 484, 485, 604]),
+            ("feature-not-implemented", &[405, 420, 439, 501]),
+            ("registration-required", &[407]),
+            ("remote-server-timeout", &[408, 504]),
+            ("policy-violation", &[413, 414, 440, 489, 513]),
+            ("resource-constraint", &[423]),
+            (
+                "recipient-unavailable",
+                &[430, 480, 486, 487, 600, 603, 699],
+            ),
+            ("unexpected-request", &[491]),
+            ("internal-server-error", &[500, 503, 599]),
+            ("remote-server-not-found", &[502]),
+        ];
+        for (condition, statuses) in table {
+            for status in statuses {
+                let error = to_stanza_error(&SipResponse::new(*status));
+                assert_eq!(error.condition.as_str(), condition, "{status}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_301_gives_gone_a_new_address() {
+        let address = |status| {
+            let response = SipResponse::new(status).with("Contact", "<sip:o'neil@new.example>;q=1");
+            to_stanza_error(&response).address
+        };
+        assert_eq!(address(301).as_deref(), Some("xmpp:o%5C27neil@new.example"));
+        assert_eq!(address(410), None);
+    }
+
+    #[test]
+    fn gone_is_301_with_a_new_address_and_410_without() {
+        let mut error = StanzaError::new(Condition::Gone);
+        assert_eq!(from_stanza_error(&error).status, 410);
+        error.address = Some("xmpp:juliet@new.example".into());
+        let response = from_stanza_error(&error);
+        assert_eq!(
+            (response.status, response.text("Contact")),
+            (301, Some("<sip:juliet@new.example>"))
+        );
+    }
+
+    #[test]
+    fn no_condition_becomes_503_and_no_text_becomes_a_header() {
+        for condition in Condition::ALL {
+            let response =
+                from_stanza_error(&StanzaError::new(*condition).with_text("a\r\nVia: b"));
+            assert!(
+                response.status >= 300 && response.status != 503,
+                "{condition:?}"
+            );
+            assert_eq!(response.reason, "a  Via: b");
+        }
+    }
+}

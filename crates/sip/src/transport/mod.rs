@@ -1,0 +1,170 @@
+//! Sockets and SIP transactions.
+//!
+//! The `rsipstack` library parses, frames and retransmits. This module owns the sockets, because the library's own
+//! listeners have unbounded queues and another TLS stack.
+
+mod convert;
+mod proxy;
+mod server;
+mod stream;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rookery_lifecycle::{Clock, ListenError, ListenerOptions, RefillRate, TaskScope, TokenBucket};
+use rookery_tls::S2sTls;
+use rsipstack::EndpointBuilder;
+use rsipstack::sip::SipMessage;
+use rsipstack::transaction::TransactionReceiver;
+use rsipstack::transaction::endpoint::EndpointInnerRef;
+use rsipstack::transport::SipConnection;
+use rsipstack::transport::udp::{UdpConnection, UdpInner};
+use socket2::{Domain, Socket, Type};
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use crate::config::{SipConfig, SipTransport};
+use crate::metrics::{SipMetrics, SipRefusalReason};
+pub(crate) use proxy::SipProxy;
+pub(crate) use server::serve;
+
+/// Maximum size of a received SIP message: the largest datagram, and the library's limit on a connection.
+const MAX_MESSAGE_BYTES: usize = 65_535;
+
+/// Maximum listeners and connections.
+const MAX_SOCKET_TASKS: usize = 1024;
+
+/// Maximum received messages that wait for admission. Beyond it, the sockets are not read.
+const MAX_RECEIVED: usize = 256;
+
+/// The kernel buffer to ask for, so that a burst of datagrams is not lost.
+const UDP_BUFFER_BYTES: usize = 4 << 20;
+
+const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
+    backlog: 128,
+    keepalive: Duration::from_secs(60),
+};
+
+/// The sockets and transactions of this node.
+pub(crate) struct SipEndpoint {
+    config: SipConfig,
+    transactions: EndpointInnerRef,
+    udp: Vec<Arc<UdpSocket>>,
+    tls: Option<S2sTls>,
+    received: mpsc::Sender<ReceivedMessage>,
+    /// The rate limit of new requests; `None` if there is none.
+    requests: Option<(RefillRate, Mutex<TokenBucket>)>,
+    /// The tasks that serve sockets and timers.
+    pub(crate) scope: TaskScope,
+    clock: Clock,
+    metrics: SipMetrics,
+}
+
+/// The bound sockets and the queues that [`serve`] reads.
+pub(crate) struct SipListeners {
+    streams: Vec<(TcpListener, SipTransport)>,
+    received: mpsc::Receiver<ReceivedMessage>,
+    transactions: TransactionReceiver,
+}
+
+/// A SIP message from a proxy.
+struct ReceivedMessage {
+    message: SipMessage,
+    /// The connection on which to respond.
+    connection: SipConnection,
+    source: SocketAddr,
+    transport: SipTransport,
+}
+
+impl SipEndpoint {
+    /// Binds the configured addresses. Must be called inside the runtime that will serve them.
+    pub(crate) fn bind(
+        config: &SipConfig,
+        tls: Option<S2sTls>,
+        clock: &Clock,
+        metrics: &SipMetrics,
+    ) -> Result<(Arc<Self>, SipListeners), ListenError> {
+        let mut streams = Vec::new();
+        for transport in [SipTransport::Tcp, SipTransport::Tls] {
+            let bound = LISTENER_OPTIONS.bind(config.addresses(transport))?;
+            streams.extend(bound.into_iter().map(|listener| (listener, transport)));
+        }
+        let bind =
+            |&address| bind_udp(address).map_err(|source| ListenError::Bind { address, source });
+        let udp = config.address.iter().map(bind).collect::<Result<_, _>>()?;
+        let library = EndpointBuilder::new().with_user_agent("Rookery").build();
+        let transactions = library.incoming_transactions();
+        let transactions = transactions.map_err(|_| rookery_lifecycle::TaskSpawnError::Ended)?;
+        let (sender, received) = mpsc::channel(MAX_RECEIVED);
+        let rate = RefillRate::new(config.requests_per_second, config.requests_per_second);
+        let endpoint = Self {
+            config: config.clone(),
+            transactions: library.inner,
+            udp,
+            tls,
+            received: sender,
+            requests: rate.map(|rate| (rate, Mutex::new(TokenBucket::new(rate, clock.now())))),
+            scope: TaskScope::new("sip sockets", Handle::current(), MAX_SOCKET_TASKS),
+            clock: clock.clone(),
+            metrics: metrics.clone(),
+        };
+        Ok((
+            Arc::new(endpoint),
+            SipListeners {
+                streams,
+                received,
+                transactions,
+            },
+        ))
+    }
+
+    /// Whether an address is trusted for any SIP domain. Counts and logs one that is not.
+    fn admits(&self, source: SocketAddr) -> bool {
+        let is_trusted = self.config.domain.iter().any(|it| it.trusts(source.ip()));
+        if !is_trusted {
+            self.metrics.count_refusal(SipRefusalReason::Untrusted);
+            tracing::info!(%source, "SIP traffic refused: its source is not a trusted proxy; see sip.domain.trusted");
+        }
+        is_trusted
+    }
+
+    /// Counts a new request against the rate limit. Returns false, without counting it, if it exceeds the limit.
+    fn is_within_rate(&self) -> bool {
+        let Some((rate, bucket)) = &self.requests else {
+            return true;
+        };
+        let mut bucket = bucket.lock();
+        let mut spent = *bucket;
+        let is_within = spent.spend(*rate, 1, self.clock.now()).is_none();
+        if is_within {
+            *bucket = spent;
+        }
+        is_within
+    }
+}
+
+fn bind_udp(address: SocketAddr) -> io::Result<Arc<UdpSocket>> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    socket.set_nonblocking(true)?;
+    socket.set_recv_buffer_size(UDP_BUFFER_BYTES)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.bind(&address.into())?;
+    UdpSocket::from_std(socket.into()).map(Arc::new)
+}
+
+/// Wraps a UDP socket so that the library can send on it.
+async fn udp_connection(socket: &Arc<UdpSocket>) -> io::Result<SipConnection> {
+    let inner = UdpInner {
+        addr: socket.local_addr()?.into(),
+        conn: socket.clone(),
+    };
+    Ok(SipConnection::Udp(
+        UdpConnection::attach(inner, None, None).await,
+    ))
+}

@@ -1,0 +1,301 @@
+//! Sends requests to the proxy of one SIP domain.
+//!
+//! Every request goes to the configured proxy, whatever its Request-URI and `Route` headers say. So no SIP user can
+//! make the gateway connect to an address of their choice.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_cpim::HeaderValue;
+use rookery_tls::to_ascii_host;
+use rsipstack::sip::SipMessage;
+use rsipstack::transaction::key::{TransactionKey, TransactionRole};
+use rsipstack::transaction::transaction::Transaction;
+use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::stream::SipStream;
+use super::{SipEndpoint, convert, udp_connection};
+use crate::config::{SipDomainConfig, SipTransport, can_reach};
+use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
+use crate::metrics::{RequestDirection, ResponseClass};
+
+/// Timeout for resolving the proxy's name and connecting to it.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout of a transaction. It is just below the library's 32 s (RFC 3261 §17.1.2.2), whose expiry would look like a
+/// response from the proxy.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(31_900);
+
+/// For how long requests fail at once after a failed attempt to connect.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+
+/// For how long the address of a UDP proxy is used before its name is resolved again.
+const ADDRESS_LIFETIME: Duration = Duration::from_secs(30);
+
+/// The proxy of one SIP domain.
+pub(crate) struct SipProxy {
+    pub(crate) config: SipDomainConfig,
+    /// The XMPP host whose certificate is presented to the proxy.
+    certificate_host: String,
+    endpoint: Arc<SipEndpoint>,
+    /// The outcome of the last attempt to connect, and its time.
+    link: Mutex<Option<(Option<ProxyLink>, Instant)>>,
+}
+
+/// A usable path to the proxy.
+#[derive(Clone)]
+struct ProxyLink {
+    proxy: SocketAddr,
+    /// The address at which the proxy reaches this node's listener.
+    local: SocketAddr,
+    socket: ProxySocket,
+}
+
+#[derive(Clone)]
+enum ProxySocket {
+    Udp(Arc<UdpSocket>),
+    Stream(SipStream),
+}
+
+/// Why a request has no response from the proxy.
+#[derive(Debug, PartialEq, Eq)]
+enum SendFailure {
+    /// The request is invalid or too large, for the reason that this status code names.
+    Unsent(u32),
+    Unreachable,
+    Timeout,
+}
+
+impl SipProxy {
+    pub(crate) fn new(
+        config: SipDomainConfig,
+        certificate_host: String,
+        endpoint: Arc<SipEndpoint>,
+    ) -> Self {
+        Self {
+            config,
+            certificate_host,
+            endpoint,
+            link: Mutex::default(),
+        }
+    }
+
+    /// Sends a request and returns its final response. As in RFC 3261 §8.1.3.1, a timeout becomes 408, and a failed
+    /// connection 503.
+    pub(crate) async fn send(&self, request: SipRequest) -> SipResponse {
+        let method = request.method();
+        let (response, class) = match Box::pin(self.transact(request)).await {
+            Ok(response) => {
+                let class = ResponseClass::of(response.status);
+                (response, class)
+            }
+            Err(SendFailure::Unsent(status)) => return SipResponse::new(status),
+            Err(SendFailure::Timeout) => (
+                SipResponse::because(408, "No Response"),
+                ResponseClass::None,
+            ),
+            Err(SendFailure::Unreachable) => (
+                SipResponse::because(503, "Proxy Unreachable"),
+                ResponseClass::None,
+            ),
+        };
+        self.endpoint
+            .metrics
+            .count_request(RequestDirection::Out, method, class);
+        response
+    }
+
+    async fn transact(&self, mut request: SipRequest) -> Result<SipResponse, SendFailure> {
+        let link = self.link().await.ok_or(SendFailure::Unreachable)?;
+        let is_message = request.method() == SipMethod::Message;
+        if !is_message {
+            let contact = self.contact_at(link.local, request.text("From").unwrap_or_default());
+            request = request.with("Contact", contact);
+        }
+        let (transport, branch) = (self.transport_name().to_uppercase(), random_id());
+        let via = format!(
+            "SIP/2.0/{transport} {};rport;branch=z9hG4bK{branch}{}",
+            link.local, request.branch_suffix
+        );
+        let request = convert::to_request(request, via).ok_or(SendFailure::Unsent(416))?;
+        if is_message && request.to_bytes().len() > self.config.max_message_bytes {
+            return Err(SendFailure::Unsent(513));
+        }
+        let key = TransactionKey::from_request(&request, TransactionRole::Client);
+        let key = key.map_err(|_| SendFailure::Unsent(400))?;
+        let library = Arc::clone(&self.endpoint.transactions);
+        let mut transaction = Transaction::new_client(key, request, library, None);
+        transaction.destination = Some(link.proxy.into());
+        match link.socket {
+            ProxySocket::Udp(socket) => {
+                let connection = udp_connection(&socket).await;
+                transaction.connection = Some(connection.map_err(|_| SendFailure::Unreachable)?);
+                final_response(transaction).await
+            }
+            ProxySocket::Stream(stream) => {
+                transaction.connection = Some(stream.connection.clone());
+                let reads = stream.reads();
+                let response = Box::pin(final_response(transaction));
+                let outcome = stream.closed.run_until_cancelled(response).await;
+                if outcome == Some(Err(SendFailure::Timeout)) && stream.reads() == reads {
+                    // Nothing has arrived during the whole timeout, so the connection is dead.
+                    stream.closed.cancel();
+                }
+                outcome.unwrap_or(Err(SendFailure::Unreachable))
+            }
+        }
+    }
+
+    /// The `Contact` header for the XMPP user whose address is the header value `user`. `None` if the proxy cannot be
+    /// reached.
+    pub(super) async fn contact(&self, user: &str) -> Option<String> {
+        Some(self.contact_at(self.link().await?.local, user))
+    }
+
+    fn contact_at(&self, local: SocketAddr, user: &str) -> String {
+        let name = HeaderValue::parse(user)
+            .value
+            .split([':', '@'])
+            .nth(1)
+            .unwrap_or_default();
+        let address = match &self.endpoint.config.advertise {
+            None => local.to_string(),
+            Some(host) if host.contains(':') => format!("[{host}]:{}", local.port()),
+            Some(host) => format!("{host}:{}", local.port()),
+        };
+        format!("<sip:{name}@{address};transport={}>", self.transport_name())
+    }
+
+    fn transport_name(&self) -> &'static str {
+        match self.config.transport {
+            SipTransport::Udp => "udp",
+            SipTransport::Tcp => "tcp",
+            SipTransport::Tls => "tls",
+        }
+    }
+
+    /// The path to the proxy, which is set up first if necessary.
+    async fn link(&self) -> Option<ProxyLink> {
+        let mut last = self.link.lock().await;
+        let is_valid = |(link, since): &&(Option<ProxyLink>, Instant)| match link
+            .as_ref()
+            .map(|it| &it.socket)
+        {
+            None => since.elapsed() < RECONNECT_DELAY,
+            Some(ProxySocket::Udp(_)) => since.elapsed() < ADDRESS_LIFETIME,
+            Some(ProxySocket::Stream(stream)) => !stream.closed.is_cancelled(),
+        };
+        if let Some((link, _)) = last.as_ref().filter(is_valid) {
+            return link.clone();
+        }
+        let connected = timeout(CONNECT_TIMEOUT, Box::pin(self.connect())).await;
+        let link = connected.map_err(io::Error::from).flatten().inspect_err(|error| {
+            tracing::warn!(domain = self.config.name, proxy = self.config.proxy, %error, "cannot connect to the SIP proxy");
+        });
+        last.insert((link.ok(), self.endpoint.clock.now()))
+            .0
+            .clone()
+    }
+
+    /// Connects to the first address of the proxy that works.
+    async fn connect(&self) -> io::Result<ProxyLink> {
+        let mut outcome = Err(io::Error::other(
+            "it cannot reach any address that the gateway listens on",
+        ));
+        for proxy in lookup_host(&self.config.proxy).await? {
+            let listeners = self.endpoint.config.addresses(self.config.transport);
+            let mut listeners = listeners.iter().copied().enumerate();
+            if let Some((index, listener)) = listeners.find(|(_, it)| can_reach(proxy.ip(), *it)) {
+                outcome = self.connect_to(proxy, listener, index).await;
+            }
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// `listener` is the listener that the proxy can reach, and `index` its position in the settings.
+    async fn connect_to(
+        &self,
+        proxy: SocketAddr,
+        listener: SocketAddr,
+        index: usize,
+    ) -> io::Result<ProxyLink> {
+        let (endpoint, transport) = (&self.endpoint, self.config.transport);
+        let local = SocketAddr::new(source_address(listener.ip(), proxy).await?, listener.port());
+        if let (SipTransport::Udp, Some(socket)) = (transport, endpoint.udp.get(index)) {
+            return Ok(ProxyLink {
+                proxy,
+                local,
+                socket: ProxySocket::Udp(Arc::clone(socket)),
+            });
+        }
+        let socket = TcpStream::connect(proxy).await?;
+        socket.set_nodelay(true)?;
+        let stream = match endpoint
+            .tls
+            .as_ref()
+            .filter(|_| transport == SipTransport::Tls)
+        {
+            Some(tls) => {
+                let host = self.config.proxy_host().unwrap_or_default();
+                let domain = to_ascii_host(&self.config.name);
+                let name = if host.parse::<IpAddr>().is_ok() {
+                    &domain
+                } else {
+                    host
+                };
+                let (socket, certificate) = tls
+                    .connect(socket, &self.certificate_host, name, false)
+                    .await?;
+                // RFC 5922 §7 expects the SIP domain in the certificate; many proxies have their own name there.
+                let verified = certificate
+                    .verify_domain(host)
+                    .or_else(|_| certificate.verify_domain(&domain));
+                verified.map_err(io::Error::other)?;
+                SipStream::start(endpoint, socket, proxy, transport).await?
+            }
+            None if transport == SipTransport::Tcp => {
+                SipStream::start(endpoint, socket, proxy, transport).await?
+            }
+            None => {
+                return Err(io::Error::other(
+                    "the gateway has no listener for its transport",
+                ));
+            }
+        };
+        Ok(ProxyLink {
+            proxy,
+            local,
+            socket: ProxySocket::Stream(stream),
+        })
+    }
+}
+
+/// The IP address of a listener as `proxy` sees it. For a wildcard address, the routing table decides.
+async fn source_address(listener: IpAddr, proxy: SocketAddr) -> io::Result<IpAddr> {
+    // Connecting a UDP socket sends nothing.
+    let socket = UdpSocket::bind((listener, 0)).await?;
+    socket.connect(proxy).await?;
+    Ok(socket.local_addr()?.ip())
+}
+
+async fn final_response(mut transaction: Transaction) -> Result<SipResponse, SendFailure> {
+    let response = timeout(RESPONSE_TIMEOUT, async {
+        transaction.send().await.ok()?;
+        loop {
+            if let SipMessage::Response(response) = transaction.receive().await?
+                && response.status_code.code() >= 200
+            {
+                return Some(convert::from_response(&response));
+            }
+        }
+    });
+    let response = response.await.map_err(|_| SendFailure::Timeout)?;
+    response.ok_or(SendFailure::Unreachable)
+}

@@ -1,0 +1,312 @@
+//! Receives SIP messages: reads the listeners, admits or refuses each request, and sends its response.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_lifecycle::{TaskSpawnError, handle_accept};
+use rookery_stanza::BareJid;
+use rsipstack::sip::{Method, Request, SipMessage, Transport};
+use rsipstack::transaction::TransactionReceiver;
+use rsipstack::transaction::key::{TransactionKey, TransactionRole};
+use rsipstack::transaction::transaction::{Transaction, TransactionEvent};
+use rsipstack::transport::SipConnection;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::stream::SipStream;
+use super::{
+    MAX_MESSAGE_BYTES, ReceivedMessage, SipEndpoint, SipListeners, convert, udp_connection,
+};
+use crate::config::SipTransport;
+use crate::context::GatewayContext;
+use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
+use crate::metrics::{RequestDirection, ResponseClass, SipRefusalReason};
+use crate::{inbound, pager, status};
+
+const ALLOW: &str = "MESSAGE, SUBSCRIBE, NOTIFY, OPTIONS";
+
+/// The `To` tag of responses without a transaction. It must be the same for a retransmission (RFC 3261 §8.2.7).
+const STATELESS_TAG: &str = "rookery";
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Starts the tasks that serve the listeners.
+pub(crate) fn serve(
+    context: &Arc<GatewayContext>,
+    listeners: SipListeners,
+) -> Result<(), TaskSpawnError> {
+    let endpoint = &context.endpoint;
+    let (scope, library) = (&endpoint.scope, Arc::clone(&endpoint.transactions));
+    scope.spawn("timers", async move { library.process_timer().await })?;
+    scope.spawn(
+        "admission",
+        admit_all(
+            Arc::clone(context),
+            listeners.received,
+            listeners.transactions,
+        ),
+    )?;
+    for socket in &endpoint.udp {
+        scope.spawn(
+            "UDP",
+            read_datagrams(Arc::clone(endpoint), Arc::clone(socket)),
+        )?;
+    }
+    for (listener, transport) in listeners.streams {
+        scope.spawn(
+            "listener",
+            accept_all(Arc::clone(endpoint), listener, transport),
+        )?;
+    }
+    Ok(())
+}
+
+async fn read_datagrams(endpoint: Arc<SipEndpoint>, socket: Arc<UdpSocket>) {
+    let Ok(connection) = udp_connection(&socket).await else {
+        return;
+    };
+    let mut buffer = vec![0; MAX_MESSAGE_BYTES];
+    while !endpoint.received.is_closed() {
+        let Ok((length, source)) = socket.recv_from(&mut buffer).await else {
+            continue;
+        };
+        let datagram = buffer.get(..length).unwrap_or_default();
+        // Strangers get no response: their source address may be forged. Blank datagrams are keep-alives.
+        if !endpoint.admits(source) || datagram.iter().all(|it| matches!(it, b'\r' | b'\n' | 0)) {
+            continue;
+        }
+        let Some(message) = convert::parse_datagram(datagram) else {
+            endpoint.metrics.count_refusal(SipRefusalReason::Malformed);
+            continue;
+        };
+        let (connection, transport) = (connection.clone(), SipTransport::Udp);
+        // An error means that the gateway has stopped, which ends the loop.
+        drop(
+            endpoint
+                .received
+                .send(ReceivedMessage {
+                    message,
+                    connection,
+                    source,
+                    transport,
+                })
+                .await,
+        );
+    }
+}
+
+async fn accept_all(endpoint: Arc<SipEndpoint>, listener: TcpListener, transport: SipTransport) {
+    while !endpoint.received.is_closed() {
+        let accepted = handle_accept(listener.accept().await, "sip").await;
+        let Some((socket, peer)) = accepted.filter(|(_, peer)| endpoint.admits(*peer)) else {
+            continue;
+        };
+        let shared = Arc::clone(&endpoint);
+        let task = async move {
+            if let Err(error) = accept(&shared, socket, peer, transport).await {
+                tracing::warn!(%peer, %error, "cannot accept a connection from a SIP proxy");
+            }
+        };
+        if endpoint.scope.spawn("handshake", task).is_err() {
+            endpoint.metrics.count_refusal(SipRefusalReason::Overload);
+        }
+    }
+}
+
+async fn accept(
+    endpoint: &Arc<SipEndpoint>,
+    socket: TcpStream,
+    peer: SocketAddr,
+    transport: SipTransport,
+) -> io::Result<SipStream> {
+    match endpoint
+        .tls
+        .as_ref()
+        .filter(|_| transport == SipTransport::Tls)
+    {
+        Some(tls) => {
+            let (socket, _) = timeout(HANDSHAKE_TIMEOUT, tls.accept(socket, None, false)).await??;
+            SipStream::start(endpoint, socket, peer, transport).await
+        }
+        None => SipStream::start(endpoint, socket, peer, transport).await,
+    }
+}
+
+/// Passes each admitted message to the library, and starts a task for each new transaction.
+async fn admit_all(
+    context: Arc<GatewayContext>,
+    mut received: mpsc::Receiver<ReceivedMessage>,
+    mut transactions: TransactionReceiver,
+) {
+    while let Some(message) = received.recv().await {
+        let domain = admit(&context, message).await;
+        // The library's queue is unbounded, so empty it after each message.
+        while let Ok(transaction) = transactions.try_recv() {
+            let task = domain
+                .clone()
+                .map(|domain| respond(Arc::clone(&context), domain, transaction));
+            if task.is_none_or(|task| context.tasks.spawn("request", task).is_err()) {
+                // Without a response, the proxy retransmits the request or times out.
+                context.metrics.count_refusal(SipRefusalReason::Overload);
+            }
+        }
+    }
+}
+
+/// Passes a message to the library, or refuses it. Returns the SIP domain of an admitted request.
+async fn admit(context: &GatewayContext, received: ReceivedMessage) -> Option<BareJid> {
+    let ReceivedMessage {
+        message,
+        connection,
+        source,
+        transport,
+    } = received;
+    let malformed = || context.metrics.count_refusal(SipRefusalReason::Malformed);
+    let transport = match transport {
+        SipTransport::Udp => Transport::Udp,
+        SipTransport::Tcp => Transport::Tcp,
+        SipTransport::Tls => Transport::Tls,
+    };
+    let message = SipConnection::update_msg_received(message, source, transport);
+    let message = message.inspect_err(|_| malformed()).ok()?;
+    let domain = match &message {
+        SipMessage::Request(request) if request.method == Method::Ack => return None,
+        SipMessage::Request(request) => match check(context, request, source) {
+            Ok(domain) => Some(domain),
+            Err(refusal) => {
+                let response = convert::to_response(request, refusal, STATELESS_TAG);
+                let sent = connection.send(response.into(), None).await;
+                sent.unwrap_or_else(|_| tracing::debug!(%source, "cannot send a SIP response"));
+                return None;
+            }
+        },
+        SipMessage::Response(_) => None,
+    };
+    let (library, source) = (&context.endpoint.transactions, source.into());
+    let passed = library
+        .on_received_message(message, connection, &source)
+        .await;
+    passed.inspect_err(|_| malformed()).ok().and(domain)
+}
+
+/// Returns the SIP domain of a request's sender, or the response to a request that needs no transaction.
+fn check(
+    context: &GatewayContext,
+    original: &Request,
+    source: SocketAddr,
+) -> Result<BareJid, SipResponse> {
+    let Some(request) = convert::from_request(original) else {
+        return Err(match original.method {
+            Method::Options if context.homes.is_stopping() => SipResponse::new(503),
+            Method::Options => SipResponse::new(200)
+                .with("Allow", ALLOW)
+                .with("Accept", pager::ACCEPT)
+                .with("Allow-Events", "presence"),
+            Method::Cancel => SipResponse::new(481),
+            _ => SipResponse::new(405).with("Allow", ALLOW),
+        });
+    };
+    let checked = check_sender(context, &request, source).and_then(|domain| {
+        check_form(context, original, &request)?;
+        Ok(domain)
+    });
+    checked.inspect_err(|refusal| {
+        context.metrics.count_request(
+            RequestDirection::In,
+            request.method(),
+            ResponseClass::of(refusal.status),
+        );
+    })
+}
+
+/// Checks that the source address may send requests from the domain in the `From` header.
+fn check_sender(
+    context: &GatewayContext,
+    request: &SipRequest,
+    source: SocketAddr,
+) -> Result<BareJid, SipResponse> {
+    let from = request
+        .jid("From")
+        .map_err(|error| status::from_mapping_error(error, pager::ACCEPT))?;
+    let proxy = context.proxies.get_key_value(from.domain());
+    let trusted = proxy.filter(|(_, proxy)| proxy.config.trusts(source.ip()));
+    trusted.map(|(domain, _)| domain.clone()).ok_or_else(|| {
+        context.metrics.count_refusal(SipRefusalReason::Untrusted);
+        SipResponse::because(403, "Sender's Domain Not Allowed From This Proxy")
+    })
+}
+
+/// Checks that a request is complete, needs no extension, and is within the rate limit.
+fn check_form(
+    context: &GatewayContext,
+    original: &Request,
+    request: &SipRequest,
+) -> Result<(), SipResponse> {
+    let length = request
+        .number("Content-Length")
+        .and_then(|it| usize::try_from(it).ok());
+    let is_whole = request.text("Content-Length").is_none() || length == Some(request.body.len());
+    let key = TransactionKey::from_request(original, TransactionRole::Server).ok();
+    let Some(key) = key.filter(|_| is_whole && request.text("To").is_some()) else {
+        context.metrics.count_refusal(SipRefusalReason::Malformed);
+        return Err(SipResponse::new(400));
+    };
+    if let Some(required) = request.text("Require") {
+        return Err(SipResponse::new(420).with("Unsupported", required));
+    }
+    let library = &context.endpoint.transactions;
+    let is_retransmission =
+        library.transactions.contains_key(&key) || library.finished_transactions.contains_key(&key);
+    if !is_retransmission && !context.endpoint.is_within_rate() {
+        context.metrics.count_refusal(SipRefusalReason::Rate);
+        return Err(SipResponse::new(503).with("Retry-After", 1));
+    }
+    Ok(())
+}
+
+async fn respond(context: Arc<GatewayContext>, domain: BareJid, mut transaction: Transaction) {
+    let (Some(request), Some(proxy)) = (
+        convert::from_request(&transaction.original),
+        context.proxies.get(&domain),
+    ) else {
+        return;
+    };
+    let answer = async {
+        let contact = match request.method() {
+            SipMethod::Message => return inbound::answer(&context, &domain, &request).await,
+            SipMethod::Subscribe | SipMethod::Notify => {
+                proxy.contact(request.text("To").unwrap_or_default()).await
+            }
+        };
+        let Some(contact) = contact else {
+            return SipResponse::because(500, "Cannot Connect To The Proxy");
+        };
+        let response = inbound::answer(&context, &domain, &request).await;
+        if response.is_success() {
+            response.with("Contact", contact)
+        } else {
+            response
+        }
+    };
+    let response = tokio::select! {
+        response = Box::pin(answer) => response,
+        // Discards retransmissions, which would otherwise queue up.
+        _ = Box::pin(transaction.receive()) => return,
+    };
+    context.metrics.count_request(
+        RequestDirection::In,
+        request.method(),
+        ResponseClass::of(response.status),
+    );
+    let response = convert::to_response(&transaction.original, response, &random_id());
+    let mut sent = transaction.respond(response.clone()).await;
+    // The library would drop a retransmission that arrived while the response was being sent.
+    if let Ok(TransactionEvent::Received(_, Some(connection))) = transaction.tu_receiver.try_recv()
+    {
+        sent = connection.send(response.into(), None).await;
+    }
+    sent.unwrap_or_else(|_| tracing::debug!(%domain, "cannot send a SIP response"));
+}
