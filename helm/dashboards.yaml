@@ -232,6 +232,40 @@ overview:
         unit: ops
         queries:
           '{{reason}}': sum by (reason) (rate(rookery_abuse_reports_total[$__rate_interval]))
+    SIP gateway:
+      - title: SIP requests sent
+        question: How many requests go to the SIP proxies, by method and response? "none" means that the proxy was unreachable or did not respond.
+        unit: ops
+        queries:
+          '{{method}} {{status}}': sum by (method, status) (rate(rookery_sip_requests_total{direction="out"}[$__rate_interval]))
+      - title: SIP proxy failures
+        question: What fraction of the requests to the SIP proxies gets a 5xx response or none?
+        unit: percentunit
+        thresholds: {warning: '> 0.5', alert: RookerySipProxyFailing}
+        queries:
+          failed: >-
+            sum(rate(rookery_sip_requests_total{direction="out",status=~"5xx|none"}[$__rate_interval]))
+            / sum(rate(rookery_sip_requests_total{direction="out"}[$__rate_interval]))
+      - title: SIP requests received
+        question: How many requests come from the SIP proxies, by method and response?
+        unit: ops
+        queries:
+          '{{method}} {{status}}': sum by (method, status) (rate(rookery_sip_requests_total{direction="in"}[$__rate_interval]))
+      - title: SIP refusals
+        question: How many requests, connections and stanzas does the gateway refuse, by reason?
+        unit: ops
+        queries:
+          '{{reason}}': sum by (reason) (rate(rookery_sip_refused_total[$__rate_interval]))
+      - title: SIP subscriptions
+        question: How many presence subscriptions do SIP users have to XMPP users (in), and XMPP users to SIP users (out)?
+        unit: short
+        queries:
+          '{{direction}}': sum by (direction) (rookery_sip_subscriptions)
+      - title: SIP message queue
+        question: How many messages to SIP users are queued or await a response? The limit per node is sip.max_queued_messages.
+        unit: short
+        queries:
+          '{{instance}}': sum by (instance) (rookery_sip_queued_messages)
     Store:
       - title: Store up
         question: Is the store available on each node? 1 means yes.

@@ -21,6 +21,7 @@ TYPES = {
     "number": {"type": "integer", "minimum": 0},
     "`true`, `false`": {"type": "boolean"},
     "list of text": {"$ref": "#/definitions/texts"},
+    "list of number": {"$ref": "#/definitions/numbers"},
 }
 
 

@@ -44,6 +44,21 @@ listeners:
   # -- Accept unencrypted component connections from other pods on port 5347. Sidecar components do not need this.
   component: false
 
+sip:
+  # -- SIP domains, as `- {name: DOMAIN, proxy: "HOST:PORT"}`, optionally with `transport`, `trusted`, `format` and `maxMessageBytes`.
+  # Empty turns the [SIP gateway](#sip-gateway) off.
+  domains: []
+  # -- Accept SIP over UDP and TCP on port 5060. The transports `udp` and `tcp` require it.
+  plaintext: true
+  # -- Accept SIP over TLS on port 5061, with the client-facing certificate. The transport `tls` requires it.
+  tls: false
+  # -- The host name or IP address at which the proxies reach the SIP Service. Defaults to its DNS name, `NAME-sip.NAMESPACE.svc`.
+  advertise: ""
+  # -- A Secret with the CA bundle for the proxies' certificates. Empty uses the system's CAs.
+  caSecret: ""
+  # -- Key of the CA bundle in that Secret.
+  caKey: ca.crt
+
 service:
   xmpp:
     # -- Service type for ports 5222 and 5223.
@@ -83,6 +98,17 @@ service:
     loadBalancerSourceRanges: []
     # -- As for `service.xmpp`.
     proxyProtocolFrom: []
+    # -- As for `service.xmpp`.
+    annotations: {}
+  sip:
+    # -- Service type for ports 5060 and 5061, with `sip.domains`.
+    type: ClusterIP
+    # -- `Local` preserves the source addresses, by which the gateway recognises its proxies.
+    externalTrafficPolicy: Local
+    # -- As for `service.xmpp`.
+    loadBalancerClass: ""
+    # -- As for `service.xmpp`.
+    loadBalancerSourceRanges: []
     # -- As for `service.xmpp`.
     annotations: {}
 
@@ -212,6 +238,8 @@ networkPolicy:
   # -- NetworkPolicy peers allowed to connect as components.
   componentFrom:
     - podSelector: {}
+  # -- NetworkPolicy peers allowed to send SIP. Empty allows the addresses that `sip.domains` trusts.
+  sipFrom: []
   # -- Allowed egress ports: for Redis, a bucket, and federated servers on ports other than 5269 and 5270.
   egressPorts: [443, 6379]
   # -- Additional ingress rules.

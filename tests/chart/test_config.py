@@ -37,6 +37,10 @@ class Config(unittest.TestCase):
         numbers = [settings["limits"]["connections"], settings["host"][1]["archive_max_messages"]]
         self.assertEqual(repr(numbers), "[1000000, 5000000]")
 
+    def test_numbers_in_a_list_stay_whole(self):
+        settings = tomllib.loads(configuration(render("alone", "--set-json=config.listener.pass.range=[20000,20099]")))
+        self.assertEqual(repr(settings["listener"]["pass"]["range"]), "[20000, 20099]")
+
     def test_pods_advertise_their_name_or_their_ip_address(self):
         for arguments, wanted in [
             ([], "$(POD_NAME).chat-rookery-nodes:7280"),

@@ -93,8 +93,8 @@ class Objects(unittest.TestCase):
                 _, spec = pods(objects)
                 ports = {it["name"]: it["containerPort"] for it in spec["containers"][0]["ports"]}
                 for service in of_kind(objects, "Service"):
-                    targets = {ports[it["targetPort"]] for it in service["spec"].get("ports", [])}
-                    if service["metadata"]["name"].endswith(("-xmpp", "-http", "-federation")):
+                    targets = {ports.get(it["targetPort"]) or int(it["targetPort"]) for it in service["spec"].get("ports", [])}
+                    if service["metadata"]["name"].endswith(("-xmpp", "-http", "-federation", "-sip")):
                         self.assertFalse(targets & PRIVATE_PORTS)
                     else:
                         self.assertEqual(service["spec"].get("type", "ClusterIP"), "ClusterIP")
@@ -114,7 +114,7 @@ class Objects(unittest.TestCase):
         arguments = ["--set-json=networkPolicy.opsFrom=[]", "--set-json=networkPolicy.componentFrom=[]"]
         policy = network_policy(render("everything", *arguments))
         ports = [port["port"] for rule in policy["spec"]["ingress"] for port in rule["ports"]]
-        self.assertEqual(ports, [5222, 5223, 443, 5269, 7280])
+        self.assertEqual(ports, [5222, 5223, 443, 5269, 5060, 5060, 5061, 7280])
 
     def test_pods_reach_the_collector_of_traces(self):
         for endpoint, port in {"http://tempo:4318": 4318, "https://192.0.2.7": 443}.items():

@@ -106,7 +106,7 @@ class Values(unittest.TestCase):
     def test_values_that_older_releases_lack_have_their_defaults(self):
         # `helm upgrade --reuse-values` renders with the values.yaml of the installed chart.
         added = ["advertise", "updateGuard", "serviceAccount", "service.federation.proxyProtocolFrom"]
-        added += ["metrics.prometheusRule.runbookBaseUrl"]
+        added += ["metrics.prometheusRule.runbookBaseUrl", "networkPolicy.sipFrom"]
         absent = [f"--set={it}=null" for it in added]
         for profile in VALUES:
             with self.subTest(profile=profile):

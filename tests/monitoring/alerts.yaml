@@ -215,6 +215,21 @@ RookeryComponentAway:
     'rookery_component_connected{component="irc.example.org",instance="b"}': 1x15
     'rookery_component_connected{component="other"}': 0+0x15
 
+RookerySipProxyFailing:
+  after: 30m
+  fires:  # 80 % of the outgoing requests fail; incoming ones do not count
+    'rookery_sip_requests_total{direction="out",method="MESSAGE",status="5xx"}': 0+4x30
+    'rookery_sip_requests_total{direction="out",method="MESSAGE",status="none"}': 0+4x30
+    'rookery_sip_requests_total{direction="out",method="MESSAGE",status="2xx"}': 0+2x30
+    'rookery_sip_requests_total{direction="in",method="MESSAGE",status="2xx"}': 0+100x30
+  silent:  # most recipients are offline; an idle gateway has a few failures; a short outage; the gateway is off
+    'rookery_sip_requests_total{direction="out",method="MESSAGE",status="5xx"}': 0+2x30
+    'rookery_sip_requests_total{direction="out",method="MESSAGE",status="4xx"}': 0+8x30
+    'rookery_sip_requests_total{direction="in",method="MESSAGE",status="5xx"}': 0+100x30
+    'rookery_sip_requests_total{direction="out",method="SUBSCRIBE",status="5xx",job="idle"}': 0+0.2x30
+    'rookery_sip_requests_total{direction="out",method="MESSAGE",status="5xx",job="short"}': 0+0x20 50+50x2 150x6
+    'rookery_sip_requests_total{direction="out",method="MESSAGE",status="5xx",job="off"}': 0+0x30
+
 RookeryStoreDown:
   after: 5m
   fires:

@@ -124,3 +124,17 @@ groups:
           summary: A component is not connected
           description: 'The component {{ $labels.component }} is not connected to {{ $labels.job }}.'
           runbook_url: https://runbooks.example.com/rookery/RookeryComponentAway.md
+      # A failed connection counts as 5xx. The minimum count keeps a few failures on an idle gateway from firing the alert.
+      - alert: RookerySipProxyFailing
+        expr: |
+          sum by (namespace, job) (rate(rookery_sip_requests_total{direction="out",status=~"5xx|none"}[10m]))
+            / sum by (namespace, job) (rate(rookery_sip_requests_total{direction="out"}[10m])) > 0.5
+          and
+          sum by (namespace, job) (increase(rookery_sip_requests_total{direction="out",status=~"5xx|none"}[10m])) > 5
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Most requests to SIP proxies fail
+          description: '{{ $value | humanizePercentage }} of the SIP requests from {{ $labels.job }} get a 5xx response or none.'
+          runbook_url: https://runbooks.example.com/rookery/RookerySipProxyFailing.md

@@ -32,6 +32,7 @@
 {{- fail "backup.enabled: a backup needs the data volume; set persistence.enabled" -}}
 {{- end -}}
 {{- end -}}
+{{- include "rookery.checkSip" . -}}
 {{- $grace := dig "shutdown" "grace_seconds" 5 .Values.config | int -}}
 {{- $timeout := dig "shutdown" "timeout_seconds" 20 .Values.config | int -}}
 {{- $least := add $grace $timeout 10 -}}

@@ -76,6 +76,9 @@ federation:
   proxy_protocol: {trusted: {{ toJson . }}}
   {{- end }}
 {{- end }}
+{{- with include "rookery.sipSettings" . }}
+sip: {{- . | nindent 2 }}
+{{- end }}
 {{- if include "rookery.tlsSecret" . }}
 tls:
   certificate: /etc/rookery/tls/tls.crt
@@ -154,11 +157,13 @@ uploads: {directory: /srv/uploads, shared: true}
 {{- if kindIs "map" $value -}}
 {{- include "rookery.wholeNumbers" $value -}}
 {{- else if kindIs "slice" $value -}}
+{{- $items := list -}}
 {{- range $value -}}
-{{- if kindIs "map" . -}}
-{{- include "rookery.wholeNumbers" . -}}
+{{- $wrapped := dict "item" . -}}
+{{- include "rookery.wholeNumbers" $wrapped -}}
+{{- $items = append $items $wrapped.item -}}
 {{- end -}}
-{{- end -}}
+{{- $_ := set $map $key $items -}}
 {{- else if and (kindIs "float64" $value) (eq (toString $value) (toString (floor $value))) -}}
 {{- $_ := set $map $key (int64 $value) -}}
 {{- end -}}

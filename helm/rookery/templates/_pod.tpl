@@ -27,6 +27,14 @@
 {{- if .Values.listeners.component }}
 - {name: component, port: 5347, from: component}
 {{- end }}
+{{- $sip := include "rookery.sip" . | fromJson }}
+{{- if $sip.plaintext }}
+- {name: sip-udp, port: 5060, protocol: UDP, from: sip}
+- {name: sip-tcp, port: 5060, protocol: TCP, from: sip}
+{{- end }}
+{{- if $sip.tls }}
+- {name: sip-tls, port: 5061, protocol: TCP, from: sip}
+{{- end }}
 {{- if include "rookery.isCluster" . }}
 - {name: cluster, port: 7280, from: nodes}
 {{- end }}
@@ -79,6 +87,9 @@ true
 {{- if .Values.redis.existingSecret }}
 - {name: redis, mountPath: /etc/rookery/redis, readOnly: true}
 {{- end }}
+{{- if (include "rookery.sip" . | fromJson).caSecret }}
+- {name: sip-ca, mountPath: /etc/rookery/sip, readOnly: true}
+{{- end }}
 {{- if .Values.uploads.existingClaim }}
 - {name: uploads, mountPath: /srv/uploads}
 {{- end }}
@@ -99,6 +110,9 @@ true
 {{- end }}
 {{- with .Values.redis.existingSecret }}
 - {name: redis, secret: {secretName: {{ . | quote }}}}
+{{- end }}
+{{- with (include "rookery.sip" . | fromJson).caSecret }}
+- {name: sip-ca, secret: {secretName: {{ . | quote }}}}
 {{- end }}
 {{- with .Values.uploads.existingClaim }}
 - {name: uploads, persistentVolumeClaim: {claimName: {{ . | quote }}}}

@@ -1,7 +1,7 @@
 {{- with .Values.networkPolicy }}
 {{- if .enabled }}
 {{- $pods := dict "podSelector" (dict "matchLabels" (include "rookery.selector" $ | fromYaml)) }}
-{{- $peers := dict "nodes" (list $pods) "ops" .opsFrom "component" .componentFrom }}
+{{- $peers := dict "nodes" (list $pods) "ops" .opsFrom "component" .componentFrom "sip" (include "rookery.sipPeers" $ | fromJsonArray) }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -16,7 +16,7 @@ spec:
     {{- if not (hasKey $peers .from) }}
     - ports: [{port: {{ .port }}}]
     {{- else if get $peers .from }}
-    - ports: [{port: {{ .port }}}]
+    - ports: [{port: {{ .port }}{{ with .protocol }}, protocol: {{ . }}{{ end }}}]
       from: {{- get $peers .from | toYaml | nindent 8 }}
     {{- end }}
     {{- end }}
@@ -31,6 +31,9 @@ spec:
     {{- end }}
     {{- if $.Values.listeners.federation }}
     - ports: [{port: 5269}, {port: 5270}]
+    {{- end }}
+    {{- with include "rookery.sipProxyPorts" $ | fromJsonArray }}
+    - ports: {{ toJson . }}
     {{- end }}
     {{- range .egressPorts }}
     - ports: [{port: {{ . }}}]

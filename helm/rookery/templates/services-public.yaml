@@ -1,6 +1,7 @@
-{{/* The client-facing Services. They are separate because only the XMPP ports accept the PROXY protocol. */}}
+{{/* The Services for clients, federated servers and SIP proxies. They are separate because only the XMPP ports accept the PROXY protocol. */}}
 {{- $ports := include "rookery.ports" . | fromYamlArray }}
-{{- range $kind, $service := .Values.service }}
+{{- $services := set (deepCopy .Values.service) "sip" (include "rookery.sipService" . | fromJson) }}
+{{- range $kind, $service := $services }}
 {{- $own := list }}
 {{- range $ports }}
 {{- if eq .from $kind }}
@@ -8,6 +9,9 @@
 {{- /* An Ingress connects to port 80. A load balancer that terminates TLS forwards port 443. */}}
 {{- $own = append $own (dict "name" "http" "port" 80 "targetPort" "http") }}
 {{- $own = append $own (dict "name" "https" "port" 443 "targetPort" "http") }}
+{{- else if eq $kind "sip" }}
+{{- /* Not by name: a client-side upgrade merges container ports by number, and can drop one of the two names of port 5060. */}}
+{{- $own = append $own (dict "name" .name "port" .port "targetPort" .port "protocol" .protocol) }}
 {{- else }}
 {{- $own = append $own (dict "name" .name "port" .port "targetPort" .name) }}
 {{- end }}

@@ -80,7 +80,7 @@ spec:
           env: {{- include "rookery.env" . | nindent 12 }}
           ports:
             {{- range include "rookery.ports" . | fromYamlArray }}
-            - {name: {{ .name }}, containerPort: {{ .port }}}
+            - {name: {{ .name }}, containerPort: {{ .port }}{{ with .protocol }}, protocol: {{ . }}{{ end }}}
             {{- end }}
           # A standalone server may have a large message log to replay after a crash.
           startupProbe:

@@ -10,8 +10,16 @@ config:
   uploads: {max_file_bytes: 104857600}
 commonLabels: {team: chat}
 listeners: {component: true, federation: true}
+sip:
+  domains:
+    - {name: sip.example.org, proxy: "192.0.2.7:5070"}
+    - {name: sip.example.net, proxy: "proxy.example.net:5061", transport: tls, trusted: [198.51.100.0/24], format: cpim, maxMessageBytes: 8000}
+  tls: true
+  caSecret: sip-ca
+  advertise: sip-gateway.example.org
 service:
   xmpp: {proxyProtocolFrom: [10.0.0.0/8], annotations: {example.org/proxy-protocol: "true"}}
+  sip: {type: LoadBalancer}
 gateway:
   c2s: [{name: public, sectionName: xmpp}]
   c2sTls: [{name: public, sectionName: xmpps}]
