@@ -23,6 +23,7 @@ test: ## install what the tests need, then run all of them, cheap ones first
 	target/venv/bin/python tests/chart/run.py
 	target/venv/bin/python tests/monitoring/run.py
 	target/venv/bin/python tests/federation/run.py
+	target/venv/bin/python tests/sip/run.py
 	target/venv/bin/python tests/packages/run.py
 	fuzz/run same
 
