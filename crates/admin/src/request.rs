@@ -13,50 +13,49 @@ use crate::streams::Stream;
 /// The maximum number of accounts in one [`Request::ImportUsers`] and in one [`Response::Users`].
 pub const MAX_USERS_PER_BATCH: usize = 512;
 
-/// An administration request. Each variant's description appears in the OpenAPI document, and ends with the kind of
-/// response on success.
+/// An administration request. Each variant's description appears in the OpenAPI document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
-    /// Creates an account: `done`.
+    /// Creates an account. Responds with `done`.
     AddUser(NewUser),
-    /// Removes an account and all that is stored for it, and ends its sessions: `done`.
+    /// Removes an account and all that is stored for it, and ends its sessions. Responds with `done`.
     DeleteUser {
         /// The JID of the account to delete.
         jid: String,
     },
-    /// Changes a password and ends the account's sessions: `done`.
+    /// Changes a password and ends the account's sessions. Responds with `done`.
     SetPassword(NewUser),
-    /// Checks whether an account exists: `exists`.
+    /// Checks whether an account exists. Responds with `exists`.
     UserExists {
         /// The JID of the account to look up.
         jid: String,
     },
-    /// Lists the served hosts: `hosts`.
+    /// Lists the served hosts. Responds with `hosts`.
     ListHosts,
-    /// Lists the accounts of a host in order, at most 512: `users`.
+    /// Lists the accounts of a host in order, at most 512. Responds with `users`.
     ListUsers {
         /// The domain whose accounts are listed.
         host: String,
         /// Start after this localpart; if absent, from the beginning.
         after: Option<String>,
     },
-    /// Creates up to 512 accounts: `imported`.
+    /// Creates up to 512 accounts. Responds with `imported`.
     ImportUsers {
         /// The accounts to create, with their passwords.
         users: Vec<NewUser>,
     },
-    /// Lists rooms in order, at most 512: `rooms`.
+    /// Lists rooms in order, at most 512. Responds with `rooms`.
     ListRooms {
         /// Start after this room; if absent, from the beginning.
         after: Option<String>,
     },
-    /// Shows a room with its occupants and affiliations: `room`.
+    /// Shows a room with its occupants and affiliations. Responds with `room`.
     ShowRoom {
         /// The JID of the room to show.
         jid: String,
     },
-    /// Creates a persistent room: `done`.
+    /// Creates a persistent room. Responds with `done`.
     CreateRoom {
         /// The JID of the new room.
         jid: String,
@@ -65,14 +64,14 @@ pub enum Request {
         /// The room's display name.
         name: Option<String>,
     },
-    /// Removes all occupants, then the room and its archive: `done`.
+    /// Removes all occupants, then the room and its archive. Responds with `done`.
     DestroyRoom {
         /// The JID of the room to destroy.
         jid: String,
         /// The reason, which is sent to the occupants.
         reason: Option<String>,
     },
-    /// Sets an account's affiliation with a room: `done`.
+    /// Sets an account's affiliation with a room. Responds with `done`.
     SetAffiliation {
         /// The JID of the room.
         jid: String,
@@ -81,56 +80,56 @@ pub enum Request {
         /// The new affiliation: `owner`, `admin`, `member`, `outcast`, or `none`.
         affiliation: String,
     },
-    /// Erases all of an account's messages in a room, and notifies the occupants: `erased`.
+    /// Erases all of an account's messages in a room, and notifies the occupants. Responds with `erased`.
     EraseMessages {
         /// The JID of the room.
         jid: String,
         /// The JID of the account whose messages are erased.
         user: String,
     },
-    /// Lists this node's server-to-server streams, ordered by domain, at most 512: `streams`.
+    /// Lists this node's server-to-server streams, ordered by domain, at most 512. Responds with `streams`.
     ListStreams {
         /// Only streams with this domain; if absent, all.
         domain: Option<String>,
     },
     /// Closes this node's streams with a remote server once their queues are sent, and allows a new attempt if it
-    /// was unreachable: `closed`.
+    /// was unreachable. Responds with `closed`.
     CloseStreams {
         /// The remote server's domain.
         domain: String,
     },
-    /// Compares the running settings with the configuration file: `settings`.
+    /// Compares the running settings with the configuration file. Responds with `settings`.
     CompareSettings,
-    /// Returns the cluster status: `cluster`.
+    /// Returns the cluster status. Responds with `cluster`.
     ClusterStatus,
-    /// Drains a node, which stops accepting work and moves its sessions to other nodes: `done` once started.
-    /// `cluster_status` shows the remaining sessions.
+    /// Drains a node, which stops accepting work and moves its sessions to other nodes. Responds with `done`
+    /// once started; `cluster_status` shows the remaining sessions.
     DrainNode {
         /// The id of the node to drain.
         node: u64,
     },
-    /// Returns a drained node to service: `done`.
+    /// Returns a drained node to service. Responds with `done`.
     UndrainNode {
         /// The id of the drained node.
         node: u64,
     },
-    /// Moves sessions from overloaded nodes to the others: `done` once started. `cluster_status` shows how many
-    /// are still to move.
+    /// Moves sessions from overloaded nodes to the others. Responds with `done` once started; `cluster_status`
+    /// shows how many are still to move.
     Rebalance {
         /// Maximum sessions per second that leave each node, up to 1000; 0 stops rebalancing.
         rate: u32,
         /// Move only sessions that have been on their node for this many seconds.
         min_age: u32,
     },
-    /// Permanently removes a node, which must be drained or down: `done`.
+    /// Permanently removes a node, which must be drained or down. Responds with `done`.
     RemoveNode {
         /// The id of the node to remove.
         node: u64,
-        /// Confirms the removal. Without it, the response only describes the consequences: `unconfirmed`.
+        /// Confirms the removal. Without it, the response is `unconfirmed`, and describes the consequences.
         #[serde(default)]
         confirmed: bool,
     },
-    /// Transfers Raft leadership: `leader`.
+    /// Transfers Raft leadership. Responds with `leader`.
     TransferLeader {
         /// The new leader; if absent, the most up-to-date voter.
         to: Option<u64>,

@@ -29,7 +29,8 @@ pub struct BenchReport {
     pub per_second: f64,
     /// The latency of one operation, in milliseconds.
     pub latency_ms: Option<LatencyPercentiles>,
-    /// The distribution of each room's longest broadcast time, in milliseconds.
+    /// Percentiles of the longest time that each room took to deliver a message, in milliseconds. A
+    /// room that pauses, for example to move to another node, shows here.
     pub pauses_ms: Option<LatencyPercentiles>,
     /// How far the load generator fell behind its sending schedule with `--rate`, in milliseconds.
     pub generator_late_ms: Option<LatencyPercentiles>,

@@ -55,7 +55,7 @@ enum OutcomeKindProto {
     #[prost(uint64, tag = "6")]
     Claimed(u64),
     #[prost(message, tag = "7")]
-    Elsewhere(RoomOwnerProto),
+    Elsewhere(RoomHomeNodeProto),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -67,7 +67,7 @@ struct SessionRefProto {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct RoomOwnerProto {
+struct RoomHomeNodeProto {
     #[prost(uint32, tag = "1")]
     owner: u32,
     #[prost(uint64, tag = "2")]
@@ -152,7 +152,7 @@ impl From<&RouteChangeOutcome> for ChangeOutcomeProto {
             RouteChangeOutcome::Unknown => OutcomeKindProto::Unknown(()),
             RouteChangeOutcome::Claimed { epoch } => OutcomeKindProto::Claimed(*epoch),
             RouteChangeOutcome::Elsewhere { owner, epoch } => {
-                OutcomeKindProto::Elsewhere(RoomOwnerProto {
+                OutcomeKindProto::Elsewhere(RoomHomeNodeProto {
                     owner: owner.0,
                     epoch: *epoch,
                 })
@@ -178,7 +178,7 @@ impl TryFrom<ChangeOutcomeProto> for RouteChangeOutcome {
             OutcomeKindProto::Full(()) => Self::Full,
             OutcomeKindProto::Unknown(()) => Self::Unknown,
             OutcomeKindProto::Claimed(epoch) => Self::Claimed { epoch },
-            OutcomeKindProto::Elsewhere(RoomOwnerProto { owner, epoch }) => Self::Elsewhere {
+            OutcomeKindProto::Elsewhere(RoomHomeNodeProto { owner, epoch }) => Self::Elsewhere {
                 owner: NodeProcessId(owner),
                 epoch,
             },

@@ -54,7 +54,7 @@ struct ClientRegistryState {
 }
 
 /// A client's stored record, locked against other writes while a login with a FAST token is verified.
-pub(crate) struct LockedClientRecord<'a> {
+pub(crate) struct ClientRecordWriteGuard<'a> {
     _writing: MutexGuard<'a, ()>,
     account: BareJid,
     id: ClientId,
@@ -134,7 +134,7 @@ impl ClientRegistry {
         account: &BareJid,
         agent: &str,
         mechanism: &str,
-    ) -> Result<LockedClientRecord<'_>, StoreError> {
+    ) -> Result<ClientRecordWriteGuard<'_>, StoreError> {
         let inner = &self.inner;
         let id = inner.client_secret.client(account, agent);
         let writing = self.lock_client(id).await;
@@ -157,7 +157,7 @@ impl ClientRegistry {
                 slot: slot.filter(|_| credentials.is_some()),
             }
         });
-        Ok(LockedClientRecord {
+        Ok(ClientRecordWriteGuard {
             _writing: writing,
             account: account.clone(),
             id,
@@ -173,7 +173,7 @@ impl ClientRegistry {
     /// client's record is stored before the login reply is sent.
     pub(crate) async fn record_token_login(
         &self,
-        held: LockedClientRecord<'_>,
+        held: ClientRecordWriteGuard<'_>,
         slot: FastTokenSlot,
         wishes: &Sasl2Options,
         wanted: Option<&str>,

@@ -55,11 +55,11 @@ pub(super) struct SendWindow {
 // === impl QueuedPeerMessage ===
 
 impl QueuedPeerMessage {
-    /// Removes the items, such as the recipients of a fan-out, at these original indexes. Returns
-    /// them as a new message, and whether this message is now empty.
+    /// Splits some stanzas or recipients off this message. Returns them as a new message, and
+    /// whether this message is now empty.
     ///
-    /// This may be called repeatedly, because each recipient of a fan-out reports its unprocessed
-    /// item separately.
+    /// `items` are positions in the message as it was first sent, so they stay valid when this is
+    /// called again for the same message.
     fn take(&mut self, items: &[u32]) -> (PeerMessage, bool) {
         let left = |item: &u32| {
             let before = self.taken.iter().filter(|taken| *taken < item).count();

@@ -1,10 +1,10 @@
-//! Schedules the loading, store writes and outgoing stanzas of a *home*: one account, room or pubsub service. No I/O.
+//! Decides when an account, room or pubsub service (a *home*) may handle input, write to the store
+//! and send stanzas. No I/O.
 //!
-//! A home is *opening*, *open* with or without running store jobs, or *leaving*. The actor that runs it works in
-//! *turns*, each a batch of inputs:
+//! The actor that runs the home handles its inputs in batches, called *turns*:
 //!
 //! 1. [`HomeScheduler::begin`] a turn.
-//! 2. While the scheduler [`admits`](HomeScheduler::admits) an input, let the account or room turn it into a *step*:
+//! 2. While the scheduler [`admits`](HomeScheduler::admits) an input, let the home handle it. The result is a *step*:
 //!    store writes and actions. Perform the step at once if it has no writes and nothing
 //!    [waits](HomeInputBatch::is_waiting) before it. Otherwise [`HomeInputBatch::hold`] it.
 //! 3. [`HomeScheduler::end`] the turn, and do what [`SchedulerAction`] says.

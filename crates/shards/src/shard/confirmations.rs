@@ -167,8 +167,9 @@ impl WorkerLocalAccounts {
             if rows.is_empty() {
                 continue;
             }
-            // Do not retry during another write or a read. The read could still see the message as undelivered after
-            // the retry has cleared it from the list in memory, and the message would be delivered twice.
+            // Mark the messages as delivered in the store only while the account has no other store
+            // operation. A concurrent read of its undelivered messages could still return them after
+            // the account has forgotten that they were confirmed, and would deliver them twice.
             if !slot.home.scheduler.is_busy() && !slot.is_persisting_confirmations() {
                 self.store.persist_now(slot, rows, true);
             }

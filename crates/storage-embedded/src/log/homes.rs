@@ -24,7 +24,7 @@ const MAX_NEW_SESSIONS: usize = 256;
 
 /// Caches what the writer needs to append to each account's message log. Entries are loaded from the index.
 #[derive(Debug)]
-pub(crate) struct AppendStateCache {
+pub(crate) struct AccountLogPositionCache {
     tail: Arc<UnindexedChanges>,
     connection: Connection,
     entries: HashMap<BareJid, CachedAppendState>,
@@ -43,9 +43,9 @@ struct CachedAppendState {
     reload_at_sessions: usize,
 }
 
-// === impl AppendStateCache ===
+// === impl AccountLogPositionCache ===
 
-impl AppendStateCache {
+impl AccountLogPositionCache {
     pub(crate) fn new(tail: Arc<UnindexedChanges>, connection: Connection) -> Self {
         Self {
             tail,

@@ -64,7 +64,7 @@ use crate::store::StoreThread;
 use disk::FileSystemDirectory;
 use group::{JobReplySender, LogWriteJob};
 use health::MessageLogHealth;
-use homes::AppendStateCache;
+use homes::AccountLogPositionCache;
 use indexer::{MessageLogIndexer, SegmentCleanupState};
 use journal::SegmentFiles;
 use metrics::MessageLogMetrics;
@@ -122,7 +122,7 @@ impl EmbeddedMessageLog {
         let writer = MessageLogWriter {
             journal,
             segments: Arc::clone(&segments),
-            append_states: AppendStateCache::new(Arc::clone(&tail), open::open_reader(&file)?),
+            append_states: AccountLogPositionCache::new(Arc::clone(&tail), open::open_reader(&file)?),
             tail: Arc::clone(&tail),
             jobs,
             batch: config.batch.get(),

@@ -19,7 +19,7 @@ use super::failure;
 use super::frame::RecordPosition;
 use super::group::{CommitGroup, LogWriteJob, PendingJobReply};
 use super::health::{LogWriteError, MessageLogHealth};
-use super::homes::AppendStateCache;
+use super::homes::AccountLogPositionCache;
 use super::index::PositionedLogEvent;
 use super::journal::{JournalError, JournalWriter, SegmentFiles};
 use super::metrics::MessageLogMetrics;
@@ -49,7 +49,7 @@ struct LogWriterExitGuard(Arc<UnindexedChanges>);
 pub(crate) struct MessageLogWriter {
     pub(crate) journal: JournalWriter,
     pub(crate) segments: Arc<SegmentFiles>,
-    pub(crate) append_states: AppendStateCache,
+    pub(crate) append_states: AccountLogPositionCache,
     pub(crate) tail: Arc<UnindexedChanges>,
     pub(crate) jobs: JobReceiver<(LogWriteJob, WriteQueuePermit)>,
     /// Maximum jobs per commit group.
