@@ -168,7 +168,9 @@ pub(crate) async fn settled(received: &Mutex<ReceivedStanzaCounts>) {
         }
     };
     if timeout(SETTLE_TIMEOUT, settled).await.is_err() {
-        tracing::debug!("timed out waiting for inbound s2s stanzas to be processed; they are not acknowledged, so the remote server may resend or bounce them");
+        tracing::debug!(
+            "timed out waiting for inbound s2s stanzas to be processed; they are not acknowledged, so the remote server may resend or bounce them"
+        );
     }
 }
 

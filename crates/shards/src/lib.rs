@@ -6,7 +6,6 @@
 //!
 //! * `shard`: the actor that runs [`rookery_accounts::AccountHome`]s;
 //! * `saving`, `saved`: saves sessions across a restart of the node;
-//! * `removal`: notifies the contacts of a removed account;
 //! * `service_inlet`: the entry point for stanzas from services; `peers`: for messages from other nodes;
 //! * [`AccountRouter`]: the entry point for sessions ([`rookery_delivery::AccountHomes`]) and administration.
 //!
@@ -15,7 +14,6 @@
 mod homes;
 mod metrics;
 mod peers;
-mod removal;
 mod saved;
 mod saving;
 mod service_inlet;

@@ -15,8 +15,9 @@ use rookery_homes::ServiceRouterCallbacks;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaType};
 use tokio::time::timeout;
 
-use crate::homes::{AccountRouter, AccountWorkerAddresses};
+use crate::homes::AccountRouter;
 use crate::metrics::{FullQueueLabel, QueueKindLabel, RouterMetrics, RoutingOutcome};
+use crate::shard::AccountWorkerAddresses;
 use crate::shard::{FindSessionByJid, ShardStanzaBatch};
 use rookery_accounts::{StanzaDestination, destination_of};
 

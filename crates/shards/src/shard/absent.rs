@@ -15,7 +15,7 @@ use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
 use super::ShardStanzaBatch;
 use super::store_jobs::StoreJobBatcher;
-use crate::removal::RemovalNotifier;
+use crate::shard::RemovalNotifier;
 
 /// The capacity of the cache of existing accounts. A full cache is cleared.
 const MAX_CACHED_ACCOUNTS: usize = 65_536;

@@ -19,8 +19,8 @@ use super::sessions::ShardSessions;
 use super::slots::LoadedAccountTable;
 use super::store_jobs::StoreJobBatcher;
 use super::tasks::ShardTaskSpawner;
-use crate::homes::AccountWorkerAddresses;
 use crate::metrics::RouterMetrics;
+use crate::shard::AccountWorkerAddresses;
 
 /// The accounts that one worker thread runs and whose home is on this node, with their dependencies.
 pub(super) struct WorkerLocalAccounts {

@@ -13,6 +13,7 @@
 //!   * `ShardClusterState`: remote homes, moves and failed nodes.
 
 mod absent;
+mod addresses;
 mod appends;
 mod by_session;
 mod confirmations;
@@ -24,6 +25,7 @@ mod local_homes;
 mod message;
 mod perform;
 mod remote;
+mod removal;
 mod results;
 mod revoked;
 mod sessions;
@@ -47,9 +49,9 @@ use rookery_delivery::{ClusterNodes, RoutedStanzas};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_storage::StoreAndMessageLog;
 
-use crate::homes::AccountWorkerAddresses;
 use crate::metrics::{QueueKindLabel, RouterMetrics, StateMachineLabel};
 
+pub(crate) use addresses::AccountWorkerAddresses;
 use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
     BindSession, CloseAccount, CloseAllSessions, CountSessions, FindSessionByJid,
@@ -58,6 +60,7 @@ pub(crate) use message::{
     SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession, UnbindSession,
 };
 use remote::AccountHomeRouter;
+pub(crate) use removal::RemovalNotifier;
 use todo::ShardFollowUp;
 
 /// How often to check for closed sessions that have failed to unbind, and for idle accounts to unload.

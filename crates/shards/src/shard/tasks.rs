@@ -5,8 +5,8 @@ use std::sync::Arc;
 use rookery_delivery::ExceededLimit;
 use rookery_lifecycle::TaskScope;
 
-use crate::homes::AccountWorkerAddresses;
 use crate::metrics::RouterMetrics;
+use crate::shard::AccountWorkerAddresses;
 
 /// Starts the background tasks of one shard, and holds the address that they report to.
 #[derive(Clone)]

@@ -122,7 +122,10 @@ impl EmbeddedMessageLog {
         let writer = MessageLogWriter {
             journal,
             segments: Arc::clone(&segments),
-            append_states: AccountLogPositionCache::new(Arc::clone(&tail), open::open_reader(&file)?),
+            append_states: AccountLogPositionCache::new(
+                Arc::clone(&tail),
+                open::open_reader(&file)?,
+            ),
             tail: Arc::clone(&tail),
             jobs,
             batch: config.batch.get(),

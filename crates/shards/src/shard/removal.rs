@@ -20,8 +20,8 @@ use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::{AccountDataStore, StoreError, removal};
 use tokio::time::timeout;
 
-use crate::homes::AccountWorkerAddresses;
 use crate::metrics::RouterMetrics;
+use crate::shard::AccountWorkerAddresses;
 use crate::shard::ShardStanzaBatch;
 
 /// How many contacts are notified at once.
