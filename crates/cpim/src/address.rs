@@ -27,10 +27,14 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// The bytes to percent-encode in the user part of a SIP URI. §6.2 allows `;` and `?` there, but many parsers take
-/// them for the start of the URI's parameters.
-const RESERVED_IN_SIP_USER: &AsciiSet =
-    &RESERVED.remove(b'(').remove(b')').remove(b',').remove(b'=');
+/// The bytes to percent-encode in the user part of a SIP URI. §6.2 allows `?` there too, but many parsers take it for
+/// the start of the URI's headers. A `;` stays, because it starts the parameters of a telephone number.
+const RESERVED_IN_SIP_USER: &AsciiSet = &RESERVED
+    .remove(b'(')
+    .remove(b')')
+    .remove(b',')
+    .remove(b'=')
+    .remove(b';');
 
 /// The bytes to percent-encode in the local part of an `im:` or `pres:` URI. Dots stay, as in RFC 3922 §3.2.
 const RESERVED_IN_MAILBOX: &AsciiSet = &RESERVED.remove(b'=').remove(b'?');

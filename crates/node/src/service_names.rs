@@ -7,7 +7,7 @@ use rookery_stanza::BareJid;
 use rookery_config::RookeryConfig;
 
 /// Returns the configured domains of a built-in service such as MUC. The default is `prefix.HOST` for each host,
-/// leaving out any domain that a host or component already uses.
+/// leaving out any domain that a host, component or SIP domain already uses.
 pub(crate) fn domains(
     config: &RookeryConfig,
     hosts: &[String],
@@ -18,9 +18,12 @@ pub(crate) fn domains(
     if let Some(domains) = set {
         return domains.iter().filter_map(prepared).collect();
     }
-    let components = config.component.iter();
-    let components = components.filter_map(|component| prepared(&component.name));
-    let taken: BTreeSet<String> = components.chain(hosts.iter().cloned()).collect();
+    let components = config.component.iter().map(|component| &component.name);
+    let others = components.chain(config.sip.domain.iter().map(|domain| &domain.name));
+    let taken: BTreeSet<String> = others
+        .filter_map(prepared)
+        .chain(hosts.iter().cloned())
+        .collect();
     let usual = hosts.iter().map(|host| format!("{prefix}.{host}"));
     usual.filter(|name| !taken.contains(name)).collect()
 }

@@ -149,6 +149,13 @@ impl SipConfig {
                 "sip.advertise must be a host name or an IP address, without a port".to_owned(),
             );
         }
+        if self
+            .tls_address
+            .iter()
+            .any(|it| it.port() != 0 && self.address.contains(it))
+        {
+            problems.push("sip.tls_address must differ from sip.address".to_owned());
+        }
         for (index, domain) in self.domain.iter().enumerate() {
             let problem = domain.validate(self.addresses(domain.transport)).err();
             problems.extend(problem.map(|problem| format!("sip.domain.{index}.{problem}")));
@@ -205,6 +212,15 @@ impl SipDomainConfig {
                 "max_message_bytes must be from {SAFE_MESSAGE_BYTES} to {MAX_MESSAGE_BYTES}"
             ));
         }
+        if self
+            .proxy
+            .parse()
+            .is_ok_and(|proxy| listeners.contains(&proxy))
+        {
+            return Err(
+                "proxy is the gateway's own address; set it to that of the SIP proxy".to_owned(),
+            );
+        }
         let is_reachable = |listener| self.proxy_ip().is_none_or(|ip| can_reach(ip, listener));
         if !listeners.iter().copied().any(is_reachable) {
             let key = match self.transport {
@@ -212,7 +228,7 @@ impl SipDomainConfig {
                 SipTransport::Tls => "sip.tls_address",
             };
             return Err(format!(
-                "proxy cannot reach this server; add an address for it to {key}"
+                "proxy needs a listener that it can reach; add one of this server's addresses to {key}"
             ));
         }
         Ok(())
@@ -262,6 +278,11 @@ mod tests {
                 "proxy.example:5060",
                 SipTransport::Udp,
                 "trusted is missing",
+            ),
+            (
+                "127.0.0.1:5060",
+                SipTransport::Udp,
+                "the gateway's own address",
             ),
             ("192.0.2.7:5060", SipTransport::Tcp, "to sip.address"),
             ("[::1]:5060", SipTransport::Udp, "to sip.address"),

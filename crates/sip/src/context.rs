@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rookery_delivery::{
     ClusterNodes, FlowControlPermit, NodeId, RoutedPayload, RoutedStanzas, ServiceStanzaSink,
@@ -32,6 +33,8 @@ pub(crate) struct GatewayContext {
     pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
     /// One task for each SIP transaction in progress.
     pub(crate) tasks: TaskScope,
+    /// Whether the node is draining. It then fails the proxy's health checks, but still answers requests.
+    pub(crate) is_draining: AtomicBool,
     pub(crate) clock: Clock,
     pub(crate) metrics: SipMetrics,
 }
@@ -40,6 +43,11 @@ impl GatewayContext {
     /// The node that handles a SIP domain; `None` if it is this node.
     pub(crate) fn other_home(&self, domain: &BareJid) -> Option<NodeId> {
         self.nodes.as_ref()?.home(domain)
+    }
+
+    /// Whether the proxy should send requests to this node.
+    pub(crate) fn is_in_service(&self) -> bool {
+        !self.is_draining.load(Ordering::Relaxed) && !self.homes.is_stopping()
     }
 
     /// Passes an event to the actor of a SIP domain, if that runs on this node.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prost::Message;
 use rookery_cpim::{MappingError, uri_to_jid};
-use rookery_delivery::{CompletedStanzaNumbers, SenderCredit, StanzaAndByteCount};
+use rookery_delivery::{CompletedStanzaNumbers, NodeId, SenderCredit, StanzaAndByteCount};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -16,6 +16,7 @@ use crate::context::GatewayContext;
 use crate::home::SipDomainEvent;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
 use crate::metrics::SipRefusalReason;
+use crate::order::OrderGuard;
 use crate::presence::SipUsers;
 use crate::{pager, status};
 
@@ -102,17 +103,16 @@ pub(crate) async fn answer(
     context: &Arc<GatewayContext>,
     domain: &BareJid,
     request: &SipRequest,
+    mut order: OrderGuard,
 ) -> SipResponse {
-    let attempt = async || match (&context.nodes, context.other_home(domain)) {
-        (Some(nodes), Some(node)) => {
-            let call = nodes.call_service(node, domain.as_str(), request.encode_to_vec().into());
-            SipResponse::decode(timeout(RELAY_TIMEOUT, call).await.ok()??).ok()
-        }
-        _ => answer_here(context, domain, request).await,
-    };
     let answered = timeout(ANSWER_TIMEOUT, async {
+        order.wait().await;
         loop {
-            match attempt().await {
+            let response = match context.other_home(domain) {
+                Some(node) => relay(context, node, domain, request).await,
+                None => answer_here(context, domain, request, &mut order).await,
+            };
+            match response {
                 None if !context.homes.is_stopping() => sleep(RETRY_INTERVAL).await,
                 response => return response,
             }
@@ -124,12 +124,25 @@ pub(crate) async fn answer(
     })
 }
 
+/// Has another node answer a request. `None` if the caller must try again.
+async fn relay(
+    context: &GatewayContext,
+    node: NodeId,
+    domain: &BareJid,
+    request: &SipRequest,
+) -> Option<SipResponse> {
+    let nodes = context.nodes.as_ref()?;
+    let call = nodes.call_service(node, domain.as_str(), request.encode_to_vec().into());
+    SipResponse::decode(timeout(RELAY_TIMEOUT, call).await.ok()??).ok()
+}
+
 /// Answers a request on this node. `None` if the caller must try again, because the domain has moved or its actor is
 /// overloaded.
 pub(crate) async fn answer_here(
     context: &Arc<GatewayContext>,
     domain: &BareJid,
     request: &SipRequest,
+    order: &mut OrderGuard,
 ) -> Option<SipResponse> {
     if context.other_home(domain).is_some() || context.homes.is_stopping() {
         return None;
@@ -139,7 +152,7 @@ pub(crate) async fn answer_here(
         Err(response) => return Some(response),
     };
     if request.method() == SipMethod::Message {
-        let response = deliver_message(context, request, from, to).await;
+        let response = deliver_message(context, request, from, to, order).await;
         // After a move, a bounce has gone to the domain's new node.
         return context.other_home(domain).is_none().then_some(response);
     }
@@ -182,6 +195,7 @@ async fn deliver_message(
     request: &SipRequest,
     from: Jid,
     to: BareJid,
+    order: &mut OrderGuard,
 ) -> SipResponse {
     if pager::is_status_report(request) {
         return SipResponse::new(200);
@@ -203,6 +217,7 @@ async fn deliver_message(
     context
         .route(message, Some(pager::dedup_id(request)), Some(permit))
         .await;
+    order.release();
     completed.next().await;
     bounce
         .error()

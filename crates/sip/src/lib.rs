@@ -17,6 +17,7 @@ mod home;
 mod inbound;
 mod message;
 mod metrics;
+mod order;
 mod outbound;
 mod pager;
 mod presence;

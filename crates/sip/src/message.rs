@@ -178,6 +178,30 @@ impl SipRequest {
         MimeEntity::from_parts(headers, self.body.clone())
     }
 
+    /// Whether the request has exactly one of each header that identifies it, and names one method (RFC 3261 §8.1.1).
+    /// Of two `From` headers, the proxy may have authenticated either.
+    pub(crate) fn is_unambiguous(&self) -> bool {
+        let count = |name: &str| {
+            let headers = self.headers.iter();
+            headers
+                .filter(|it| it.name.eq_ignore_ascii_case(name))
+                .count()
+        };
+        let method = self
+            .text("CSeq")
+            .and_then(|it| it.split_whitespace().nth(1));
+        ["From", "To", "Call-ID", "CSeq"].map(count) == [1; 4]
+            && method == Some(self.method().value())
+    }
+
+    /// A key for the sender and recipient of a MESSAGE; `None` for other methods.
+    pub(crate) fn conversation(&self) -> Option<String> {
+        let from = self
+            .header("From")
+            .filter(|_| self.method() == SipMethod::Message)?;
+        Some(format!("{} {}", from.value, self.uri))
+    }
+
     /// The JID of the address in the `From` or `To` header.
     pub(crate) fn jid(&self, header: &str) -> Result<Jid, MappingError> {
         uri_to_jid(self.header(header).ok_or(MappingError::Address)?.value)

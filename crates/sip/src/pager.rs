@@ -15,9 +15,26 @@ use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id, 
 pub(crate) const ACCEPT: &str =
     "text/plain, message/cpim, multipart/signed, application/pkcs7-mime";
 
+/// The elements of an invitation, a call, a file link and encrypted text.
+const UNMAPPABLE_CONTENT: [(&str, &str); 6] = [
+    ("x", "jabber:x:conference"),
+    ("propose", "urn:xmpp:jingle-message:0"),
+    ("x", "jabber:x:oob"),
+    ("encryption", "urn:xmpp:eme:0"),
+    ("encrypted", "eu.siacs.conversations.axolotl"),
+    ("encrypted", "urn:xmpp:omemo:2"),
+];
+
 /// Whether a message has something that SIP can carry. Chat states and receipts, for example, do not.
 pub(crate) fn has_content(message: &Stanza) -> bool {
     message.has("body", ns::CLIENT) || message.has("e2e", ns::E2E)
+}
+
+/// Whether a message without a body still has something that its sender expects the recipient to see.
+pub(crate) fn has_unmappable_content(message: &Stanza) -> bool {
+    UNMAPPABLE_CONTENT
+        .iter()
+        .any(|(name, namespace)| message.has(name, namespace))
 }
 
 /// Maps a message to a MESSAGE request (§4).

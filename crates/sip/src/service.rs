@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,7 @@ use crate::context::GatewayContext;
 use crate::home::SipDomainEvent;
 use crate::message::SipRequest;
 use crate::metrics::SipMetrics;
+use crate::order::OrderGuard;
 use crate::transport::{self, SipEndpoint, SipProxy};
 use crate::{inbound, outbound, pager};
 
@@ -110,6 +112,7 @@ impl SipGateway {
             router: Arc::clone(&actors.inlet),
             nodes: actors.nodes.clone(),
             tasks: TaskScope::new("sip", runtime.clone(), MAX_TRANSACTIONS),
+            is_draining: AtomicBool::new(false),
             clock: actors.clock.clone(),
             metrics: self.metrics.clone(),
             homes: ServiceActors::new(actors),
@@ -149,6 +152,10 @@ fn local_reply(stanza: &Stanza, is_allowed: bool) -> Option<Stanza> {
             return Some(stanza.result_reply(Some(disco_info())));
         }
         StanzaType::Presence(_) => return None,
+        StanzaType::Message(_) if pager::has_unmappable_content(stanza) => {
+            StanzaError::new(Condition::FeatureNotImplemented)
+                .with_text("SIP users can receive only text messages")
+        }
         StanzaType::Message(_) if !pager::has_content(stanza) => return None,
         StanzaType::Message(_) | StanzaType::Iq(_) => Condition::ServiceUnavailable.into(),
     };
@@ -230,9 +237,17 @@ impl DomainService for SipGateway {
             .map(|(domain, _)| domain.clone());
         Box::pin(async move {
             let request = SipRequest::decode(request).ok()?;
-            let response = inbound::answer_here(&context?, &domain?, &request).await?;
+            // The calling node keeps the order.
+            let mut order = OrderGuard::default();
+            let response = inbound::answer_here(&context?, &domain?, &request, &mut order).await?;
             Some(response.encode_to_vec().into())
         })
+    }
+
+    fn set_draining(&self, is_draining: bool) {
+        if let Some(context) = self.context.get() {
+            context.is_draining.store(is_draining, Ordering::Relaxed);
+        }
     }
 
     fn nodes_changed(&self) {

@@ -96,3 +96,18 @@ async fn every_node_accepts_requests_and_subscriptions_outlive_their_node() {
     stanza_with(&mut client, &["unavailable", "after-return"]).await;
     check(&mut client, &mut proxy, "after the crash").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drained_node_fails_the_health_check_and_still_answers_requests() {
+    let mut proxy = Proxy::start().await;
+    let (cluster, addresses) = start(&proxy).await;
+    let mut client = juliet(&cluster.nodes[0]).await;
+    proxy.gateway = addresses[2];
+    let drained = cluster.nodes[2].command(&["node", "drain", "--timeout", "30"]);
+    assert!(drained.unwrap().status.success());
+    let health = SipText::request("OPTIONS", "juliet", "", "");
+    assert_eq!(proxy.ask(&health).await.status(), 503);
+    let message = SipText::message("juliet", "relayed");
+    assert_eq!(proxy.ask(&message).await.status(), 200);
+    stanza_with(&mut client, &["<message", "relayed"]).await;
+}

@@ -312,3 +312,72 @@ async fn no_log_level_shows_message_bodies() {
         .await;
     assert!(!server.log().contains("secret word"));
 }
+
+#[tokio::test]
+async fn user_names_are_escaped_once_in_both_directions() {
+    let mut proxy = Proxy::start().await;
+    let mut options = proxy.options("", "");
+    options.accounts.push("müller".to_owned());
+    let server = Server::start(options).await.unwrap();
+    let mut client = juliet(&server).await;
+    let request = SipText::message("m%C3%BCller", "hello");
+    assert_eq!(proxy.ask(&request).await.status(), 200);
+    for (localpart, user) in [
+        ("müller", "m%C3%BCller"),
+        (r"a\20b\40c", "a%20b%40c"),
+        ("*69#", "*69%23"),
+        ("5%?", "5%25%3F"),
+        ("+1555;npdi", "+1555;npdi"),
+    ] {
+        let (jid, uri) = (
+            format!("{localpart}@sip.example"),
+            format!("sip:{user}@sip.example"),
+        );
+        let message = format!("<message to='{jid}'><body>hello</body></message>");
+        client.send(message).await.unwrap();
+        let request = proxy.accept("MESSAGE").await;
+        assert_eq!(request.0.split(' ').nth(1), Some(uri.as_str()));
+        let reply = SipText::message("juliet", "hello").with("From", &format!("<{uri}>;tag=1"));
+        assert_eq!(proxy.ask(&reply).await.status(), 200);
+        stanza_with(&mut client, &[&format!("from='{jid}'")]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_request_with_two_senders_or_methods_is_refused() {
+    let (_server, mut proxy, _client) = start("", "").await;
+    for (old, new) in [
+        ("\r\nTo:", "\r\nFrom: <sip:tybalt@sip.example>;tag=1\r\nTo:"),
+        ("\r\nTo:", "\r\nf: <sip:tybalt@sip.example>;tag=1\r\nTo:"),
+        ("1 MESSAGE", "1 INVITE"),
+    ] {
+        let request = SipText::message("juliet", "hello").replace(old, new);
+        assert_eq!(proxy.ask(&request).await.status(), 400, "{new}");
+    }
+}
+
+#[tokio::test]
+async fn an_invitation_or_a_call_bounces() {
+    let (_server, _proxy, mut client) = start("", "").await;
+    for child in [
+        "<x xmlns='jabber:x:conference' jid='ball@conference.localhost'/>",
+        "<propose xmlns='urn:xmpp:jingle-message:0' id='call'/>",
+    ] {
+        let message = format!("<message to='{ROMEO}' type='chat'>{child}</message>");
+        client.send(message).await.unwrap();
+        stanza_with(&mut client, &["<feature-not-implemented"]).await;
+    }
+}
+
+#[tokio::test]
+async fn messages_that_a_proxy_sends_without_waiting_stay_in_order() {
+    let (_server, proxy, mut client) = start("", "").await;
+    for number in 0..50 {
+        let request = SipText::message("juliet", &format!("number {number}."));
+        proxy.send(&request, proxy.gateway).await;
+    }
+    for number in 0..50 {
+        let message = stanza_with(&mut client, &["<message"]).await;
+        assert!(message.contains(&format!("number {number}.")), "{message}");
+    }
+}

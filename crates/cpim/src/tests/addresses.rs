@@ -34,7 +34,7 @@ fn jids_map_to_uris() {
         (
             "#(1),;?@a.example",
             UriScheme::Sip,
-            "sip:%23(1),%3B%3F@a.example",
+            "sip:%23(1),;%3F@a.example",
         ),
         (
             "#(1),;?@a.example",

@@ -205,8 +205,12 @@ impl Subscription {
                     .extend(is_forbidden.then(|| error(Condition::Forbidden)));
                 self.cancel(users, actions);
             }
-            // Only for a new request: many proxies also answer 404 for a user who is merely offline.
-            404 | 410 | 484 | 604 if self.is_pending => {
+            // Many proxies also answer 404 for a user who is merely offline, so report it once and keep trying.
+            404 if self.is_pending && self.failures == 0 => {
+                actions.stanzas.push(error(Condition::ItemNotFound));
+                self.retry_later(users, None, actions);
+            }
+            410 | 484 | 604 if self.is_pending => {
                 actions.stanzas.push(error(Condition::ItemNotFound));
                 self.end(users, actions);
             }

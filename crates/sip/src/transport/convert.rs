@@ -2,7 +2,8 @@
 
 use rsipstack::sip::headers::make_header;
 use rsipstack::sip::{
-    Header, Headers, Method, Request, Response, SipMessage, StatusCode, Uri, Version,
+    Header, Headers, Host, HostWithPort, Method, Request, Response, SipMessage, StatusCode, Uri,
+    Version,
 };
 
 use crate::message::{SipHeader, SipHeaders, SipMethod, SipRequest, SipResponse};
@@ -39,6 +40,29 @@ fn to_headers(headers: Vec<SipHeader>) -> Vec<Header> {
         .collect()
 }
 
+/// The text of a received URI. The library keeps the escapes in a user name, but would print them escaped again.
+fn from_uri(mut uri: Uri) -> String {
+    if let Some(auth) = uri.auth.take() {
+        let address = format!("{}@{}", auth.user, uri.host_with_port.host);
+        uri.host_with_port.host = Host::Domain(address.into());
+    }
+    uri.to_string()
+}
+
+/// A URI that the library prints exactly as `text`, because it takes all of it for a host name. `None` if `text` could
+/// break the request line.
+fn to_uri(text: String) -> Option<Uri> {
+    let is_one_word = text.contains(':') && text.bytes().all(|byte| byte.is_ascii_graphic());
+    is_one_word.then(|| Uri {
+        scheme: None,
+        host_with_port: HostWithPort {
+            host: Host::Domain(text.into()),
+            port: None,
+        },
+        ..Uri::default()
+    })
+}
+
 /// Converts a received request; `None` if the gateway does not handle its method.
 pub(super) fn from_request(request: &Request) -> Option<SipRequest> {
     let method = match request.method {
@@ -49,7 +73,7 @@ pub(super) fn from_request(request: &Request) -> Option<SipRequest> {
     };
     Some(SipRequest {
         method: method.into(),
-        uri: request.uri.to_string(),
+        uri: from_uri(request.uri.clone()),
         headers: from_headers(&request.headers),
         body: request.body.clone(),
         branch_suffix: String::new(),
@@ -71,7 +95,7 @@ pub(super) fn to_request(request: SipRequest, via: String) -> Option<Request> {
     headers.push_front(make_header("Via", via));
     Some(Request {
         method,
-        uri: Uri::try_from(request.uri.as_str()).ok()?,
+        uri: to_uri(request.uri)?,
         version: Version::V2,
         headers,
         body: request.body,

@@ -36,6 +36,9 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// For how long the address of a UDP proxy is used before its name is resolved again.
 const ADDRESS_LIFETIME: Duration = Duration::from_secs(30);
 
+/// Minimum time between warnings about failed requests to one proxy.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The proxy of one SIP domain.
 pub(crate) struct SipProxy {
     pub(crate) config: SipDomainConfig,
@@ -44,6 +47,7 @@ pub(crate) struct SipProxy {
     endpoint: Arc<SipEndpoint>,
     /// The outcome of the last attempt to connect, and its time.
     link: Mutex<Option<(Option<ProxyLink>, Instant)>>,
+    last_warning: parking_lot::Mutex<Option<Instant>>,
 }
 
 /// A usable path to the proxy.
@@ -81,6 +85,7 @@ impl SipProxy {
             certificate_host,
             endpoint,
             link: Mutex::default(),
+            last_warning: parking_lot::Mutex::default(),
         }
     }
 
@@ -90,14 +95,22 @@ impl SipProxy {
         let method = request.method();
         let (response, class) = match Box::pin(self.transact(request)).await {
             Ok(response) => {
+                if matches!(response.status, 401 | 407) {
+                    self.warn("the SIP proxy asks the gateway for a password; configure it to trust the gateway's address");
+                }
                 let class = ResponseClass::of(response.status);
                 (response, class)
             }
             Err(SendFailure::Unsent(status)) => return SipResponse::new(status),
-            Err(SendFailure::Timeout) => (
-                SipResponse::because(408, "No Response"),
-                ResponseClass::None,
-            ),
+            Err(SendFailure::Timeout) => {
+                self.warn(
+                    "a SIP request got no response; check that the proxy is running and reachable",
+                );
+                (
+                    SipResponse::because(408, "No Response"),
+                    ResponseClass::None,
+                )
+            }
             Err(SendFailure::Unreachable) => (
                 SipResponse::because(503, "Proxy Unreachable"),
                 ResponseClass::None,
@@ -107,6 +120,19 @@ impl SipProxy {
             .metrics
             .count_request(RequestDirection::Out, method, class);
         response
+    }
+
+    /// Logs a problem that would otherwise repeat with every request.
+    fn warn(&self, problem: &str) {
+        let (now, mut last) = (self.endpoint.clock.now(), self.last_warning.lock());
+        if last.is_none_or(|last| now >= last + WARNING_INTERVAL) {
+            *last = Some(now);
+            tracing::warn!(
+                domain = self.config.name,
+                proxy = self.config.proxy,
+                "{problem}"
+            );
+        }
     }
 
     async fn transact(&self, mut request: SipRequest) -> Result<SipResponse, SendFailure> {

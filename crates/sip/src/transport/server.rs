@@ -24,6 +24,7 @@ use crate::config::SipTransport;
 use crate::context::GatewayContext;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
 use crate::metrics::{RequestDirection, ResponseClass, SipRefusalReason};
+use crate::order::{InboundOrder, OrderGuard};
 use crate::{inbound, pager, status};
 
 const ALLOW: &str = "MESSAGE, SUBSCRIBE, NOTIFY, OPTIONS";
@@ -141,13 +142,24 @@ async fn admit_all(
     mut received: mpsc::Receiver<ReceivedMessage>,
     mut transactions: TransactionReceiver,
 ) {
+    let mut order = InboundOrder::default();
     while let Some(message) = received.recv().await {
         let domain = admit(&context, message).await;
         // The library's queue is unbounded, so empty it after each message.
         while let Ok(transaction) = transactions.try_recv() {
             let task = domain
                 .clone()
-                .map(|domain| respond(Arc::clone(&context), domain, transaction));
+                .zip(convert::from_request(&transaction.original));
+            let task = task.map(|(domain, request)| {
+                let guard = request.conversation().map(|it| order.push(it));
+                respond(
+                    Arc::clone(&context),
+                    domain,
+                    transaction,
+                    request,
+                    guard.unwrap_or_default(),
+                )
+            });
             if task.is_none_or(|task| context.tasks.spawn("request", task).is_err()) {
                 // Without a response, the proxy retransmits the request or times out.
                 context.metrics.count_refusal(SipRefusalReason::Overload);
@@ -200,7 +212,7 @@ fn check(
 ) -> Result<BareJid, SipResponse> {
     let Some(request) = convert::from_request(original) else {
         return Err(match original.method {
-            Method::Options if context.homes.is_stopping() => SipResponse::new(503),
+            Method::Options if !context.is_in_service() => SipResponse::new(503),
             Method::Options => SipResponse::new(200)
                 .with("Allow", ALLOW)
                 .with("Accept", pager::ACCEPT)
@@ -250,7 +262,7 @@ fn check_form(
         .and_then(|it| usize::try_from(it).ok());
     let is_whole = request.text("Content-Length").is_none() || length == Some(request.body.len());
     let key = TransactionKey::from_request(original, TransactionRole::Server).ok();
-    let Some(key) = key.filter(|_| is_whole && request.text("To").is_some()) else {
+    let Some(key) = key.filter(|_| is_whole && request.is_unambiguous()) else {
         context.metrics.count_refusal(SipRefusalReason::Malformed);
         return Err(SipResponse::new(400));
     };
@@ -267,16 +279,19 @@ fn check_form(
     Ok(())
 }
 
-async fn respond(context: Arc<GatewayContext>, domain: BareJid, mut transaction: Transaction) {
-    let (Some(request), Some(proxy)) = (
-        convert::from_request(&transaction.original),
-        context.proxies.get(&domain),
-    ) else {
+async fn respond(
+    context: Arc<GatewayContext>,
+    domain: BareJid,
+    mut transaction: Transaction,
+    request: SipRequest,
+    order: OrderGuard,
+) {
+    let Some(proxy) = context.proxies.get(&domain) else {
         return;
     };
     let answer = async {
         let contact = match request.method() {
-            SipMethod::Message => return inbound::answer(&context, &domain, &request).await,
+            SipMethod::Message => return inbound::answer(&context, &domain, &request, order).await,
             SipMethod::Subscribe | SipMethod::Notify => {
                 proxy.contact(request.text("To").unwrap_or_default()).await
             }
@@ -284,7 +299,7 @@ async fn respond(context: Arc<GatewayContext>, domain: BareJid, mut transaction:
         let Some(contact) = contact else {
             return SipResponse::because(500, "Cannot Connect To The Proxy");
         };
-        let response = inbound::answer(&context, &domain, &request).await;
+        let response = inbound::answer(&context, &domain, &request, order).await;
         if response.is_success() {
             response.with("Contact", contact)
         } else {

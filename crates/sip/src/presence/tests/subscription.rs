@@ -199,7 +199,7 @@ fn a_denial_cancels_the_subscription_in_the_roster() {
 #[test]
 fn a_request_to_an_unknown_user_gets_item_not_found() {
     let (mut fixture, request) = requested();
-    fixture.respond(&request, &SipResponse::new(404));
+    fixture.respond(&request, &SipResponse::new(604));
     assert!(
         fixture.stanzas[0]
             .payload()
@@ -207,6 +207,19 @@ fn a_request_to_an_unknown_user_gets_item_not_found() {
             .any(|it| it == b"item-not-found")
     );
     fixture.assert_empty();
+}
+
+#[test]
+fn a_request_to_an_unregistered_user_is_reported_once_and_retried() {
+    let (mut fixture, mut request) = requested();
+    for (pause, errors) in [(2, 1), (4, 0)] {
+        fixture.respond(&request, &SipResponse::new(404));
+        assert_eq!(fixture.take_stanzas().len(), errors);
+        fixture.wait(pause);
+        request = fixture.take_request();
+    }
+    fixture.receive(&notify(&request, 1, "active", &[]));
+    assert_eq!(fixture.take_stanzas(), ["subscribed"]);
 }
 
 #[test]
