@@ -7,6 +7,7 @@ subscriptions in each direction. Each measurement starts a fresh server. It take
 
 import argparse
 import os
+import re
 import subprocess
 import tempfile
 import time
@@ -121,7 +122,8 @@ class Gateway(Rookery):
 
     def command(self, plain: bool) -> list[str]:
         config = self.directory / "rookery.toml"
-        config.write_text(EXAMPLE.read_text() + SETTINGS.format(gateway=self, domain=SIP_DOMAIN))
+        without_sip = re.sub(r"(?m)^\[sip\]\n(?:(?!\[).*\n)*", "", EXAMPLE.read_text())
+        config.write_text(without_sip + SETTINGS.format(gateway=self, domain=SIP_DOMAIN))
         return [str(BINARY), "--config", str(config), "serve"]
 
     def ports(self) -> list[int]:

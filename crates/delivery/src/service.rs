@@ -287,7 +287,7 @@ impl UnreachableReason {
             // time".
             Self::NotReading => (
                 Condition::RemoteServerTimeout,
-                "the component is not reading stanzas",
+                "the recipient's server or service did not take the stanza in time",
             ),
             Self::TooLarge => {
                 let error = StanzaError::new(Condition::PolicyViolation);
