@@ -203,6 +203,7 @@ mod tests {
         let rows: Vec<_> = support_table(PAIR)
             .lines()
             .skip(6)
+            .take_while(|line| !line.is_empty())
             .map(str::to_owned)
             .collect();
         assert_eq!(

@@ -274,6 +274,9 @@ mod tests {
             ..FederationConfig::default()
         };
         let error = federation.validate().unwrap_err().to_string();
-        assert!(error.contains("example.org is not a service"), "{error}");
+        assert!(
+            error.contains("example.org must have the form SERVICE/NODE"),
+            "{error}"
+        );
     }
 }

@@ -140,7 +140,7 @@ impl C2sConnection {
             ctx.address().recipient(),
             Arc::clone(&self.context.sessions),
         );
-        let session = span::in_span(self.info.login_span.as_ref(), || {
+        let session = span::in_span(self.info.login_span(), || {
             SessionActor::launch(session, wanted, connection, Arc::clone(&budget), sessions)
         });
         let link = ConnectionId::default();
@@ -195,8 +195,7 @@ impl C2sConnection {
         attached.bound = true;
         let addresses = self.context.client_addresses.as_ref();
         attached.address_guard = addresses.map(|it| Box::new(it.insert(jid, self.info.peer)));
-        self.info.login_span = None;
-        if let Some(login) = self.info.authenticated.take() {
+        if let Some(login) = self.info.login.take().and_then(|it| it.authenticated) {
             login.record_success();
         }
         attached.security_gauge = self

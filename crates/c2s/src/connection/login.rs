@@ -84,9 +84,9 @@ impl C2sConnection {
             return self.handle_input(StreamInput::Shutdown(error), ctx);
         }
         let login = self.login.take().unwrap_or_else(|| self.begin_login());
-        if begins && self.info.login_span.is_none() {
+        if begins && self.info.login_span().is_none() {
             let tracer = &self.context.session_metrics.shared.tracer;
-            self.info.login_span = tracer.begin("xmpp.login");
+            self.info.login.get_or_insert_default().span = tracer.begin("xmpp.login");
         }
         let request = match request {
             SaslRequest::Start {
@@ -110,7 +110,7 @@ impl C2sConnection {
             }
             LoginStepResult::Done(login, _) => self.login = Some(login),
             LoginStepResult::Pending(step) => {
-                let span = self.info.login_span.as_ref();
+                let span = self.info.login_span();
                 let span = span.map(|span| span.child("auth.step"));
                 let replied = |(login, reply): (SaslLogin, LoginReply),
                                act: &mut ClientConnectionActor,
@@ -214,9 +214,9 @@ impl C2sConnection {
                 self.info.profile = login.profile();
                 let authenticator = &self.context.authenticator;
                 let authenticated = authenticator.authenticated(&login, success.mechanism);
-                self.info.authenticated = Some(Box::new(authenticated));
+                self.info.login.get_or_insert_default().authenticated = Some(authenticated);
                 self.info.permit.authenticated();
-                if let Some(span) = &self.info.login_span {
+                if let Some(span) = self.info.login_span() {
                     span.set_account(success.account.as_str());
                 }
                 let version = self.transport.tls().map(TlsSession::version);

@@ -104,11 +104,18 @@ struct ClientConnectionInfo {
     gauge_guard: OpenConnectionGuard,
     /// TLS version, mechanism and channel binding of the login, once it has succeeded.
     login_security: Option<LoginSecurityLabels>,
-    /// Records the login's result in the metrics. Held until the session is bound.
-    authenticated: Option<Box<LoginMetricGuard>>,
     profile: SaslProfile,
-    /// Trace span of the login, if it is traced. Held until the session is bound.
-    login_span: Option<TraceSpan>,
+    /// Held from the start of the login until the session is bound.
+    login: Option<Box<LoginTelemetry>>,
+}
+
+/// The metric and the trace of a login in progress.
+#[derive(Debug, Default)]
+struct LoginTelemetry {
+    /// Records the login's result in the metrics, once the client has authenticated.
+    authenticated: Option<LoginMetricGuard>,
+    /// Present if the login is traced.
+    span: Option<TraceSpan>,
 }
 
 /// Counts a connection as open in the metrics. Dropping it records the close, even while the connection is moving
@@ -149,10 +156,13 @@ impl ClientConnectionInfo {
             accepted,
             gauge_guard: counted,
             login_security: None,
-            authenticated: None,
             profile: SaslProfile::Legacy,
-            login_span: None,
+            login: None,
         }
+    }
+
+    fn login_span(&self) -> Option<&TraceSpan> {
+        self.login.as_ref()?.span.as_ref()
     }
 }
 
