@@ -3,7 +3,7 @@
 use rookery_stanza::{IqType, Stanza, StanzaType, ns};
 use rookery_xml::Element;
 
-/// What a proxy reports in service discovery (XEP-0030).
+/// A proxy's identity and features in service discovery (XEP-0030).
 pub(crate) struct ProxyIdentity {
     pub(crate) kind: &'static str,
     pub(crate) name: &'static str,

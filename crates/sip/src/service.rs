@@ -53,7 +53,7 @@ pub struct SipGateway {
     context: Arc<OnceLock<Arc<GatewayContext>>>,
 }
 
-/// What a running node provides to the gateway.
+/// The dependencies of the SIP gateway.
 #[derive(Debug)]
 pub struct SipGatewayDependencies {
     /// The XMPP domains whose users may use the gateway.

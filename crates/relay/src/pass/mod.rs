@@ -47,7 +47,7 @@ pub struct PassService {
     state: Arc<OnceLock<Arc<PassState>>>,
 }
 
-/// What a running node provides to the service.
+/// The dependencies of the service.
 #[derive(Debug)]
 pub struct PassDependencies {
     /// The `[listener.pass]` settings.

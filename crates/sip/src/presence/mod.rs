@@ -45,7 +45,7 @@ pub(crate) struct PresenceLimits {
     pub(crate) seconds: u32,
 }
 
-/// What the caller must do after one input. The writes must be durable before anything is sent.
+/// The store writes, stanzas and SIP requests for one input. The writes must be durable before anything is sent.
 #[derive(Debug, Default)]
 pub(crate) struct PresenceActions {
     /// The time of the input, in milliseconds since 1970.

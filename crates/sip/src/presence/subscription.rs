@@ -28,7 +28,7 @@ const MAX_RETRY_SECONDS: u32 = 300;
 /// How long before its expiry a subscription is refreshed, at most: a transaction's timeout, with a margin.
 const REFRESH_MARGIN_SECONDS: u32 = 40;
 
-/// What a subscription does when its timer expires.
+/// The phase of a subscription, which selects the action for its next timer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum SubscriptionPhase {
     /// No request is in progress. Next, check whether the XMPP user still has a session.
