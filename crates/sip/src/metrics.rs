@@ -37,7 +37,7 @@ label! {
     pub(crate) enum SipRefusalReason("reason") {
         /// The source address is not that of the sender's proxy.
         Untrusted = "untrusted",
-        /// The SIP message cannot be parsed.
+        /// The SIP message cannot be parsed, is too large, or has an unknown method or version.
         Malformed = "malformed",
         /// `sip.requests_per_second` was exceeded.
         Rate = "rate",

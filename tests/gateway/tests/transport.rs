@@ -59,6 +59,8 @@ async fn requests_that_the_gateway_does_not_serve_are_refused() {
         (with("Content-Type: message/imdn+xml\r\n"), 200),
         (SipText::request("INVITE", "juliet", "", ""), 405),
         (SipText::request("REGISTER", "juliet", "", ""), 405),
+        (SipText::request("WOO", "juliet", "", ""), 501),
+        (message().replace(" SIP/2.0\r", " SIP/7.0\r"), 505),
         (SipText::request("OPTIONS", "juliet", "", ""), 200),
     ] {
         assert_eq!(proxy.ask(&request).await.status(), status, "{request:?}");
@@ -158,12 +160,15 @@ async fn a_tcp_connection_survives_a_bad_request_and_is_opened_again_after_it_cl
         let huge = SipText::message("juliet", "").with("Content-Length", &u64::MAX.to_string());
         let requests = [
             SipText::request("WOO", "juliet", "", "x"),
+            SipText::message("juliet", &"x".repeat(100_000)),
             SipText::message("juliet", "by TCP"),
         ];
         for piece in requests.map(|it| it.0).concat().as_bytes().chunks(100) {
             stream.write_all(piece).await.unwrap();
         }
-        assert_eq!(read(&mut stream).await.unwrap().status(), 200);
+        for status in [501, 513, 200] {
+            assert_eq!(read(&mut stream).await.unwrap().status(), status);
+        }
         assert!(
             stanza_with(&mut client, &["<message"])
                 .await

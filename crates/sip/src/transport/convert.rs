@@ -2,28 +2,10 @@
 
 use rsipstack::sip::headers::make_header;
 use rsipstack::sip::{
-    Header, Headers, Host, HostWithPort, Method, Request, Response, SipMessage, StatusCode, Uri,
-    Version,
+    Header, Headers, Host, HostWithPort, Method, Request, Response, StatusCode, Uri, Version,
 };
 
 use crate::message::{SipHeader, SipHeaders, SipMethod, SipRequest, SipResponse};
-
-/// Parses a UDP datagram (RFC 3261 §18.3). `None` if it is not a SIP message.
-///
-/// Without a `Content-Length` header, the body is the rest of the datagram.
-pub(super) fn parse_datagram(datagram: &[u8]) -> Option<SipMessage> {
-    let mut message = SipMessage::try_from(datagram).ok()?;
-    if let SipMessage::Request(request) = &mut message
-        && !request
-            .headers
-            .iter()
-            .any(|it| matches!(it, Header::ContentLength(_)))
-    {
-        let body = memchr::memmem::find(datagram, b"\r\n\r\n")? + 4;
-        request.body = datagram.get(body..)?.to_vec();
-    }
-    Some(message)
-}
 
 fn from_headers(headers: &Headers) -> Vec<SipHeader> {
     let convert = |header: &Header| SipHeader {

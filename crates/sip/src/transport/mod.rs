@@ -1,9 +1,10 @@
 //! Sockets and SIP transactions.
 //!
-//! The `rsipstack` library parses, frames and retransmits. This module owns the sockets, because the library's own
+//! The `rsipstack` library parses and retransmits. This module owns the sockets, because the library's own
 //! listeners have unbounded queues and another TLS stack.
 
 mod convert;
+mod framing;
 mod proxy;
 mod server;
 mod stream;
@@ -17,7 +18,6 @@ use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, ListenError, ListenerOptions, RefillRate, TaskScope, TokenBucket};
 use rookery_tls::S2sTls;
 use rsipstack::EndpointBuilder;
-use rsipstack::sip::SipMessage;
 use rsipstack::transaction::TransactionReceiver;
 use rsipstack::transaction::endpoint::EndpointInnerRef;
 use rsipstack::transport::SipConnection;
@@ -29,11 +29,9 @@ use tokio::sync::mpsc;
 
 use crate::config::{SipConfig, SipTransport};
 use crate::metrics::{SipMetrics, SipRefusalReason};
+use framing::ParsedMessage;
 pub(crate) use proxy::SipProxy;
 pub(crate) use server::serve;
-
-/// Maximum size of a received SIP message: the largest datagram, and the library's limit on a connection.
-const MAX_MESSAGE_BYTES: usize = 65_535;
 
 /// Maximum listeners and connections.
 const MAX_SOCKET_TASKS: usize = 1024;
@@ -73,7 +71,7 @@ pub(crate) struct SipListeners {
 
 /// A SIP message from a proxy.
 struct ReceivedMessage {
-    message: SipMessage,
+    parsed: ParsedMessage,
     /// The connection on which to respond.
     connection: SipConnection,
     source: SocketAddr,

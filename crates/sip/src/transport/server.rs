@@ -16,10 +16,9 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::framing::{MAX_MESSAGE_BYTES, ParsedMessage, parse_datagram};
 use super::stream::SipStream;
-use super::{
-    MAX_MESSAGE_BYTES, ReceivedMessage, SipEndpoint, SipListeners, convert, udp_connection,
-};
+use super::{ReceivedMessage, SipEndpoint, SipListeners, convert, udp_connection};
 use crate::config::SipTransport;
 use crate::context::GatewayContext;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
@@ -79,7 +78,7 @@ async fn read_datagrams(endpoint: Arc<SipEndpoint>, socket: Arc<UdpSocket>) {
         if !endpoint.admits(source) || datagram.iter().all(|it| matches!(it, b'\r' | b'\n' | 0)) {
             continue;
         }
-        let Some(message) = convert::parse_datagram(datagram) else {
+        let Some(parsed) = parse_datagram(datagram) else {
             endpoint.metrics.count_refusal(SipRefusalReason::Malformed);
             continue;
         };
@@ -89,7 +88,7 @@ async fn read_datagrams(endpoint: Arc<SipEndpoint>, socket: Arc<UdpSocket>) {
             endpoint
                 .received
                 .send(ReceivedMessage {
-                    message,
+                    parsed,
                     connection,
                     source,
                     transport,
@@ -171,7 +170,7 @@ async fn admit_all(
 /// Passes a message to the library, or refuses it. Returns the SIP domain of an admitted request.
 async fn admit(context: &GatewayContext, received: ReceivedMessage) -> Option<BareJid> {
     let ReceivedMessage {
-        message,
+        parsed: ParsedMessage { message, refusal },
         connection,
         source,
         transport,
@@ -186,7 +185,7 @@ async fn admit(context: &GatewayContext, received: ReceivedMessage) -> Option<Ba
     let message = message.inspect_err(|_| malformed()).ok()?;
     let domain = match &message {
         SipMessage::Request(request) if request.method == Method::Ack => return None,
-        SipMessage::Request(request) => match check(context, request, source) {
+        SipMessage::Request(request) => match check(context, request, refusal, source) {
             Ok(domain) => Some(domain),
             Err(refusal) => {
                 let response = convert::to_response(request, refusal, STATELESS_TAG);
@@ -195,6 +194,7 @@ async fn admit(context: &GatewayContext, received: ReceivedMessage) -> Option<Ba
                 return None;
             }
         },
+        // A response that is too large has lost its body, which the gateway never reads.
         SipMessage::Response(_) => None,
     };
     let (library, source) = (&context.endpoint.transactions, source.into());
@@ -208,8 +208,13 @@ async fn admit(context: &GatewayContext, received: ReceivedMessage) -> Option<Ba
 fn check(
     context: &GatewayContext,
     original: &Request,
+    refusal: Option<u32>,
     source: SocketAddr,
 ) -> Result<BareJid, SipResponse> {
+    if let Some(status) = refusal {
+        context.metrics.count_refusal(SipRefusalReason::Malformed);
+        return Err(SipResponse::new(status));
+    }
     let Some(request) = convert::from_request(original) else {
         return Err(match original.method {
             Method::Options if !context.is_in_service() => SipResponse::new(503),

@@ -6,17 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::BytesMut;
 use rsipstack::transport::channel::ChannelConnection;
-use rsipstack::transport::stream::{SipCodec, SipCodecType};
 use rsipstack::transport::{SipConnection, TransportEvent};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
-use tokio_util::codec::Decoder;
 use tokio_util::sync::CancellationToken;
 
-use super::{MAX_MESSAGE_BYTES, ReceivedMessage, SipEndpoint};
+use super::framing::{SipFrame, SipFramer};
+use super::{ReceivedMessage, SipEndpoint};
 use crate::config::SipTransport;
 use crate::metrics::SipRefusalReason;
 
@@ -89,45 +87,33 @@ impl SipStream {
         source: SocketAddr,
         transport: SipTransport,
     ) -> io::Result<()> {
-        let mut buffer = BytesMut::new();
+        let mut framer = SipFramer::default();
         loop {
-            let unread = buffer.len();
-            if has_excessive_length(&buffer) {
-                endpoint.metrics.count_refusal(SipRefusalReason::Malformed);
-                return Err(io::Error::other("a message is too large"));
-            }
-            match SipCodec::new().decode(&mut buffer) {
-                Ok(Some(SipCodecType::Message(message))) => {
-                    let connection = self.connection.clone();
+            match framer.next_frame() {
+                Some(SipFrame::Message(parsed)) => {
                     let received = ReceivedMessage {
-                        message,
-                        connection,
+                        parsed: *parsed,
+                        connection: self.connection.clone(),
                         source,
                         transport,
                     };
-                    endpoint
-                        .received
-                        .send(received)
-                        .await
-                        .map_err(|_| io::ErrorKind::BrokenPipe)?;
+                    let sent = endpoint.received.send(received).await;
+                    sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
                 }
-                Ok(Some(SipCodecType::KeepaliveRequest)) => pinged.notify_one(),
-                Ok(Some(SipCodecType::KeepaliveResponse)) => {}
-                Ok(None) => {
-                    buffer.reserve(READ_BUFFER_BYTES);
-                    if reader.read_buf(&mut buffer).await? == 0 {
+                Some(SipFrame::Ping) => pinged.notify_one(),
+                Some(SipFrame::Malformed) => {
+                    endpoint.metrics.count_refusal(SipRefusalReason::Malformed);
+                }
+                Some(SipFrame::Unbounded) => {
+                    endpoint.metrics.count_refusal(SipRefusalReason::Malformed);
+                    return Err(io::Error::other("a SIP message has no valid length"));
+                }
+                None => {
+                    framer.buffer.reserve(READ_BUFFER_BYTES);
+                    if reader.read_buf(&mut framer.buffer).await? == 0 {
                         return Ok(());
                     }
                     self.reads.fetch_add(1, Ordering::Relaxed);
-                }
-                // All of a proxy's users share the connection, so keep it open if the bad message could be skipped.
-                Err(_) => {
-                    endpoint.metrics.count_refusal(SipRefusalReason::Malformed);
-                    if buffer.len() == unread {
-                        return Err(io::Error::other(
-                            "a message is too large, or has an invalid length",
-                        ));
-                    }
                 }
             }
         }
@@ -154,19 +140,4 @@ async fn write(
         };
         timeout(WRITE_TIMEOUT, written).await??;
     }
-}
-
-/// Whether the first message in `buffer` announces a body that is too large. The library's decoder would add that length
-/// to an offset without checking for overflow.
-fn has_excessive_length(buffer: &[u8]) -> bool {
-    let is_excessive = |line: &[u8]| {
-        let (name, value) = str::from_utf8(line).ok()?.split_once(':')?;
-        let is_length =
-            name.eq_ignore_ascii_case("Content-Length") || name.eq_ignore_ascii_case("l");
-        Some(is_length && value.trim().parse::<usize>().ok()? > MAX_MESSAGE_BYTES)
-    };
-    let head = memchr::memmem::find(buffer, b"\r\n\r\n").and_then(|end| buffer.get(..end));
-    head.unwrap_or_default()
-        .split(|byte| *byte == b'\n')
-        .any(|line| is_excessive(line) == Some(true))
 }
