@@ -119,9 +119,12 @@ impl WorkerLocalAccounts {
     fn forget(&mut self, account: &BareJid, id: SessionId, permit: Option<&FlowControlPermit>) {
         let known = self.sessions.remove(id).map(|port| {
             if !port.outgoing.is_empty() {
-                self.dispatcher
-                    .follow_ups
-                    .undelivered(account, id, port.outgoing);
+                self.dispatcher.follow_ups.undelivered(
+                    account,
+                    id,
+                    port.outgoing,
+                    FlowControlPermit::merge(port.permits),
+                );
             }
             (SessionKey { jid: port.jid, id }, port.remote_port)
         });

@@ -49,19 +49,21 @@ impl FollowUpQueue {
         self.0.is_empty()
     }
 
-    /// Returns the deliveries for an ended session to the home of its account.
+    /// Returns the deliveries for an ended session to the home of its account. Their senders are not acknowledged
+    /// until the home has taken them and dropped `permit`.
     pub(super) fn undelivered(
         &mut self,
         account: &BareJid,
         session: SessionId,
         batch: Vec<SessionDelivery>,
+        permit: Option<FlowControlPermit>,
     ) {
         let refused = AccountInput::Refused {
             session,
             why: BatchRejectReason::Gone,
             batch,
         };
-        self.push_back(ShardFollowUp::Input(account.clone(), refused, None));
+        self.push_back(ShardFollowUp::Input(account.clone(), refused, permit));
     }
 
     /// Queues the unbind of a session that has ended and can no longer send one itself.

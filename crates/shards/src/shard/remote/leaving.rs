@@ -273,7 +273,7 @@ impl AccountHomeRouter<'_> {
             self.local
                 .dispatcher
                 .follow_ups
-                .undelivered(account, session, batch);
+                .undelivered(account, session, batch, None);
         }
     }
 

@@ -74,6 +74,7 @@ impl AccountHomeRouter<'_> {
         home: NodeId,
         key: &SessionKey,
         to_session: HomeToSessionMessage,
+        permit: Option<FlowControlPermit>,
     ) {
         let account = key.jid.bare();
         match to_session {
@@ -90,7 +91,7 @@ impl AccountHomeRouter<'_> {
                 let todo = &mut self.local.dispatcher.follow_ups;
                 self.local
                     .sessions
-                    .deliver_all(&account, key.id, batch, todo);
+                    .deliver_all(&account, key.id, batch, permit, todo);
             }
             HomeToSessionMessage::Close(reason) => self.local.close(key.id, reason),
             HomeToSessionMessage::State(state) => {
@@ -114,7 +115,7 @@ impl AccountHomeRouter<'_> {
                     self.local
                         .dispatcher
                         .follow_ups
-                        .undelivered(&account, key.id, rest);
+                        .undelivered(&account, key.id, rest, None);
                 }
                 if let Some(remote) = &mut self.local.remote {
                     if let Some(home) = remote.homes.get_mut(&account) {

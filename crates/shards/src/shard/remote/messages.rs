@@ -220,7 +220,7 @@ impl AccountHomeRouter<'_> {
                 self.handle_from_session(key, from_session, cause);
             }
             PeerMessage::ToSession(key, to_session) => {
-                self.handle_to_session(from, &key, to_session);
+                self.handle_to_session(from, &key, to_session, cause.permit);
             }
             PeerMessage::Register(account, sessions) => self.register(from, &account, sessions),
             PeerMessage::AskToRegister(account) => self.asked_to_register(&account),

@@ -75,7 +75,7 @@ impl ShardSessions {
     ) {
         match self.ports.get_mut(&session) {
             Some(port) if port.is_suspended && port.outgoing.len() >= MAX_SUSPENDED_DELIVERIES => {
-                todo.undelivered(account, session, vec![delivery]);
+                todo.undelivered(account, session, vec![delivery], permit.cloned());
             }
             Some(port) => {
                 let may_return = port.is_suspended || !port.is_local();
@@ -90,7 +90,7 @@ impl ShardSessions {
             }
             None => match self.binding.get_mut(&session) {
                 Some(binding) => binding.early.push(delivery),
-                None => todo.undelivered(account, session, vec![delivery]),
+                None => todo.undelivered(account, session, vec![delivery], permit.cloned()),
             },
         }
     }

@@ -136,11 +136,15 @@ impl ShardSessions {
     }
 
     /// Puts a batch from another node into the outgoing batch of a session.
+    ///
+    /// If the session has ended, the batch goes back with `permit`. The sending node is then acknowledged only after
+    /// it has the batch again, so it can still answer the requests in it if this node crashes.
     pub(in crate::shard) fn deliver_all(
         &mut self,
         account: &BareJid,
         session: SessionId,
         batch: Vec<SessionDelivery>,
+        permit: Option<FlowControlPermit>,
         todo: &mut FollowUpQueue,
     ) {
         if let Some(port) = self.ports.get_mut(&session) {
@@ -151,13 +155,16 @@ impl ShardSessions {
             if port.outgoing.is_empty() {
                 self.unflushed.push(session);
             }
+            if batch.iter().any(|delivery| delivery.stanza.is_request()) {
+                port.permits.extend(permit);
+            }
             port.outgoing.extend(batch);
         } else if let Some(binding) = self.binding.get_mut(&session) {
             binding.early.extend(batch);
         } else {
             let stale = self.metrics.stale.of(StaleRouteAction::Returned);
             stale.add(batch.len() as u64);
-            todo.undelivered(account, session, batch);
+            todo.undelivered(account, session, batch, permit);
         }
     }
 
