@@ -239,12 +239,16 @@ impl SessionActor {
         why: DetachedSessionEndReason,
         ctx: &mut SessionActixContext,
     ) {
-        if matches!(self.attachment, SessionConnectionState::Detached) && !self.defer_end(why) {
-            self.shared.stream_management.ended.of(why).increment();
-            let session = self.session.id().0;
-            tracing::debug!(session, ?why, "detached session ended");
-            self.finish(Vec::new(), ctx);
+        if !matches!(self.attachment, SessionConnectionState::Detached) {
+            return;
         }
+        if self.defer_end(why) {
+            return self.cancel_pointless_transfer(ctx);
+        }
+        self.shared.stream_management.ended.of(why).increment();
+        let session = self.session.id().0;
+        tracing::debug!(session, ?why, "detached session ended");
+        self.finish(Vec::new(), ctx);
     }
 
     /// Resumes the session on the client's new connection, or refuses or defers the request (XEP-0198 §5).

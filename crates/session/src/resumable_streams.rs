@@ -183,7 +183,7 @@ impl ResumableStreams {
         }
     }
 
-    /// Removes a stream that has moved to another node.
+    /// Removes a stream that has moved to another node, or has ended with no count to report.
     pub(crate) fn forget(&self, id: &ResumptionId) {
         self.index.lock().streams.remove(id);
     }

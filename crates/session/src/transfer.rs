@@ -62,6 +62,10 @@ pub(crate) struct DeliveriesPausedForMove(pub(crate) Bytes);
 // === impl OutgoingSessionMove ===
 
 impl OutgoingSessionMove {
+    fn ends_on_arrival(&self) -> bool {
+        !matches!(self.end, None | Some(DetachedSessionEndReason::Stopped))
+    }
+
     fn answer(self, answer: Result<(), SessionMoveError>) {
         for waiting in self.answers {
             if waiting.send(answer).is_err() {
@@ -214,7 +218,7 @@ impl SessionActor {
             inactive: (!gate.is_open()).then(|| gate.waiting().cloned().collect()),
             is_away: (managed.detached.as_ref())
                 .is_some_and(|detached| detached.is_reported_to_home),
-            ends_on_arrival: !matches!(leaving.end, None | Some(DetachedSessionEndReason::Stopped)),
+            ends_on_arrival: leaving.ends_on_arrival(),
             state,
             positions: self.positions.clone(),
             requests: self.requests.clone(),
@@ -241,11 +245,23 @@ impl SessionActor {
     pub(crate) fn defer_end(&mut self, end: DetachedSessionEndReason) -> bool {
         let leaving = self.transfer_mut();
         leaving.is_some_and(|leaving| {
-            if matches!(leaving.end, None | Some(DetachedSessionEndReason::Stopped)) {
+            if !leaving.ends_on_arrival() {
                 leaving.end = Some(end);
             }
             true
         })
+    }
+
+    /// Ends a session now if it would end on arrival and still waits for its client's stanzas to be processed.
+    ///
+    /// Such a session gets no more deliveries. If it waited, it would count a bounced message as handled, although its
+    /// client never gets the error.
+    pub(crate) fn cancel_pointless_transfer(&mut self, ctx: &mut SessionActixContext) {
+        let leaving = self.transfer_mut();
+        if leaving.is_some_and(|it| it.stage == SessionMoveStage::Settling && it.ends_on_arrival())
+        {
+            self.cancel_transfer(ctx);
+        }
     }
 
     /// Whether the session is moving to another node.

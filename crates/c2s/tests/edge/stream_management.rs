@@ -7,7 +7,7 @@ use rookery_delivery::{
     SessionCloseReason, SessionDelivery, SessionDeliverySink, StanzaRecoveryMode,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{MessageType, Stanza, StanzaType, StoredMessageId};
+use rookery_stanza::{Condition, MessageType, Stanza, StanzaType, StoredMessageId};
 use rookery_xml::Element;
 
 use crate::fixture::{Client, Event, Fixture};
@@ -318,6 +318,26 @@ fn expired_session_returns_its_unacknowledged_stanzas_s4() {
     );
     client.read_until("</failed>");
     client.bind();
+}
+
+#[test]
+fn expired_session_reports_no_count_if_its_client_missed_a_refusal_s5() {
+    let fixture = Fixture::start(|config| config.session.resume_timeout_seconds = 1);
+    let (mut client, port, id) = managed_client(&fixture);
+    client.send("<message id='x'><body>hi</body></message>");
+    fixture.wait_for(|event| matches!(event, Event::Submitted(_)).then_some(()));
+    let refusal = message("x")
+        .stanza
+        .error_reply(&Condition::ResourceConstraint.into());
+    port.deliver(vec![refusal.unwrap().into()]).unwrap();
+    client.reset();
+    fixture.undelivered();
+
+    let (_, answer) = resume(&fixture, &id, 0);
+    assert!(
+        answer.contains("<failed xmlns='urn:xmpp:sm:3'>"),
+        "{answer}"
+    );
 }
 
 #[test]

@@ -362,17 +362,21 @@ impl SessionActor {
         let mut managed = *managed;
         let takeover = managed.takeover.take();
         let core = Self::stop_driver(managed, ctx);
-        let handled = core.handled().unwrap_or_default();
-        if let Some(id) = core.id() {
-            let now = self.shared.clock.now();
-            self.shared.resumable.close(id, handled, now);
+        let handled = core.final_count();
+        match (core.id(), handled) {
+            (Some(id), Some(handled)) => {
+                let now = self.shared.clock.now();
+                self.shared.resumable.close(id, handled, now);
+            }
+            (Some(id), None) => self.shared.resumable.forget(id),
+            (None, _) => {}
         }
         if let Some(takeover) = takeover {
             let metrics = &self.shared.stream_management;
             metrics.waiting.add(-1);
             metrics.resumed(takeover.origin, ResumeResult::Expired);
             takeover.refuse(ResumeRefusal::Failed(SmFailure {
-                handled: Some(handled),
+                handled,
                 ..SmFailure::new(Condition::ItemNotFound)
             }));
         }

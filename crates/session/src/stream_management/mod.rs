@@ -19,7 +19,9 @@ mod tests;
 use std::time::Duration;
 
 use rookery_delivery::SessionDelivery;
-use rookery_stanza::{Condition, Stanza, StreamCondition, StreamError};
+use rookery_stanza::{
+    Condition, MessageType, Stanza, StanzaError, StanzaType, StreamCondition, StreamError, ns,
+};
 use tokio::time::Instant;
 
 pub use element::{
@@ -368,8 +370,14 @@ impl StreamManagement {
     }
 
     /// The number of handled client stanzas, modulo 2^32, as `<failed/>` reports it for an ended stream (§5).
-    pub fn handled(&self) -> Option<u32> {
-        Some(self.managed.as_ref()?.inbound.handled())
+    ///
+    /// `None` if the client may have missed the error for a message that the server could not store. The count includes
+    /// that message, so the client would take it for delivered.
+    pub fn final_count(&self) -> Option<u32> {
+        let managed = self.managed.as_ref()?;
+        let mut unacknowledged = managed.outbound.unacknowledged();
+        let has_missed_refusal = unacknowledged.any(|one| is_refusal(&one.delivery.stanza));
+        (!has_missed_refusal).then(|| managed.inbound.handled())
     }
 
     /// Number and total size of the unacknowledged stanzas.
@@ -389,6 +397,14 @@ impl StreamManagement {
         let managed = self.managed;
         managed.map_or_else(Vec::new, |managed| managed.outbound.into_unacknowledged())
     }
+}
+
+/// Whether the stanza is the error for a message that was refused because of overload or a store failure.
+fn is_refusal(stanza: &Stanza) -> bool {
+    let error = || stanza.child("error", ns::CLIENT).ok().flatten();
+    stanza.kind == StanzaType::Message(MessageType::Error)
+        && error()
+            .is_some_and(|it| StanzaError::parse(&it).condition == Condition::ResourceConstraint)
 }
 
 // === impl SmResumptionState ===

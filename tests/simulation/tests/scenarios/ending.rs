@@ -66,3 +66,48 @@ fn an_unstored_message_is_resent_after_its_recipient_crashed() {
         sim.run_for(100).await;
     });
 }
+
+/// A node acknowledged a request for a session that had just ended, and crashed before it had returned the request.
+#[test]
+fn a_node_crashes_while_it_returns_a_request() {
+    run_scenario(CHAT, async |sim| {
+        let romeo = sim.log_in("romeo/one", 0).await;
+        sim.log_in("juliet/one", 0).await;
+        let juliet = sim.log_in("juliet/two", 1).await;
+        sim.log_out(juliet);
+        for _ in 0..4 {
+            sim.send_iq_to(romeo, sim.jid(juliet));
+            sim.run_for(6).await;
+        }
+        sim.crash(1);
+    });
+}
+
+/// A session's queue overflowed while it was moving. It went on to count a refused message as handled, although it
+/// could no longer get the error.
+#[test]
+fn a_moving_session_overflows_before_its_message_is_refused() {
+    let setup = Setup {
+        has_short_queues: true,
+        ..CHAT
+    };
+    run_scenario(setup, async |sim| {
+        let romeo = sim.log_in("romeo/one", 0).await;
+        let nurse = sim.log_in("nurse/one", 2).await;
+        let juliet = sim.log_in("juliet/one", 1).await;
+        sim.pause(1, 2000);
+        sim.send_to(romeo, &sim.jid(juliet), false);
+        sim.run_for(50).await;
+        sim.drain(0);
+        for _ in 0..40 {
+            (0..10).for_each(|_| sim.send_to(nurse, &sim.jid(romeo), true));
+            sim.run_for(20).await;
+        }
+        sim.set_store_failing(true);
+        sim.until_nodes_serve().await;
+        sim.run_for(500).await;
+        sim.set_store_failing(false);
+        sim.reconnect();
+        sim.run_for(500).await;
+    });
+}

@@ -36,7 +36,7 @@ fn golden_bytes_are_written_and_read() {
     let read = StreamManagement::from_record(GOLDEN).unwrap();
     assert_eq!(read.to_record(), GOLDEN);
     assert_eq!(read.id(), Some(&ResumptionId::new("some-long-sm-id")));
-    assert_eq!(read.handled(), Some(1));
+    assert_eq!(read.final_count(), Some(1));
     assert_eq!(ids(&read.into_unacknowledged()), ["1"]);
 }
 
