@@ -121,8 +121,8 @@ impl AccountStoreJob {
         self.summarizes_log || self.awaits_confirmations || self.read.is_some()
     }
 
-    /// Runs the job's writes, and then its reads. The reads wait for pending writes of delivery
-    /// confirmations, each of which holds a receiver of the `confirming` channel.
+    /// Runs the job's writes, and then its reads. The reads first wait until clients' delivery
+    /// confirmations are written, which is when all receivers of `confirming` have been dropped.
     pub async fn run(
         self,
         entities: &StoreAndMessageLog,

@@ -13,7 +13,7 @@ use rookery_delivery::NodeId;
 #[derive(Debug)]
 pub struct HomeOutbox<T> {
     owner: NodeId,
-    /// The sequence number of the last peer message sent to the node that has the home.
+    /// The sequence number of the last message sent to the node that owns the recipient.
     last: u64,
     moving: Option<Box<OutboxMoveState<T>>>,
 }
@@ -21,8 +21,8 @@ pub struct HomeOutbox<T> {
 #[derive(Debug)]
 struct OutboxMoveState<T> {
     recall: MessageRecallState,
-    /// Stanzas to resend, because the home's former node returned them unprocessed or never acknowledged them. They
-    /// are in the order in which they came back.
+    /// Stanzas to resend, because the recipient's former node returned them unprocessed or never
+    /// acknowledged them. Not yet sorted into their original order.
     returned: Vec<(ResendOrderKey, T)>,
     /// New stanzas that are held back until the recipient has moved to its new node, each with its
     /// size in bytes.
@@ -41,8 +41,9 @@ enum MessageRecallState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ResendOrderKey {
     number: u64,
-    /// Whether the receiver sent the item back unprocessed. Such items sort after the unacknowledged ones of the same
-    /// peer message, because a receiver processes items in order and returns only the rest.
+    /// Whether the other node sent the stanza back unprocessed, as opposed to never acknowledging
+    /// it. Within one node-to-node message, returned stanzas sort last: a node processes stanzas in
+    /// order, and returns only the remainder.
     was_returned: bool,
 }
 
@@ -113,8 +114,8 @@ impl<T> HomeOutbox<T> {
         }
     }
 
-    /// Continues a move without asking the home's former node for unprocessed stanzas, because it is down or is this
-    /// node.
+    /// Marks the recipient's former node as having nothing to return. Used when that node is down
+    /// or is this node, and so is not asked for its unprocessed stanzas.
     pub fn skip_recall(&mut self) {
         self.moving().recall = MessageRecallState::Answered;
     }
@@ -125,11 +126,11 @@ impl<T> HomeOutbox<T> {
         moving.is_some_and(|it| it.recall == MessageRecallState::Answered)
     }
 
-    /// Records a stanza of peer message `number` that came back, because the receiving node no
-    /// longer owns its recipient.
+    /// Queues a stanza for resending, after a node has sent it back because it no longer owns the
+    /// recipient. `number` is the sequence number under which the stanza was sent.
     ///
-    /// That node also sends back all later stanzas, until this node sends a *recall*: a request for
-    /// all remaining unprocessed ones.
+    /// That node sends back all later stanzas too, until this node asks it for all the remaining
+    /// unprocessed ones (a *recall*).
     pub fn returned(&mut self, number: u64, item: T) {
         let moving = self.moving();
         if moving.recall == MessageRecallState::Answered {
@@ -143,8 +144,8 @@ impl<T> HomeOutbox<T> {
         moving.returned.push((position, item));
     }
 
-    /// Queues a stanza of peer message `number` for resending, because the node that owns its
-    /// recipient went down without acknowledging it.
+    /// Queues a stanza for resending, because the recipient's node went down without acknowledging
+    /// it. `number` is the sequence number under which the stanza was sent.
     pub fn unsettled(&mut self, number: u64, item: T) {
         let was_returned = false;
         let position = ResendOrderKey {

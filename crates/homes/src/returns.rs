@@ -13,8 +13,9 @@ use rookery_stanza::BareJid;
 pub struct PeerMessagesToReturn {
     /// The items to return, by sender and recipient, collected until the next [`post`](Self::post).
     batches: BTreeMap<(NodeId, BareJid), ReturnedMessageBatch>,
-    /// Each (sending node, recipient) pair for which a stanza was sent back. Later stanzas of that
-    /// pair are sent back too, until the sending node asks for all its unprocessed ones.
+    /// The (sending node, recipient) pairs for which this node has sent a stanza back. To preserve
+    /// order, it sends back the pair's later stanzas too, until the sending node asks for all its
+    /// unprocessed stanzas.
     unrecalled: BTreeSet<(NodeId, BareJid)>,
 }
 
@@ -23,7 +24,8 @@ struct ReturnedMessageBatch {
     unprocessed: Vec<UnprocessedPeerMessageRef>,
     /// The sequence number of the last peer message that this node has either processed or sent back.
     last_examined: u64,
-    /// Delays the acknowledgement of the peer messages until their sender has received them back.
+    /// Flow-control permits of the messages being sent back. Holding them delays the
+    /// acknowledgement until the sending node has the messages again.
     permits: Vec<FlowControlPermit>,
 }
 
@@ -60,8 +62,9 @@ impl PeerMessagesToReturn {
         }
     }
 
-    /// Queues the answer to a recall, a node's request for its unprocessed stanzas. The caller must have processed or
-    /// sent back all earlier messages of that node.
+    /// Queues the reply to a node that has asked to get back its unprocessed stanzas for the
+    /// account or room `key`. The caller must already have processed or sent back that node's
+    /// earlier messages.
     pub fn answer_recall(&mut self, key: &BareJid, recall: StanzaSourceNode) {
         if let StanzaSourceNode::Node { node, number, .. } = recall {
             self.unrecalled.remove(&(node, key.clone()));
@@ -75,8 +78,8 @@ impl PeerMessagesToReturn {
         self.unrecalled.retain(|(node, _)| *node != sender);
     }
 
-    /// Sends each node the collected list of its messages that this node did not process. The list
-    /// also answers any request from that node for them.
+    /// Sends the collected unprocessed messages back to the nodes that they came from. This also
+    /// serves as the reply to a node that has asked for them.
     pub fn post(&mut self, nodes: &dyn ClusterNodes) {
         while let Some(((node, key), batch)) = self.batches.pop_first() {
             let message = PeerMessage::Returned(ReturnedPeerMessages {

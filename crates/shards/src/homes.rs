@@ -145,9 +145,11 @@ impl AccountRouter {
         router
     }
 
-    /// Returns a guard to hold during startup, while any node may still restore sessions saved at shutdown.
+    /// Returns a guard to hold during startup, until all nodes have restored the sessions that they
+    /// saved at shutdown.
     ///
-    /// While it is held, rooms are not told that an occupant has no session, so they do not remove that occupant.
+    /// While it is held, no room is told that an occupant's session is gone. The room would remove
+    /// an occupant whose session is about to be restored.
     pub async fn expect_saved_sessions(&self) -> OwnedRwLockWriteGuard<()> {
         Arc::clone(&self.shards.restoring).write_owned().await
     }
@@ -160,7 +162,7 @@ impl AccountRouter {
     /// Connects the router to this node's sessions, so that sessions can move here from other nodes.
     pub fn set_local_sessions(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.shards.local_sessions.set(local_sessions).is_err() {
-            tracing::error!("bug: local sessions registered with the router twice; call ignored");
+            tracing::error!("bug: set_local_sessions was called twice; second call ignored");
         }
     }
 
@@ -211,7 +213,7 @@ impl AccountRouter {
             || services.is_some_and(|it| it.is_moving())
     }
 
-    /// The numbers of messages that were accepted, fully processed, are in flight, and were lost.
+    /// Returns four message counts: accepted, fully processed, in flight and lost.
     #[cfg(test)]
     pub(crate) fn ledger(&self) -> (u64, u64, i64, u64) {
         self.metrics.ledger()

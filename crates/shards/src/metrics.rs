@@ -78,7 +78,7 @@ label! {
     pub(crate) enum QueueKindLabel("actor") {
         /// Batches of stanzas in the mailboxes of the actors that run the accounts.
         Shard = "account_shard",
-        /// Inputs of accounts that wait for the store; counted once a second.
+        /// The accounts' input queues, in which inputs wait for the store. Sampled once a second.
         Account = "account",
         /// Stanzas for rooms and remote servers that are held during a failover or a home move.
         Service = "service",
@@ -132,8 +132,8 @@ label! {
         Rerouted = "rerouted",
         /// The node went down and may have executed the request, so the request was bounced.
         Bounced = "bounced",
-        /// The stanza was a carbon for a session that moved together with its home. It was not resent, because the
-        /// client can find the message in the archive.
+        /// The stanza was an unsent carbon for a session that moved to another node with its
+        /// account. It was dropped, because the client can find the message in the archive.
         Archived = "archived",
     }
 }
@@ -163,8 +163,8 @@ pub(crate) struct RouterMetrics {
     /// Messages that were forwarded without a copy in their sender's archive.
     pub(crate) archive_copies_lost: Counter,
     settled: CounterFamily<MessageOutcomeLabel>,
-    /// Gauge of the messages being routed: those between threads or on their way to components, plus those that were
-    /// queued for accounts at the last sample.
+    /// Gauge of the messages being routed. Counts those on their way to another thread or a
+    /// component, plus those that were in accounts' queues when these were last sampled.
     pub(crate) in_flight: Gauge,
 }
 
@@ -253,7 +253,7 @@ impl RouterMetrics {
         }
     }
 
-    /// The numbers of messages that were accepted, fully processed, are in flight, and were lost.
+    /// Returns four message counts: accepted, fully processed, in flight and lost.
     #[cfg(test)]
     pub(crate) fn ledger(&self) -> (u64, u64, i64, u64) {
         use rookery_telemetry::MetricLabel;

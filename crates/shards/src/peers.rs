@@ -64,8 +64,9 @@ impl AccountRouter {
         };
         let index = match (account, &envelope.message) {
             (Some(account), _) => Some(self.shards.index_of(account)),
-            // A presence probe without recipients is a latency measurement between nodes. Spread these over the
-            // shards, so that they include the queueing time of real messages.
+            // Nodes measure the latency between them with presence probes that have no recipients.
+            // Spread these probes over the shards, so that they see the same queueing delays as
+            // real messages.
             (None, PeerMessage::Stanzas(RoutedPayload::Probe(..))) => {
                 usize::try_from(envelope.number % shards.len().max(1) as u64).ok()
             }

@@ -82,7 +82,8 @@ impl AccountRouter {
 
 impl VersionedRecord for SavedAccount {
     const NAME: &'static str = "hibernating account";
-    /// Version 1 kept the home's state for all sessions in the legacy field, and not with each session.
+    /// Version 1 stored the account's data about its sessions in one field, the legacy one. Version
+    /// 2 stores that data with each session.
     const VERSION: u32 = 2;
 
     fn encode_body(&self) -> Vec<u8> {

@@ -33,8 +33,8 @@ const SAVE_TO_DISK: NodeId = NodeId(0);
 /// How often to check whether the sessions are ready to be saved, or have registered after being restored.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a node keeps its homes running when the whole cluster stops. This lets them handle the last stanzas from
-/// clients of the other nodes.
+/// How long a node keeps its accounts running when the whole cluster stops, so that they can handle
+/// the last stanzas from clients on other nodes.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// How many accounts have their saved sessions restored concurrently, so that one Raft round can commit many.
@@ -65,8 +65,8 @@ pub struct SessionSaver {
 struct ShutdownSaveProgress {
     /// Set when this node is stopping and no other node is serving, so that sessions must be saved.
     has_begun: AtomicBool,
-    /// Counts, by its reference count, the sessions that are ready to be saved. A session takes a
-    /// clone once it has dropped its connection and has no stanza in flight.
+    /// The reference count of this `Arc` tells how many sessions are ready to be saved. Each
+    /// session takes a clone once it has dropped its connection and has no stanza in flight.
     settled: Arc<()>,
     /// Set during shutdown once all nodes have closed the sessions that will not be saved. From
     /// then on no account moves to another node.
@@ -139,10 +139,10 @@ impl SessionSaver {
         tracing::info!(count, "restored saved sessions; their clients can resume");
     }
 
-    /// Holds the guard `expected`, which keeps rooms from removing occupants without a session, until the other nodes
-    /// have restored their sessions too.
+    /// Spawns a task that holds the guard `expected` until the other nodes have restored their
+    /// saved sessions too. The guard keeps rooms from removing occupants that have no session yet.
     ///
-    /// After a stop of the whole cluster, the nodes start seconds apart.
+    /// This is needed after a stop of the whole cluster, because the nodes start seconds apart.
     pub fn await_others(
         &self,
         expected: impl Send + 'static,
@@ -218,8 +218,8 @@ impl SessionTransfer for SessionSaver {
         let settled = Arc::clone(&self.state.settled);
         async move {
             saved.state.are_homes_final.wait().await;
-            // Check again, because the account may have moved to another node during the wait. That
-            // happens when its oldest session ends.
+            // Check again that the account is on this node. It may have moved during the wait,
+            // which happens when its oldest session ends.
             if !saved.saves(&account) {
                 return Err(SessionMoveError::NotMoved);
             }
@@ -292,8 +292,9 @@ impl SessionsToSave {
 
     /// Requests a save from each resumable session that has not been asked yet, or has refused.
     fn request_saves(&mut self) {
-        // Saves complete only in `finish`, so a request that is already answered was refused: the session was about to
-        // move to another node. Drop such requests, so that they are made again below.
+        // Drop the save requests that already have an answer, so that they are made again below. A
+        // save succeeds only in `finish`, so an earlier answer is a refusal from a session that was
+        // about to move to another node.
         self.save_requests
             .retain(|_, answer| answer.now_or_never().is_none());
         for (account, stream) in self.local_sessions.streams(Duration::ZERO) {

@@ -21,7 +21,8 @@ use crate::shard::AccountWorkerAddresses;
 use crate::shard::{FindSessionByJid, ShardStanzaBatch};
 use rookery_accounts::{StanzaDestination, destination_of};
 
-/// How often a lookup that waits for saved sessions checks whether this node has begun to drain.
+/// How often a session lookup checks whether this node has begun to drain, while the lookup waits
+/// for saved sessions to be restored.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One batch of stanzas for each shard (the actor that runs one thread's accounts), by shard index.
@@ -86,10 +87,10 @@ impl AccountRouter {
         }
     }
 
-    /// Like `session_at`, but first waits until no node is still restoring saved sessions.
+    /// Looks up the session of a full JID, once all nodes have restored their saved sessions.
     ///
-    /// Returns `Unknown` if this node stops serving first, so that the requesting room is not kept
-    /// from moving or closing.
+    /// Gives up with `Unknown` if this node stops serving first. The room that asked could
+    /// otherwise neither move to another node nor close.
     async fn session_after_restore(&self, client: Jid) -> BindStatus {
         if self.until_restored().await {
             self.session_at(client).await
@@ -192,7 +193,8 @@ impl AccountRouter {
             } in error.into_inner().0
             {
                 if let RoutedPayload::One(stanza, _) = content {
-                    // The error goes back to a component and not to an account, so this list of batches stays empty.
+                    // `bounce` needs a list for errors to local accounts. It stays empty, because
+                    // this error goes to a component.
                     let mut none = StanzaBatchesByShard::new();
                     self.bounce(&stanza, &error_to_sender, permit.as_ref(), &mut none);
                 }

@@ -10,7 +10,7 @@ use super::{Account, AccountContext};
 
 const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
-/// The namespaces in which owners add users to a room or a node.
+/// The namespaces of the requests with which an owner adds users to a room or a pubsub node.
 const MANAGEMENT_NAMESPACES: [&str; 3] = [
     "http://jabber.org/protocol/muc#admin",
     "http://jabber.org/protocol/muc#owner",
@@ -24,7 +24,8 @@ impl Account {
     /// Whether this account is an anonymous login that may not exchange stanzas with other servers.
     ///
     /// On a host with anonymous logins, every account that is not in the store counts as anonymous.
-    /// This covers a session's last messages, which can arrive after its account was unloaded.
+    /// The account's sessions are not checked, because a session's last messages can arrive after
+    /// the account was unloaded.
     fn is_federation_denied(&self, cx: &AccountContext<'_>) -> bool {
         !self.is_stored()
             && self.jid.local().is_some()

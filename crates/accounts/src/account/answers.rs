@@ -68,7 +68,8 @@ impl StoreJobResults {
                 Some(AppendOutcome::OutOfOrder { .. }) | None => StoreOperationResult::Failed,
             },
             AccountStoreOperation::Data(_) => match self.data.pop_front() {
-                // The account was removed before the write. That counts as success, because its records are not needed.
+                // `NoSuchAccount` means that the account was removed before the write. That counts
+                // as success, because a removed account needs no records.
                 Some(Ok(RecordUpdateOutcome::Done | RecordUpdateOutcome::NoSuchAccount)) => {
                     StoreOperationResult::Done
                 }

@@ -93,7 +93,8 @@ impl PendingMessageAppend {
         (&self.stanza, &self.with, self.received)
     }
 
-    /// How many messages (0 or 1) this append adds to the in-flight messages metric until it is durable.
+    /// Counts the message for the in-flight messages metric while it waits to be stored: 1, or 0 if
+    /// it was already forwarded to its recipient.
     pub(super) fn messages(&self) -> i64 {
         match self.next_action {
             ActionAfterLogAppend::SendCarbons => 0,
@@ -112,9 +113,9 @@ impl PendingMessageAppend {
     /// from being stored twice.
     pub(super) fn fenced(self, step: &mut AccountActionsAndWrites) {
         if let ActionAfterLogAppend::SendCarbons = self.next_action {
-            // This message was forwarded before it was stored, which happens only without a
-            // cluster. So no other node has taken over: the log only rejected an outdated epoch
-            // (fencing number). That epoch has just been updated, so retry the append.
+            // Retry the append here. The message was forwarded before it was stored, which happens
+            // only without a cluster, so no other node can own the account. The log merely rejected
+            // an outdated fencing token (epoch), which has just been updated.
             return step.append_row(self);
         }
         let out = step.next_effects();
@@ -142,9 +143,9 @@ impl PendingMessageAppend {
             ActionAfterLogAppend::SendCarbons => {
                 out.push(AccountEffect::ArchiveCopyLost(self.stanza));
             }
-            // Send the error straight to the session. If it queued behind the session's later
-            // messages, a crash could lose it after those were forwarded, and the failed message
-            // would then be resent out of order.
+            // Send the error straight to the sender's session, not through the account's queue.
+            // There it would wait behind the session's later messages. If a crash then lost the
+            // error, the failed message would be resent after those, out of order.
             ActionAfterLogAppend::Forward(session) => {
                 let error = Box::new(Condition::ResourceConstraint.into());
                 out.push(AccountEffect::Return(session, self.stanza, error));
@@ -255,8 +256,8 @@ impl Account {
             }
             return self.deliver_unstored(&to, stanza, treatment, cx, step);
         }
-        // In an archived conversation, store every message that might be delivered late, so that it keeps its order
-        // among the archived ones (RFC 6120 §10.1).
+        // If the conversation is archived, also store an unarchived message that qualifies for
+        // offline delivery, so that it stays in order with the archived messages (RFC 6120 §10.1).
         let has_place = || {
             treatment.stored_until_delivered
                 && self.archives(&stanza, ConversationSide::Recipient, cx)
@@ -300,10 +301,11 @@ impl Account {
         self.owed.has_room(message.size(), limit)
     }
 
-    /// Whether a message that is not archived must still be stored before delivery.
+    /// Whether a message that is not archived must still be stored before it is delivered to the
+    /// sessions in `to`.
     ///
-    /// It must if the server may acknowledge it to its sender, if none of the sessions in `to` is
-    /// active, or if one of them has older stored messages to receive first.
+    /// That is so in three cases: the sender may get an acknowledgement, none of those sessions is
+    /// active, or one of them has older stored messages to receive first.
     fn must_persist(&self, to: &[SessionId], cx: &AccountContext<'_>) -> bool {
         let is_there = |id: &SessionId| {
             let session = self.sessions.get(*id);
@@ -324,12 +326,12 @@ impl Account {
         named.map(str::to_owned).collect()
     }
 
-    /// Whether this node has already delivered the stored message `row`, of which `append` is a
-    /// duplicate. Such duplicates arise when another node resends a federated message.
+    /// Whether this node has already delivered the stored message `row`, so that its duplicate
+    /// `append` needs no delivery. Duplicates arise when another node resends a federated message.
     ///
-    /// True only if `row` was delivered on arrival, after this node loaded the account. An earlier
-    /// node may have crashed before delivering, and a message whose write timed out has not reached
-    /// all clients.
+    /// Only a delivery on arrival, since this node loaded the account, counts. The account's
+    /// previous node may have crashed before delivering, and a message whose write timed out has
+    /// not reached all clients.
     pub(super) fn has_delivered(
         &self,
         append: &PendingMessageAppend,
@@ -410,14 +412,16 @@ impl Account {
                 };
                 step.next_effects().settled(stanza.kind, outcome);
                 if purpose.is_owed() && !self.sessions.have_row(row) {
-                    // The recipient sessions ended during the write, so another session gets the message as an offline
-                    // message. Count that session as a recipient, so that it does not get a carbon too.
+                    // The sessions chosen as recipients ended while the message was being stored,
+                    // so it is now an offline message. Add the session that will get it to the
+                    // recipients, so that this session does not get a carbon as well.
                     gets_it.extend(self.next_offline_recipient());
                 }
                 let (message, out) = (&own, step.next_effects());
                 let source = MessageToCarbonCopy { message, custody };
                 self.send_received_carbons(source, treatment, &gets_it, cx, out);
-                // Also send a push notification if the offline storage was full and the message was only archived.
+                // A message that awaits delivery may cause a push notification. So may one that was
+                // only archived, because the offline storage was full.
                 let may_call = purpose.is_owed() || treatment.push != PushUrgency::No;
                 if may_call
                     && (outcome == RoutingOutcome::Offline || self.may_need_push(&stanza, cx))

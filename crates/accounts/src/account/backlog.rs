@@ -61,7 +61,8 @@ impl AccountSession {
         self.is_held() && self.unconfirmed.len() + own > 0
     }
 
-    /// Whether the client has confirmed the stored messages sent to it so far, so that the next page may be sent.
+    /// Whether the session is ready for its next page of stored messages: its client has confirmed
+    /// the previous page, and the session is neither closing nor moving to another node.
     fn is_ready(&self) -> bool {
         let has_read = |last: StoredMessageId| !self.unconfirmed.has_any_up_to(last);
         let backlog = self.backlog.as_ref();
@@ -220,8 +221,9 @@ impl Account {
 
     /// Stops sending offline messages to a session.
     ///
-    /// A session keeps its backlog if it is moving to another node, or was bound before this node took over the
-    /// account, because the message log may hold more messages for it.
+    /// The session still goes on reading the message log if it is moving to another node, or was
+    /// bound before this node took over the account. In those cases the log may hold messages that
+    /// were routed to this very session.
     fn clear_offline_recipient(&mut self, offline_recipient: SessionId) {
         (self.owed.offline_recipient, self.owed.has_unclaimed) = (None, true);
         if let Some(session) = self.sessions.get_mut(offline_recipient) {
@@ -265,7 +267,8 @@ impl Account {
         self.read_next_page(step);
     }
 
-    /// Delivers a stored message if it was routed to the session, or if it is an offline message for that session.
+    /// Delivers a message that was read from the message log to the session `id`, if it was routed
+    /// to that session or is an offline message that the session should get.
     fn offer_row(
         &mut self,
         id: SessionId,
@@ -290,16 +293,18 @@ impl Account {
             self.deliver_stored_row(id, row, cx, step);
         }
         if own == Some(true) {
-            // Another client has already received this message, so record it as delivered now. Otherwise that client
-            // would get it a second time if this session ended without acknowledging it.
+            // Another client of the account has already received this message, so record it as
+            // delivered now. Otherwise, if the current session ended without acknowledging the
+            // message, the other client would get it again.
             self.confirmed(vec![row_id], step);
         }
     }
 
-    /// Whether the session `id` must get a stored message that this node has not assigned to it.
+    /// Whether a stored message must be delivered to the session `id`, although it is not in that
+    /// session's backlog.
     ///
-    /// True if the account's previous node routed the message to this session, or if it is an
-    /// offline message that no other session has or expects.
+    /// True if the account's previous node routed the message to this session. Also true if this
+    /// session receives the offline messages, and no other session has or expects the message.
     fn is_missing(&self, id: SessionId, row: &MessageRow) -> bool {
         let routed = row.purpose.routed().unwrap_or_default();
         let is_routed = |session: &AccountSession| {
@@ -394,11 +399,11 @@ impl Account {
         is_to_come
     }
 
-    /// Takes the ids of the stored messages that one client has confirmed, but that are still
-    /// queued for another session which is moving between nodes.
+    /// Removes, from the backlogs of sessions that are moving to another node, the messages that
+    /// another client of the account has already received. Returns their ids.
     ///
-    /// The caller must record them as delivered in the message log before the account moves to
-    /// another node, which would otherwise not know that a client has them.
+    /// The caller must mark them as delivered in the message log before the account moves too, or
+    /// the account's next node would not know that a client has them.
     pub fn take_confirmed_by_others(&mut self) -> Vec<StoredMessageId> {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {
@@ -424,8 +429,9 @@ impl Account {
         let Some(mut backlog) = ended.backlog.take() else {
             return;
         };
-        // The account's previous node may have stored messages for this session's full JID. With the session gone,
-        // they are offline messages, so another session must scan the message log for them.
+        // If the ended session was bound before this node took over the account, the previous node
+        // may have stored messages for its full JID. Those are offline messages now, so schedule a
+        // scan of the message log.
         self.owed.has_unclaimed |= backlog.has_registered;
         backlog.routed_rows.retain(|row, had| {
             if !*had {

@@ -20,7 +20,8 @@ pub(super) const MAX_COPIED_MESSAGES: usize = 64;
 #[derive(Clone, Copy)]
 pub(super) struct MessageToCarbonCopy<'a> {
     pub(super) message: &'a Stanza,
-    /// Marks each carbon as a copy that may be lost, and says whether its message was resent after a crash.
+    /// How the carbons are treated if they are not delivered: as copies that may be lost. Also
+    /// records whether the original message was resent after a crash.
     pub(super) custody: StanzaRecoveryMode,
 }
 
@@ -32,10 +33,11 @@ impl Account {
             .any(|session| session.follows(ns::CARBONS))
     }
 
-    /// Removes from `step` each carbon whose target session already has the original message.
+    /// Removes from the pending actions in `step` each carbon for a session that already has the
+    /// original message.
     ///
-    /// This happens when the carbon had to wait for a read of the message log, and that read
-    /// delivered the original as an offline message.
+    /// That happens if the session got the original as an offline message while the carbon was
+    /// waiting for a read of the message log.
     pub fn drop_redundant_carbons(&self, step: &mut AccountActionsAndWrites) {
         let has = |session, row| {
             let session = self.sessions.get(session);

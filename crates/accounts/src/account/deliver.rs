@@ -39,8 +39,8 @@ impl Account {
         let Some((last, others)) = to.split_last() else {
             return self.bounce_or_drop(stanza, step.next_effects());
         };
-        // A groupchat message needs no push notification here. It goes to one session only, and that session
-        // triggers the notification if it loses its connection.
+        // Skip the push notification for a groupchat message. Such a message goes to one session
+        // only, and the notification is triggered if that session loses its connection.
         let is_unseen = treatment.push != PushUrgency::No
             && stanza.kind != StanzaType::Message(MessageType::Groupchat)
             && self.is_unseen(to, cx);
@@ -71,10 +71,10 @@ impl Account {
         sessions.all(|session| !session.is_detached() && !session.is_attended(cx))
     }
 
-    /// Handles a message that has no recipient session and is not stored.
+    /// Bounces or drops a message that no session receives and that is not stored offline.
     ///
-    /// The message bounces (RFC 6121 §8.5.2.2.1) if only a hint (XEP-0334 §4) prevented storing it, and its sender may
-    /// see the account's presence.
+    /// It bounces (RFC 6121 §8.5.2.2.1) if it would have been stored but for a processing hint
+    /// (XEP-0334 §4), and its sender may see the account's presence. Otherwise it is dropped.
     fn bounce_or_drop(&self, stanza: Stanza, out: &mut AccountEffects) {
         let is_missed = matches!(
             stanza.kind,

@@ -16,8 +16,8 @@ use super::{Account, AccountContext, CrashedSessionPresence};
 /// resource and the recipient's JID, separated by a line feed.
 pub(crate) const DIRECTED: &str = "directed_presence";
 
-/// The remote JIDs to which each session of an account has sent directed presence, as (session, recipient) pairs. A
-/// pair may remain after that presence has ended.
+/// The JIDs on other servers to which an account's sessions have sent directed presence, as
+/// (session, recipient) pairs. A pair may still be listed after unavailable presence was sent.
 #[derive(Debug, Default)]
 pub(super) struct DirectedPresence(BTreeSet<(Jid, Jid)>);
 

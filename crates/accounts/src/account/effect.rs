@@ -69,7 +69,8 @@ pub enum AccountEffect {
     Limited(ExceededLimit),
     /// Answer a session's request to bind a resource.
     Bound(SessionId, Result<BoundResource, Box<StanzaError>>),
-    /// Handle this input again, ahead of the queued ones, on whichever node owns the account by then.
+    /// Put this input back at the front of the account's queue, to be handled a second time. If the
+    /// account has moved meanwhile, its new node handles the input.
     Redo(Box<AccountInput>),
     /// Ask a session to end.
     Close(SessionId, SessionCloseReason),
@@ -143,10 +144,10 @@ pub struct AccountActionsAndWrites {
     pub effects: AccountEffects,
     /// The store writes in order, each with the actions that follow it.
     pub writes: Vec<(AccountWrite, AccountEffects)>,
-    /// A copy of the input message, kept if handling it caused no store write.
+    /// A copy of the message that was handled, kept only if it caused no store write.
     ///
-    /// If the message log rejects an earlier append because another node has taken over the
-    /// account, that node handles both the rejected message and this one again, in order.
+    /// An earlier message's write may still be rejected because another node has taken over the
+    /// account. That node then handles both messages again, in order.
     pub(crate) redo: Option<Box<AccountInput>>,
 }
 
@@ -222,7 +223,8 @@ impl AccountWrite {
         }
     }
 
-    /// A write that runs a feature's store access before the request is answered.
+    /// Creates the store operation that runs a feature's IQ handler. The request bounces if the
+    /// operation fails.
     pub(crate) fn for_feature_request(
         request: Stanza,
         outcome: BoxFuture<'static, IqAnswerWithActions>,
@@ -255,7 +257,8 @@ impl AccountWrite {
 // === impl AccountStoreOperation ===
 
 impl AccountStoreOperation {
-    /// How many messages this store operation adds to the in-flight messages metric until it is done.
+    /// This operation's share of the in-flight messages metric: 1 if it appends a message that has
+    /// yet to be delivered or forwarded, otherwise 0.
     pub(crate) fn messages(&self) -> i64 {
         match self {
             Self::Append(append) => append.messages(),
@@ -340,7 +343,8 @@ impl AccountEffect {
         )
     }
 
-    /// How many messages this action adds to the in-flight messages metric until it is performed.
+    /// This pending action's share of the in-flight messages metric: 1 if it passes on or finishes
+    /// a message, -1 if it has yet to count a message as accepted, otherwise 0.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Accepted => -1,
@@ -357,7 +361,8 @@ impl AccountEffect {
 }
 
 impl AccountActionsAndWrites {
-    /// How many messages these actions and store writes add to the in-flight messages metric until they are done.
+    /// The number of messages that wait in these actions and store writes, for the in-flight
+    /// messages metric.
     pub fn messages(&self) -> i64 {
         let of =
             |effects: &AccountEffects| effects.0.iter().map(AccountEffect::messages).sum::<i64>();

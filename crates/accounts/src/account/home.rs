@@ -47,8 +47,7 @@ pub struct AccountPanic;
 pub struct StoreJobFollowUp {
     /// The actions and further writes that follow from the store's results.
     pub steps: ActionsAwaitingStore,
-    /// The actions and writes that need another store job. They go ahead of any writes in the field
-    /// `steps`.
+    /// Work that needs a further store operation. It runs before any writes in `steps`.
     pub turn: AccountInputBatch,
     /// The account's state machine has panicked.
     pub has_panicked: bool,
@@ -91,18 +90,20 @@ impl AccountHome {
         self.account.load(stored);
         self.account.set_owed(owed_summary);
         if self.account.needs_offline_scan() {
-            // Queue an empty session registration, which makes the existing sessions read their
-            // stored messages now. Otherwise that read would also pick up the next live message,
-            // and wrongly mark it as delayed.
+            // Queue a dummy input (an empty list of sessions to add), so that the existing sessions
+            // read their stored messages now. If that read waited for the next incoming message, it
+            // would include that message and wrongly give it a delay stamp.
             let nobody_new = AccountInput::Registered(Vec::new());
             self.queue.push_front((nobody_new, InputOrigin::default()));
         }
         self.scheduler.is_stale = false;
     }
 
-    /// Handles a failure to load the account from the store. The account's next input retries the load.
+    /// Handles a failure to load the account from the store. The account's next input retries the
+    /// load.
     ///
-    /// Returns the inputs to refuse, and the actions of the other inputs, which are handled with the state in memory.
+    /// Returns two lists: the queued inputs that the caller must refuse, and the actions that
+    /// result from handling the other inputs with the state in memory.
     pub fn load_failed(
         &mut self,
         cx: &AccountContext<'_>,
@@ -314,8 +315,9 @@ impl AccountHome {
 
 /// Removes and returns the actions that need not wait for earlier store writes.
 ///
-/// These are delivery confirmations, which later reads must see, and outgoing messages. If `sends`
-/// is true, an earlier input has yet to send a stanza, so outgoing messages must wait.
+/// Delivery confirmations never wait, because later reads of the message log must see them.
+/// Outgoing messages wait only if an earlier stanza has yet to be sent; `sends` says whether an
+/// earlier input has such a stanza.
 fn take_unordered(step: &mut AccountActionsAndWrites, mut sends: bool) -> Vec<AccountEffect> {
     let passes = |effect: &mut AccountEffect| match effect {
         AccountEffect::Confirm(_) => true,

@@ -18,8 +18,8 @@ impl Account {
         verdict == FilterVerdict::Pass
     }
 
-    /// Passes presence and IQ results from a subscriber on another server to the features, so that they learn its
-    /// client's capabilities.
+    /// Passes presence and IQ results from a subscriber on another server to the features, which
+    /// use them to discover the capabilities of the subscriber's client.
     fn follow_contact(
         &mut self,
         stanza: &Stanza,

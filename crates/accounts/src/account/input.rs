@@ -72,8 +72,8 @@ pub enum AccountInput {
     Expired(SessionId),
     /// This node has taken over the account, and with it these existing sessions.
     Registered(Vec<SessionRegistration>),
-    /// Another node has learnt that the account is moving away from this node. It asks for its stanzas that are still
-    /// unprocessed here, to resend them to the account's new node.
+    /// The account is moving away from this node, and another node asks to get back the stanzas
+    /// that it sent and that are still queued here. It will resend them to the account's new node.
     Recall,
     /// These sessions were lost when the account's state machine panicked.
     SessionsLost(Vec<CrashedSessionPresence>),
@@ -133,12 +133,11 @@ impl AccountInput {
         }
     }
 
-    /// Whether this input must wait until earlier store writes have finished. Those writes fail if
-    /// another node has taken over the account.
+    /// Whether this input must wait until the account's earlier store writes have finished.
     ///
-    /// Messages need not wait, because they are the only inputs that the other node can handle
-    /// again. A session's unbind waits, so that its undelivered stanzas are rerouted together and
-    /// in order (RFC 6120 §10.1).
+    /// Those writes fail if another node has taken over the account. That node can handle a message
+    /// a second time, but no other stanza, so other stanzas wait. A session's unbind waits so that
+    /// its undelivered stanzas are rerouted together and in order (RFC 6120 §10.1).
     #[inline]
     pub(crate) fn waits_for_writes(&self) -> bool {
         match self {
@@ -154,8 +153,8 @@ impl AccountInput {
     #[inline]
     pub fn needs_offline_account(&self) -> bool {
         match self {
-            // A client may confirm messages that the account's previous node delivered. The message log must still
-            // record that.
+            // `Confirmed` needs the account too: a client may confirm messages that the account's
+            // previous node delivered, and the message log must record that.
             Self::Bind(_) | Self::Sent { .. } | Self::Confirmed { .. } => true,
             Self::Registered(sessions) => !sessions.is_empty(),
             Self::Received(stanza, _) => match stanza.kind {
@@ -196,8 +195,8 @@ impl AccountInput {
         }
     }
 
-    /// How many messages this input adds to the in-flight messages metric. A message from the account's own client
-    /// adds 0, because it is counted only once it has been handled.
+    /// This input's share of the in-flight messages metric: 1 for an inbound message, otherwise 0.
+    /// A message from the account's own client is counted only once it has been handled.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Received(stanza, _) => messages(stanza.kind),
@@ -223,8 +222,8 @@ impl AccountInput {
         }
     }
 
-    /// Whether this input is a stanza that has been queued since before `before`, and may be answered with an error.
-    /// Such a stanza bounces, so that its sender learns of the failure.
+    /// Whether this input is a stanza that should bounce because it has waited too long: it arrived
+    /// before the cutoff time `before`, and may be answered with an error.
     pub fn is_overdue(&self, permit: Option<&FlowControlPermit>, before: Instant) -> bool {
         self.may_be_refused() && permit.is_some_and(|permit| permit.since() < before)
     }

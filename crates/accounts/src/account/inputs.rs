@@ -11,7 +11,7 @@ use rookery_telemetry::TraceSpan;
 
 use super::AccountInput;
 
-/// Where an input of an account came from, and the share of its sender's in-flight limit that it occupies.
+/// The node that an account's input came from, and the flow-control permit of its sender.
 #[derive(Clone, Debug, Default)]
 pub struct InputOrigin {
     /// Counts the input against its sender's in-flight limit, until it and all resulting stanzas are fully processed.
@@ -72,8 +72,9 @@ impl InputQueue {
         self.list.push_front(waiting);
     }
 
-    /// Queues, at the front and as one input, the existing sessions that the account must take over. Adding them
-    /// together keeps a message that one session already has from being delivered to another.
+    /// Puts sessions that were bound before this node took over the account at the front of the
+    /// queue. All such sessions share one input, so that the account adds them together. Otherwise
+    /// a message that one of them already has could be delivered to another.
     pub fn register(&mut self, sessions: Vec<SessionRegistration>) {
         if let Some((AccountInput::Registered(registered), _)) = self.list.front_mut() {
             return registered.extend(sessions);

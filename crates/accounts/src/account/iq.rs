@@ -165,8 +165,8 @@ fn query_features(
     answer.unwrap_or_else(|| refusal(Condition::ServiceUnavailable))
 }
 
-/// Sends or schedules a feature's answer to an IQ request. Handles the kinds of answer that hosts
-/// and accounts have in common; any other kind bounces with `service-unavailable`.
+/// Sends a feature's answer to an IQ request, now or once it is ready. Streamed query results and
+/// offline message lists are not supported here, and bounce with `service-unavailable`.
 fn reply(request: Stanza, answer: IqAnswer, step: &mut AccountActionsAndWrites) {
     match answer {
         IqAnswer::Now(result) => step.next_effects().answer(request, result),

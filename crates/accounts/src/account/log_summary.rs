@@ -1,7 +1,8 @@
-//! Archive catch-up at bind (XEP-0386 §"Performing the bind"): the client learns where the archive ends, and archived
-//! messages are not delivered to it as offline messages.
+//! Archive catch-up with Bind 2 (XEP-0386 §"Performing the bind"). The client is told where the
+//! archive ends, and fetches archived messages itself instead of getting them as offline messages.
 //!
-//! Unarchived messages stay pending until a resource accepts messages, as do messages that another session has.
+//! Two kinds of stored messages still await delivery afterwards: those that are not archived, until
+//! a resource accepts messages, and those that another session has.
 
 use rookery_archive::query::metadata;
 use rookery_delivery::{SessionId, SessionKey};

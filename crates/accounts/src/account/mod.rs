@@ -151,7 +151,8 @@ pub struct Account {
     pub(crate) writer: MessageIdAssigner,
     /// The features' state for the account.
     feature_state: FeatureStateMap,
-    /// The number of roster pushes and server queries sent so far, from which their ids are made.
+    /// Counts the IQs that the server has sent to the account's clients (roster pushes and
+    /// queries). Used to generate their ids.
     pushes: u64,
     /// When the last resource became unavailable, in unix milliseconds.
     last_unavailable: Option<u64>,
@@ -216,8 +217,8 @@ impl Account {
         self.writer.set_epoch(epoch);
     }
 
-    /// Continues the sequence of message ids of `former`, the state machine that this one replaces. The ids must not
-    /// restart, because appends of `former` to the message log may still be pending.
+    /// Copies the message id generator from `former`, the state machine that this one replaces. The
+    /// ids must not restart, because `former` may still have pending appends to the message log.
     pub fn keep_log_position(&mut self, former: &Self) {
         self.writer = former.writer.clone();
     }
@@ -299,8 +300,9 @@ impl Account {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.suspend();
                 }
-                // Wait until the message log has recorded which messages clients confirmed. Another node may take over
-                // the account once the session has left, and would deliver every unconfirmed message again.
+                // Before the session may move, wait until its client's delivery confirmations are
+                // in the message log. The account may follow the session to the other node, which
+                // would otherwise deliver those messages again.
                 step.write(AccountWrite::new(AccountStoreOperation::AwaitConfirmations));
                 step.next_effects().push(AccountEffect::Suspended(id));
             }
@@ -311,7 +313,8 @@ impl Account {
             } => self.refused(session, why, batch, cx, step),
             AccountInput::Expired(session) => self.expired(session, cx, step),
             AccountInput::Registered(sessions) => self.register(sessions, cx, step),
-            // Another node asks for its unprocessed stanzas back. The account's actor returns them, not this method.
+            // Nothing to do here: the actor that runs the account answers a `Recall`, which is
+            // another node's request to get its unprocessed stanzas back.
             AccountInput::Recall => {}
             AccountInput::SessionsLost(sessions) => self.announce_lost_sessions(sessions, cx, step),
         }

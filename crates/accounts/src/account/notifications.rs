@@ -13,9 +13,9 @@ use super::effect::AccountActionsAndWrites;
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
-/// How many messages with a skipped push notification are remembered, so that the notification can
-/// still be sent if their session ends before delivering them. A few are enough, because one
-/// notification wakes the device.
+/// Maximum remembered messages whose push notification was skipped because a client in active use
+/// was about to get them. The notification is sent later if that client's session ends first. A few
+/// are enough, because one notification wakes the device.
 const MAX_EXPECTED: usize = 16;
 
 impl Account {

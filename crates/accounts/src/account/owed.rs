@@ -16,8 +16,8 @@ use super::{Account, durable, notifications};
 use crate::config::OfflineStorageLimits;
 use crate::labels::SessionStateLabel;
 
-/// How many stored messages without readable content, such as receipts, are tracked to keep them out of the unread
-/// count.
+/// Maximum tracked ids of stored messages that have no readable content, such as receipts. They are
+/// tracked so that they do not count as unread.
 const MAX_QUIET_ROWS: usize = 200;
 
 /// How many messages that caused a push notification are remembered, so that they cause no second one.
@@ -59,8 +59,8 @@ pub(super) struct OfflineMessageState {
     /// Stored messages that the user has not seen yet, and that caused no push notification because
     /// all devices seemed connected.
     ///
-    /// If a device turns out to be disconnected, it gets a push notification for them, even if
-    /// another client has received them.
+    /// If one of the devices turns out to be disconnected, it gets a push notification for these
+    /// messages, even if another client has received them.
     pub(super) unseen: BTreeSet<StoredMessageId>,
     /// The latest messages whose push notification was skipped, because a client in active use was about to get them.
     /// If that client's session ends first, the notification may still be sent.
@@ -119,10 +119,12 @@ impl OfflineMessageState {
         }
     }
 
-    /// Schedules a scan for offline messages after this node has taken over the account with its existing sessions.
+    /// Schedules a scan of the message log for offline messages, after this node has taken over an
+    /// account that has sessions.
     ///
-    /// The messages that those sessions have are subtracted from the offline count. The result is approximate, because
-    /// the store may have recorded some of them as delivered already.
+    /// Messages that those sessions already have are not offline messages, so they are subtracted
+    /// from the count. The count is approximate, because the store may have subtracted some of them
+    /// already.
     pub(super) fn rescan(
         &mut self,
         is_first: bool,
@@ -215,9 +217,9 @@ impl OfflineMessageState {
         }
     }
 
-    /// Called when a client has lost its connection. If it was inactive (XEP-0352), lets its
-    /// unacknowledged messages cause push notifications again: the earlier ones skipped its device,
-    /// which was still connected.
+    /// Allows a second push notification for the unacknowledged messages of an inactive client
+    /// (XEP-0352) that has lost its connection. The first notification was not sent to this
+    /// client's device, because the device was still connected.
     pub(super) fn allow_renotify(&mut self, gone: &AccountSession) {
         if gone.state() == SessionStateLabel::Inactive {
             for row in gone.unconfirmed.iter() {

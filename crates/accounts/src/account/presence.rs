@@ -241,8 +241,9 @@ impl Account {
     ) {
         let mut shared = ended.directed_recipients;
         if let Some(id) = ended.id {
-            // Send the unavailable presence to rooms before any store write, because the session's
-            // resource is freed without waiting for writes.
+            // Send unavailable presence to rooms first, without waiting for the store. The
+            // session's resource is freed without waiting either, and a new session could then use
+            // the same JID.
             let hosts = &cx.env.hosts;
             shared.retain(|to| {
                 let is_service =
@@ -405,9 +406,10 @@ impl Account {
                 (StanzaType::Presence(PresenceType::Unavailable), Some(from)) => {
                     session.remove_directed_recipient(from);
                 }
-                // A room's self-presence shows that the session is an occupant, so record the room as a recipient of
-                // its directed presence. The join did that too, but unavailable presence for an earlier session with
-                // this JID may have removed the entry since.
+                // A room's self-presence proves that the session is an occupant, so record the room
+                // as a recipient of the session's directed presence. Joining already did so, but a
+                // late unavailable presence, meant for an earlier session with this JID, may have
+                // undone it.
                 (StanzaType::Presence(PresenceType::Available), Some(from))
                     if cx.env.hosts.is_component(from.domain())
                         && room_status::has(stanza, room_status::SELF) =>

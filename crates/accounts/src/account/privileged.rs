@@ -78,8 +78,8 @@ impl Account {
         }
     }
 
-    /// Sends a component's message on behalf of an account or the host (XEP-0356 §4.1). `None` if the stanza is no
-    /// such request.
+    /// Sends the message that a privileged component has wrapped in `<privilege/>`, on behalf of an
+    /// account or the host (XEP-0356 §4.1). Returns `None` if `stanza` has no such element.
     pub(super) fn send_for(
         &self,
         stanza: &Stanza,

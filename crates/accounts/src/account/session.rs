@@ -39,8 +39,8 @@ pub(crate) struct AccountSession {
     pub(crate) presence: Option<AvailablePresence>,
     /// The highest presence priority that the session has ever had.
     pub(super) highest_priority: i8,
-    /// When the session first became available, on a logical clock that ticks with each presence change of the
-    /// account.
+    /// When the session first became available, as the value of a counter that increases with each
+    /// presence change of the account.
     pub(super) available_since: Option<u64>,
     /// The recipients of the session's directed presence (RFC 6121 §4.6).
     pub(super) directed_recipients: BTreeSet<Jid>,
@@ -50,7 +50,8 @@ pub(crate) struct AccountSession {
     pub(super) detached: bool,
     /// Whether the connected client is active or inactive (XEP-0352).
     pub(super) client_state: ClientState,
-    /// Evidence, besides the client state, that the user is actively using the client.
+    /// Tracks whether the user is actively using the client, in addition to what `client_state`
+    /// says.
     pub(super) attention: ClientActivityState,
     /// Whether the session is moving to another node. Its messages wait in the message log until it has registered
     /// there, or the move is cancelled.
@@ -69,7 +70,8 @@ pub(crate) struct AccountSession {
 /// Deliveries for a closing session, which are rerouted once it has unbound.
 #[derive(Debug, Default)]
 pub(super) struct StanzasToRerouteAfterUnbind {
-    /// Deliveries that the session rejected. They are older than `withheld`, even if the rejection arrived later.
+    /// Deliveries that were sent to the session, which rejected them. They always precede those in
+    /// `withheld`, even if the rejection arrived later.
     rejected: Vec<SessionDelivery>,
     /// Deliveries that were never sent to the session.
     withheld: Vec<SessionDelivery>,
@@ -94,7 +96,8 @@ pub(crate) struct AvailablePresence {
     pub(crate) stanza: Stanza,
     /// The priority of the presence (RFC 6121 §4.7.2.3).
     pub(crate) priority: i8,
-    /// When the session got this priority, on a logical clock that ticks with each presence change of the account.
+    /// When the session got this priority, as the value of a counter that increases with each
+    /// presence change of the account.
     pub(crate) since: u64,
 }
 
@@ -357,8 +360,8 @@ impl SessionFeatureState {
 
 /// Bounces an IQ request that is addressed to a closing session (RFC 6121 §8.5.3.2.3).
 ///
-/// The request must not be buffered for rerouting. The sender's node treats it as delivered, so the
-/// sender would get no answer if this node crashed.
+/// Unlike a message, the request is not buffered until the session has unbound. The sender's node
+/// already treats it as delivered, so a crash of this node would leave it unanswered.
 pub(super) fn refuse_request(request: Stanza, out: &mut AccountEffects) {
     // A request without a sender is a roster push, which needs no answer.
     if request.from.is_some() {

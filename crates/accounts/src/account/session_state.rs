@@ -40,7 +40,8 @@ pub(super) struct SessionBacklog {
 /// Messages that are not in the message log, and wait until a session has received the older stored ones. In order.
 #[derive(Debug, Default)]
 pub(super) struct UnstoredMessageQueue {
-    /// Each queued message, with the id of the next stored message for the session. `None` until one arrives.
+    /// The queued messages, each with the id of the stored message that must be delivered after it.
+    /// The id is `None` until such a stored message arrives.
     pub(super) messages: VecDeque<(Option<StoredMessageId>, Stanza)>,
     pub(super) bytes: usize,
 }
@@ -78,7 +79,8 @@ impl UnstoredMessageQueue {
         self.messages.push_back((None, message));
     }
 
-    /// Records that the stored message `row` follows all messages that are queued now.
+    /// Records that the messages that are now in the queue must be delivered before the stored
+    /// message `row`.
     pub(super) fn precede(&mut self, row: StoredMessageId) {
         let unmarked = self.messages.iter_mut().rev();
         let unmarked = unmarked.take_while(|(before, _)| before.is_none());

@@ -137,8 +137,9 @@ impl AccountSessions {
         before.is_none()
     }
 
-    /// Whether another session also got every message to the bare JID that the `ended` session got. That is so if the
-    /// other session's presence priority was never lower.
+    /// Whether another session has received all the bare-JID messages that the session `ended`
+    /// received. That is so if the other session's presence priority was never the lower of the
+    /// two.
     pub(crate) fn cover(&self, ended: &AccountSession) -> bool {
         self.covering(ended).next().is_some()
     }

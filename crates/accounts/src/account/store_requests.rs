@@ -1,4 +1,4 @@
-//! What an account remembers about a request while the store works on it.
+//! The state that an account keeps for a message or request until its store operation has finished.
 
 use rookery_archive::MessageClassification;
 use rookery_delivery::SessionId;
@@ -32,7 +32,8 @@ pub(super) enum ActionAfterLogAppend {
     DeliverTo(Vec<SessionId>),
 }
 
-/// A request about offline messages, with the function that answers it from their list.
+/// A client's request about its offline messages (XEP-0013), with the callback that builds the
+/// answer once those messages have been listed.
 pub(crate) struct OfflineMessagesRequest {
     pub(super) request: Box<Stanza>,
     pub(super) answer: OfflineMessagesCallback,

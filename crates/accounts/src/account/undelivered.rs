@@ -129,12 +129,12 @@ impl Account {
     }
 }
 
-/// Adds a delay stamp (XEP-0203) to a message that is resent after a crash, if it is of a kind that
-/// is never stored. `received` is in unix milliseconds.
+/// Adds a delay stamp (XEP-0203) to a message that is resent after a crash, if the message is of a
+/// kind that is never stored. `received` is in unix milliseconds.
 ///
-/// Such a message has no stanza id for duplicate detection, so it may arrive a second time, after
-/// later messages. The stamp has no `from`, because the sender's account strips delay stamps that
-/// claim to come from this server.
+/// Such a message has no stanza id by which a duplicate could be detected, so the client may get it
+/// twice and out of order. The stamp has no `from`, because the sender's account would strip a
+/// stamp from this server as forged.
 pub fn stamp_resent_message(message: &mut Stanza, received: u64) {
     let is_for_user = matches!(
         message.kind,

@@ -62,8 +62,9 @@ impl AccountSession {
 // === impl Account ===
 
 impl Account {
-    /// Records that the unstored messages rerouted from an ended session precede the stored message `row`, so that the
-    /// session that takes them over gets them in the original order.
+    /// Preserves the order of an ended session's rerouted messages. The unstored ones that are now
+    /// queued for the recipient of offline messages will be delivered before the stored message
+    /// `row`.
     pub(super) fn returned_before(&mut self, row: StoredMessageId) {
         let offline_recipient = self
             .owed

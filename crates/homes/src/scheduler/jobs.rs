@@ -14,8 +14,8 @@ const MAX_JOBS: usize = 4;
 #[derive(Debug)]
 pub(super) struct RunningStoreJobs<S, A> {
     running: VecDeque<RunningStoreJob<S, A>>,
-    /// Work from finished jobs that needs another store operation. It starts once all running jobs
-    /// are done.
+    /// Follow-up writes and actions of finished store jobs. They start once all running jobs are
+    /// done.
     retries: Vec<S>,
     /// Later work that needs more than an append to the message log, and so must wait until all
     /// running jobs are done.
@@ -37,8 +37,8 @@ struct RunningStoreJob<S, A> {
 impl<S: ScheduledStep, A> RunningStoreJobs<S, A> {
     pub(super) fn new() -> Self {
         Self {
-            // Reserve room for just one job, the usual case. The default of four is too large for the allocator's fast
-            // path.
+            // Allocate room for one store job, the usual case. A `VecDeque` would otherwise
+            // allocate room for four, which is too large for the allocator's fast path.
             running: VecDeque::with_capacity(1),
             retries: Vec::new(),
             blocked: Vec::new(),
@@ -63,7 +63,8 @@ impl<S: ScheduledStep, A> RunningStoreJobs<S, A> {
         });
     }
 
-    /// Queues pending writes behind the running jobs. Returns them instead if they may start at once, as a new job.
+    /// Queues the writes and actions in `steps` behind the running store jobs. Returns them instead
+    /// if they can start at once, as a concurrent job.
     pub(super) fn join(&mut self, mut steps: Vec<S>) -> Option<Vec<S>> {
         let Some(job) = self.running.back_mut() else {
             return Some(steps);

@@ -1,15 +1,16 @@
-//! Decides when an account, room or pubsub service (a *home*) may handle input, write to the store
-//! and send stanzas. No I/O.
+//! Decides when an account, room or pubsub service may handle input, write to the store and send
+//! stanzas. Does no I/O itself.
 //!
-//! The actor that runs the home handles its inputs in batches, called *turns*:
+//! The actor that owns the scheduler handles its inputs in batches:
 //!
-//! 1. [`HomeScheduler::begin`] a turn.
-//! 2. While the scheduler [`admits`](HomeScheduler::admits) an input, let the home handle it. The result is a *step*:
-//!    store writes and actions. Perform the step at once if it has no writes and nothing
-//!    [waits](HomeInputBatch::is_waiting) before it. Otherwise [`HomeInputBatch::hold`] it.
-//! 3. [`HomeScheduler::end`] the turn, and do what [`SchedulerAction`] says.
-//! 4. When the store has [`answered`](HomeScheduler::answered), perform the steps of [`HomeScheduler::take_done`], and
-//!    begin the next turn.
+//! 1. Start a batch with [`HomeScheduler::begin`].
+//! 2. Handle inputs while the scheduler [`admits`](HomeScheduler::admits) them. Each input yields
+//!    store writes and actions, together called a *step*. Perform a step at once if it has no
+//!    writes and no earlier step [waits](HomeInputBatch::is_waiting) for the store. Otherwise pass
+//!    it to [`HomeInputBatch::hold`].
+//! 3. Call [`HomeScheduler::end`], and do what the returned [`SchedulerAction`] says.
+//! 4. When the store has [`answered`](HomeScheduler::answered), perform the steps that
+//!    [`HomeScheduler::take_done`] returns, and start the next batch.
 
 mod jobs;
 #[cfg(test)]
@@ -17,7 +18,8 @@ mod tests;
 
 use jobs::RunningStoreJobs;
 
-/// Maximum inputs of one home whose writes are combined into one store job.
+/// Maximum inputs of one account, room or pubsub service whose store writes are combined into one
+/// batch.
 const MAX_BATCH: usize = 256;
 
 /// The store writes, and the actions that follow them, that result from one input of a home.
@@ -28,7 +30,8 @@ pub trait ScheduledStep {
     /// Whether all store operations of the step are appends to the message log, which may run concurrently.
     fn only_appends(&self) -> bool;
 
-    /// Whether later inputs depend on the store's result for this step, and so cannot join its batch.
+    /// Whether later inputs depend on the result of these store operations, and so must not be
+    /// added to the same batch.
     fn ends_batch(&self) -> bool;
 
     /// Whether the step sends a stanza, which later stanzas must not overtake.
@@ -41,7 +44,7 @@ pub struct HomeScheduler<S, A> {
     phase: StoreAccessPhase<S, A>,
     /// The account or room must be loaded before the next input: it never was, or memory may differ from the store.
     pub is_stale: bool,
-    /// A newer home has opened the account or room in the store, so this home starts no more work.
+    /// Another owner has taken over the account or room in the store, so no more work is started.
     pub is_fenced: bool,
     /// The routing table names another node as the owner, so this home finishes its jobs and starts no more work.
     pub is_leaving: bool,
@@ -70,7 +73,7 @@ pub struct HomeInputBatch<S> {
 /// What the actor that runs a home must do after it has handled a batch of inputs.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SchedulerAction<S> {
-    /// Start a store job for these steps, and pass them to [`HomeScheduler::start_job`].
+    /// Start one store job for these writes, and record it with [`HomeScheduler::start_job`].
     Write(Vec<S>),
     /// Wait for the store.
     Wait,
@@ -137,10 +140,10 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
         self.phase = StoreAccessPhase::Idle;
     }
 
-    /// Starts a batch of inputs. `steps` are results of earlier inputs that have yet to be written to the store.
-    /// Returns `None` if the running store jobs must finish first; `steps` are then retried later.
+    /// Starts a batch of inputs. The batch begins with `steps`, the pending writes and actions of
+    /// earlier inputs, and accepts no new input if `is_paused`.
     ///
-    /// If `is_paused`, the batch accepts no new input.
+    /// Returns `None` if the running store jobs must finish first. `steps` are then kept for later.
     pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<HomeInputBatch<S>> {
         let is_closed = is_paused || self.is_fenced || self.is_leaving;
         let takes_more = steps.is_empty() && !is_paused && self.admits_concurrent_inputs();
@@ -246,8 +249,8 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
 // === impl HomeInputBatch ===
 
 impl<S: ScheduledStep> HomeInputBatch<S> {
-    /// Creates a batch that contains only `steps` and accepts no new input. Used for the work that remains after a
-    /// store job has finished.
+    /// Creates a batch that accepts no new input and holds only `steps`: the writes and actions
+    /// that are left to do after a store job has finished.
     pub fn closed(steps: Vec<S>) -> Self {
         Self {
             sends: steps.iter().any(S::sends),

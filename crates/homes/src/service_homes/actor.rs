@@ -31,7 +31,8 @@ const CLOSE_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum stanzas that are deferred while the store is failing. Further ones are dropped.
 const MAX_DEFERRED: usize = 10_000;
 
-/// How long a stanza that waits for a failing store keeps counting against its sender's flow-control limit.
+/// While the store is failing, how long a deferred stanza counts against its sender's flow-control
+/// limit.
 const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The store writes and actions that result from one input, with the stanza that caused them.
@@ -81,8 +82,8 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
         }
     }
 
-    /// Performs the actions in `steps`, or holds them back if they must wait for the store. Then
-    /// processes as much of the input queue as the store allows, and sends the output.
+    /// Performs the pending actions in `steps`, except those that must wait for the store. Then
+    /// handles queued inputs until one has to wait for the store, and sends the resulting stanzas.
     fn process_queue(&mut self, mut steps: Vec<E::Step>, context: &mut Context<Self>) {
         while !self.scheduler.is_busy() {
             self.scheduler.is_leaving = self.homes.is_elsewhere(&self.key);
@@ -203,8 +204,8 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
             let epoch = environment.nodes.map(|nodes| nodes.epoch(&key));
             let fence = match epoch {
                 None => WriteFencingToken::NONE,
-                // In a cluster, writes need an epoch (fencing number), which only the owner node gets from the routing
-                // table. Without one, another node owns the home.
+                // In a cluster, every write needs a fencing token (epoch). The routing table gives
+                // one only to the owner node, so fail if there is none.
                 Some(epoch) => WriteFencingToken::at(epoch.ok_or(StoreError::Fenced)?),
             };
             let (handle, state) =
@@ -321,9 +322,9 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
         if !stanzas.is_empty() {
             self.homes.environment.inlet.not_owner(stanzas);
         }
-        // The store has rejected this actor's writes in favour of a newer owner. Clear that flag so
-        // that the actor can reload: this node's routing table may not show the move yet, or may
-        // assign the room or pubsub service to this node again.
+        // Clear the flag that says the store has rejected our writes in favour of a newer owner, so
+        // that the actor can load its state again. It may have to: this node's routing table may
+        // not show the new owner yet, or may assign the room or pubsub service to this node again.
         self.scheduler.is_fenced = false;
         if !self.scheduler.is_leaving && !self.homes.is_stopping() {
             self.retry_after(REOPEN_DELAY, context);

@@ -31,15 +31,16 @@ pub trait ServiceStateMachine: Sized + Unpin + 'static {
     /// The store's result for a successful write.
     type Written: Unpin + 'static;
 
-    /// The kind under which the store keeps this entity, such as a room.
+    /// The entity kind, such as room, under which the store keeps this state machine's data.
     const KIND: rookery_storage::StoredEntityKind;
     /// The kinds of records that are loaded when the entity is opened.
     const RECORDS: &'static [&'static str];
     /// Maximum stanzas queued for one room or pubsub service. Further ones bounce with `remote-server-timeout`.
     const MAX_QUEUED: usize;
 
-    /// Waits until the previous home of this address has finished its work. Called before the new home takes over in
-    /// the store, which blocks further writes of the previous one.
+    /// Waits until the previous owner of this room or pubsub service has finished its work. Called
+    /// before the state is loaded from the store, because loading blocks the previous owner's
+    /// writes.
     fn await_former_home(_: &Arc<Self::Service>, _: &BareJid) -> StoreFuture<()> {
         ready(Ok(())).boxed()
     }
@@ -74,8 +75,8 @@ pub trait ServiceStateMachine: Sized + Unpin + 'static {
         output: &mut ServiceOutput<Self>,
     );
 
-    /// Answers a stanza that could not be handled because the store failed. May return a stanza to handle when the
-    /// store works again.
+    /// Handles a stanza that could not be processed because the store failed, usually by bouncing
+    /// it. Returns a stanza if it should be retried once the store works again.
     fn refuse(
         service: &Self::Service,
         arrived: ServiceStanza,
@@ -83,7 +84,8 @@ pub trait ServiceStateMachine: Sized + Unpin + 'static {
         output: &mut ServiceOutput<Self>,
     ) -> Option<ServiceStanza>;
 
-    /// Whether the home must stay open while it has no queued input.
+    /// Whether the room or pubsub service is in use, idle or nonexistent. This decides whether its
+    /// actor keeps running while it has no queued input.
     fn usage(&self) -> ServiceIdleState;
 
     /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it

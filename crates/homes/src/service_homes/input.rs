@@ -19,7 +19,8 @@ pub(super) enum ServiceActorInput<V> {
     Stanza(ServiceStanza),
     /// The result of one of the state machine's own timers or tasks.
     Event(V),
-    /// An event that the service has sent. Like a stanza, it makes the actor load the state machine.
+    /// An event from outside the state machine, sent by the service that it belongs to. As for a
+    /// stanza, the state machine is first loaded from the store if necessary.
     ExternalEvent(V),
     NodesChanged,
 }

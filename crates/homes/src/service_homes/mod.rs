@@ -49,7 +49,8 @@ pub struct ServiceActorDeps {
     pub clock: Clock,
 }
 
-/// The homes on this node of either the rooms or the pubsub domains: one actor for each that is in use.
+/// This node's actors for one kind of entity, such as rooms: one actor for each room or pubsub
+/// domain in use.
 pub struct ServiceActors<E: ServiceStateMachine> {
     environment: ServiceActorDeps,
     homes: Mutex<BTreeMap<BareJid, ServiceActorEntry<E>>>,
@@ -184,7 +185,8 @@ impl<E: ServiceStateMachine> ServiceActors<E> {
         nodes.is_some_and(|nodes| nodes.home(key).is_some())
     }
 
-    /// Removes a home if its actor has `received` every message sent to it. Returns whether it was removed.
+    /// Removes the actor of `key`, provided that it has `received` as many messages as were sent to
+    /// it. Returns whether it was removed.
     fn remove(&self, key: &BareJid, received: u64) -> bool {
         let mut homes = self.homes.lock();
         let is_drained = homes.get(key).is_none_or(|entry| entry.sent == received);

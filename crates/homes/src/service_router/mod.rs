@@ -1,8 +1,8 @@
 //! Routes stanzas to rooms, pubsub services, remote domains and components in a cluster.
 //!
-//! An outbox switches to the next owner node once the former one has answered the recall and has acknowledged or
-//! returned every stanza. So stanzas caused by one sender's stanzas, such as pubsub notifications, keep their order
-//! too.
+//! When a recipient moves to another node, new stanzas for it are held back until the former node
+//! has acknowledged or returned every earlier one. This also preserves the order of the stanzas
+//! that they cause, such as pubsub notifications.
 
 mod moving;
 mod receiving;
@@ -67,7 +67,8 @@ pub struct ServiceRouterDeps {
 pub struct ServiceRouter {
     deps: ServiceRouterDeps,
     accounting: OnceLock<Arc<dyn ServiceRouterCallbacks>>,
-    /// Issues flow-control permits for stanzas that have none, because in-flight stanzas are counted by their permits.
+    /// Issues a flow-control permit to each stanza that arrives without one. The router needs the
+    /// permits to count the stanzas in flight.
     credit: Arc<SenderCredit>,
     /// Locked while a stanza is sent, which keeps stanzas in order. So services must not call the router from
     /// `deliver`.
@@ -167,8 +168,8 @@ impl ServiceRouter {
         }
     }
 
-    /// The node that owns `key`. For a component that is connected nowhere this is the local node, which refuses the
-    /// stanza.
+    /// The node that owns the room or domain `key`. For a component that is not connected to any
+    /// node, returns this node, which then refuses the stanza.
     fn owner(&self, key: &BareJid) -> NodeId {
         let (nodes, jid): (_, &Jid) = (&self.deps.nodes, key.as_jid());
         let other = match self.deps.services.placement(jid) {
@@ -198,9 +199,10 @@ impl ServiceRouter {
         if route.outbox.owner() != owner || route.outbox.is_moving() {
             return self.hold(state, key, stanza);
         }
-        // An error sent to a room carries the flow-control permit of the room broadcast that caused
-        // it. Drop that permit, or moving the room could deadlock: the old node would wait for the
-        // broadcast to finish, this error for the new node, and the new node for the old one.
+        // Drop the flow-control permit of an error that is sent to a room. The permit belongs to
+        // the room broadcast that caused the error, and could deadlock a move of the room: the old
+        // node waits for the broadcast, the broadcast for this error, the error for the new node,
+        // and the new node for the old one.
         let is_bounce = stanza.stanza.is_error() && self.deps.services.has_rooms(key.domain());
         let permit = stanza.permit.take().filter(|_| !is_bounce);
         let now = || self.deps.clock.now().into_std();

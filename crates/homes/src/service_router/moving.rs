@@ -20,8 +20,8 @@ const MAX_HELD_BYTES: usize = 64 << 20;
 /// frozen node dead.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long after it was read a stanza may still be resent. Without this limit, a stanza that every node returns
-/// would circulate forever.
+/// Maximum age of a stanza that may still be resent to another node. Without this limit, a stanza
+/// that every node sends back would circulate forever.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the router checks whether a home move has finished, so that the held stanzas can be sent.
@@ -32,9 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 impl HeldStanza {
     pub(super) fn new(mut stanza: ServiceStanza, since: Instant) -> Self {
         if stanza.stanza.kind.is_response() {
-            // An IQ result or error carries the flow-control permit of the request that it answers.
-            // Release that permit: the outbox may be waiting for the request to finish, and would
-            // deadlock.
+            // Release the flow-control permit, which an IQ result or error shares with the request
+            // that it answers. The outbox may be waiting for that request to finish, so holding the
+            // permit in the outbox could deadlock.
             stanza.permit = None;
         }
         Self { stanza, since }
@@ -118,8 +118,8 @@ impl ServiceRouter {
             let Some(route) = state.routes.get_mut(&key) else {
                 continue;
             };
-            // Wait for the former owner at most `RESEND_TIMEOUT`. By then it has delivered or bounced every stanza
-            // that it had begun to process.
+            // Stop waiting for the recipient's former node after `RESEND_TIMEOUT`. By then that
+            // node has delivered or bounced every stanza that it had begun to process.
             let is_late = || {
                 route
                     .outbox

@@ -84,8 +84,8 @@ impl ServiceRouter {
         self.deps.services.deliver(stanza)
     }
 
-    /// Handles a stanza from a node of the previous version. Such a node cannot accept returned stanzas, and sends its
-    /// federation notices as ordinary stanzas.
+    /// Delivers or forwards a stanza from a node that runs the previous server version. Such a node
+    /// cannot take stanzas back, and sends federation block notices as ordinary stanzas.
     fn deliver_or_forward(
         self: &Arc<Self>,
         stanza: ServiceStanza,
@@ -128,7 +128,8 @@ impl ServiceRouter {
         self.watch(state);
     }
 
-    /// Returns stanzas to their outboxes, because their recipient's home moved before a local service processed them.
+    /// Takes back stanzas that a service on this node did not process because their room or domain
+    /// has moved to another node. Each is resent from here, or returned to the node that sent it.
     pub fn not_owner(self: &Arc<Self>, batch: Vec<ServiceStanza>) {
         let (state, own) = (&mut *self.state.lock(), self.deps.nodes.own_id());
         for mut stanza in batch {

@@ -97,7 +97,8 @@ impl StoreJobBatcher {
         self.tasks.spawn_here("account-exists", task);
     }
 
-    /// Notifies the contacts of an account whose sessions were closed, if it was removed.
+    /// Checks in the background whether an account was removed from the store, and if so notifies
+    /// its contacts. Called after the account's sessions were closed.
     pub(super) fn notify_contacts_if_removed(
         &self,
         account: BareJid,

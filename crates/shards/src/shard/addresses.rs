@@ -28,10 +28,11 @@ pub(crate) struct AccountWorkerAddresses {
     /// Routes stanzas for rooms, pubsub, components and remote servers to the responsible node; `None` on a single
     /// node.
     pub(crate) service_router: Option<Arc<ServiceRouter>>,
-    /// Write-locked during startup, while sessions that were saved at shutdown may still be restored. Lookups of
-    /// whether a JID has a session check this lock.
+    /// Write-locked during startup, until the sessions that were saved at shutdown are restored. A
+    /// lookup of a JID's session checks this lock, because that session may not be restored yet.
     pub(crate) restoring: Arc<RwLock<()>>,
-    /// Counts the sessions that have moved to this node and whose homes on other nodes have not yet been told so.
+    /// Counts the sessions that have moved to this node, but are not yet registered with the nodes
+    /// that own their accounts.
     pub(crate) registering: InFlightCounter,
     /// Restores the sessions that move to this node.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
@@ -53,7 +54,7 @@ impl AccountWorkerAddresses {
             return;
         };
         if let Err(error) = self.send(address, message).await {
-            tracing::debug!(shard, %error, "actor message dropped: its account shard has stopped");
+            tracing::debug!(shard, %error, "actor message dropped: account worker has stopped");
         }
     }
 

@@ -109,7 +109,8 @@ impl PendingAppendBatches {
         false
     }
 
-    /// Takes the oldest batch for a write task that is starting. Tasks start in the order in which batches were made.
+    /// Takes the oldest batch of messages, to write it. Each batch has its own write task, and the
+    /// tasks start in the order of the batches.
     fn first(&self) -> Option<AppendBatch> {
         self.0.lock().pop_front()
     }

@@ -142,8 +142,8 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Handles the result of writing delivery confirmations to the message log. Called only after a
-    /// failure, after a successful retry, or if a queued input waits for the write.
+    /// Handles the result of writing clients' delivery confirmations to the message log. A write
+    /// that succeeds at the first attempt is reported only if a queued input waits for it.
     pub(super) fn handle_confirmation_result(&mut self, noted: ConfirmationWriteResult) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;
@@ -167,9 +167,10 @@ impl WorkerLocalAccounts {
             if rows.is_empty() {
                 continue;
             }
-            // Mark the messages as delivered in the store only while the account has no other store
-            // operation. A concurrent read of its undelivered messages could still return them after
-            // the account has forgotten that they were confirmed, and would deliver them twice.
+            // Retry the failed write of these delivery confirmations only while the account has no
+            // other store operation. Once the write succeeds, the account drops its own record of
+            // them. A concurrent read could still list the messages as undelivered, and they would
+            // then be delivered twice.
             if !slot.home.scheduler.is_busy() && !slot.is_persisting_confirmations() {
                 self.store.persist_now(slot, rows, true);
             }
@@ -189,9 +190,10 @@ impl UnpersistedConfirmations {
         }
     }
 
-    /// Writes delivery confirmations to the message log.
+    /// Writes clients' delivery confirmations to the message log.
     ///
-    /// A first failure or a successful retry is reported to the account before it next reads undelivered messages.
+    /// Calls `tell` if a first attempt fails or a retry succeeds. The account gets that result
+    /// before it next reads its undelivered messages.
     async fn persist<T: Future<Output = ()>>(
         self,
         account: BareJid,

@@ -30,9 +30,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(5);
 /// their deliveries, so that these do not pile up.
 const MIN_MESSAGES_PER_TURN: usize = 64;
 
-/// How many actor messages to handle before yielding the thread: a quarter of those queued.
+/// How many actor messages to handle before yielding the thread: a quarter of those queued, and at
+/// least `MIN_MESSAGES_PER_TURN`.
 ///
-/// A long queue thus gets more of the thread, and senders reach their flow-control limit before the mailbox fills.
+/// An actor with a long queue thus gets more CPU time, so that senders reach their flow-control
+/// limit before its mailbox fills.
 fn messages_per_turn(waiting: i64) -> usize {
     usize::try_from(waiting / 4).map_or(MIN_MESSAGES_PER_TURN, |part| {
         part.max(MIN_MESSAGES_PER_TURN)

@@ -66,9 +66,9 @@ impl WorkerLocalAccounts {
         let is_suspend = |input: &AccountInput| matches!(input, AccountInput::Suspend(_));
         let is_moving = self.remote.is_some() && slot.home.queue.find(is_suspend).is_some();
         if is_moving && slot.is_persisting_confirmations() {
-            // A session is waiting to move to another node, and the account may follow it. Write
-            // its delivery confirmations first, or the new node would deliver those messages again.
-            // Loading the account is retried afterwards.
+            // A session is waiting to move to another node, and the account may follow it. Wait
+            // until the pending delivery confirmations are written, or the new node would deliver
+            // those messages again. Then retry loading the account.
             return self.store.resume_after_confirmations(slot);
         }
         if self.remote.is_some() && !slot.home.account.is_loaded() {
@@ -94,9 +94,9 @@ impl WorkerLocalAccounts {
             }
             permits.extend(cause.permit);
         }
-        // These inputs may have changed a session's state. Send the new state to the session's node
-        // before acknowledging the inputs, because that node can no longer resend an input once it
-        // is acknowledged.
+        // The inputs that were just handled may have changed a session's state. Send that state to
+        // the session's node before the inputs are acknowledged, because after that the node could
+        // not resend them if this one crashed.
         if let Some(slot) = self.slots.get_mut(place).filter(|_| self.remote.is_some()) {
             slot.shared().changed.extend(permits);
             self.sessions.send_states(slot);

@@ -40,7 +40,7 @@ pub(super) struct WorkerLocalAccounts {
     pub(super) unpersisted: BTreeSet<BareJid>,
     /// Accounts that failed to load and have queued inputs.
     pub(super) failed_loads: BTreeSet<BareJid>,
-    /// Wall time at which the current actor message began, in unix milliseconds.
+    /// Wall time at which handling of the current actor message began, in unix milliseconds.
     pub(super) now: u64,
     /// An empty buffer for the actions and writes that an input produces, reused to avoid allocations.
     pub(super) scratch: AccountActionsAndWrites,

@@ -98,8 +98,8 @@ pub(crate) struct StoreJobsFinished(pub(super) Vec<AccountStoreJobResult>);
 pub(super) struct AccountStoreJobResult {
     /// The index of the job's account in the table of loaded accounts.
     pub(super) slot_index: AccountSlotIndex,
-    /// The job's unique number. If the account was unloaded and another has its index now, that one ignores the
-    /// result.
+    /// The job's unique number. It keeps the result from being applied to another account that has
+    /// reused `slot_index` meanwhile.
     pub(super) number: u64,
     pub(super) answers: StoreJobResults,
 }
@@ -187,7 +187,8 @@ pub(crate) struct ReportCrashedSession(pub(crate) Jid);
 #[rtype(result = "usize")]
 pub(crate) struct CountSessions;
 
-/// Asks a shard whether it has stanzas or home moves that wait for other nodes.
+/// Asks a shard (the actor for one thread's accounts) whether any stanza or account move is waiting
+/// for another node.
 #[derive(Debug, Message)]
 #[rtype(result = "bool")]
 pub(crate) struct HasPendingClusterWork;

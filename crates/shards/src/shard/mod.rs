@@ -76,7 +76,7 @@ pub(crate) struct AccountWorkerActor {
     has_timer: bool,
     /// Actor messages handled since this actor last yielded its thread.
     handled: usize,
-    /// The values that this actor last added to the gauges, which sum over all worker threads.
+    /// This actor's last contribution to the gauges, which are sums over all worker threads.
     measured: WorkerGaugeValues,
 }
 

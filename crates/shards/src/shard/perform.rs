@@ -151,7 +151,8 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Sends a session its batch. Returns the batch if the session has moved to another node.
+    /// Sends a session its pending stanzas. If the session has moved to another node, returns them
+    /// with the account's JID instead.
     pub(super) fn try_flush_session(
         &mut self,
         session: SessionId,

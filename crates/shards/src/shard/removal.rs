@@ -115,7 +115,7 @@ impl RemovalNotifier {
         let permit = permit.report_when_settled(&settlements, 0..1);
         self.send(stanzas, Some(permit)).await;
         if timeout(SETTLE_TIMEOUT, settlements.next()).await.is_err() {
-            tracing::debug!("timed out waiting for accounts to process a removal notice");
+            tracing::debug!("timed out waiting for accounts to process the removal of an account");
         }
     }
 

@@ -28,7 +28,7 @@ const HIGH_WATER_BYTES: usize = 128 * 1024;
 /// resumption need not wait for them.
 const DETACHED_HIGH_WATER_BYTES: usize = 512 * 1024;
 
-/// While a client has fewer bytes than this queued, more query results are always sent to it.
+/// The size of a client's queue below which query results are sent without waiting.
 ///
 /// Waiting for such a short queue to drain could stall the query, because the server does not
 /// request an acknowledgement (XEP-0198) for so few bytes.
@@ -44,8 +44,8 @@ const MIN_POLL_DELAY: Duration = Duration::from_millis(1);
 /// The longest delay before a query checks a client's full queue again.
 const MAX_POLL_DELAY: Duration = Duration::from_millis(50);
 
-/// Maximum queued queries of one session: more than a client needs to query all its contacts at once. A client with
-/// more is not reading the answers.
+/// Maximum queued queries of one session. This is enough for a client to query all its contacts at
+/// once; a client that exceeds it is not reading the answers.
 const MAX_QUEUED_QUERIES: usize = 64;
 
 /// How long a client's queue may make no progress before the query fails.

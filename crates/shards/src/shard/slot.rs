@@ -10,10 +10,11 @@ use tokio::sync::watch;
 /// The state that a loaded account needs only in a cluster. Not allocated on a single node.
 #[derive(Debug, Default)]
 pub(super) struct HomeClusterState {
-    /// The epoch (generation number) of a newer home that has taken over the account's message log; 0 if none was
-    /// seen.
+    /// The fencing token (epoch) of a newer owner that has taken over the account's message log; 0
+    /// if none was seen.
     pub(super) fenced_by: u64,
-    /// The registrations that the home waits for; `None` once all sessions of the account have registered.
+    /// The session registrations that the account waits for after it has moved to this node; `None`
+    /// once all its sessions have registered.
     pub(super) pending_registrations: Option<AwaitedSessionRegistrations>,
     /// Counts the stanzas in flight from local sessions.
     pub(super) sent: InFlightCounter,
@@ -43,8 +44,9 @@ pub(super) struct LoadedAccountHome {
     pub(super) idle_since: u64,
     /// Whether the home is on the list that the idle sweep checks.
     pub(super) watched: bool,
-    /// Each pending confirmation write holds a receiver. Reads of unconfirmed messages wait until there is none, so
-    /// that no confirmed message is delivered again.
+    /// Tracks the pending writes of clients' delivery confirmations, each of which holds a
+    /// receiver. A read of undelivered messages waits until all receivers are dropped, so that no
+    /// confirmed message is delivered again.
     confirming: Option<watch::Sender<()>>,
     /// Whether a task is waiting for the pending writes of delivery confirmations, and will then
     /// resume the account's input queue.
@@ -98,7 +100,8 @@ impl LoadedAccountHome {
         shared.is_some_and(|shared| shared.pending_registrations.is_some())
     }
 
-    /// Whether the home's inputs wait for sessions to register or to move.
+    /// Whether the account's inputs are held up by other nodes: a session has yet to register, or
+    /// is moving to another node.
     pub(super) fn waits_for_nodes(&self) -> bool {
         self.awaits_registrations() || self.home.account.has_suspended()
     }
@@ -132,7 +135,8 @@ impl LoadedAccountHome {
             && !self.is_persisting_confirmations()
     }
 
-    /// The channel that makes reads of unconfirmed messages wait for pending confirmation writes.
+    /// The channel whose receivers stand for pending writes of delivery confirmations; created on
+    /// first use. Reads of undelivered messages wait until it has no receiver.
     pub(super) fn confirming(&mut self) -> &watch::Sender<()> {
         self.confirming.get_or_insert_default()
     }

@@ -116,8 +116,9 @@ impl StoreJobBatcher {
         } else {
             None
         };
-        // A job that is too large or complex to share a write with other accounts costs a store request of its own.
-        // Run only one such job at a time, so that later inputs are collected into one next job.
+        // A job that cannot be batched with other accounts' writes needs a store request of its
+        // own. Start no other job of this account meanwhile, so that its later inputs accumulate
+        // and share one request.
         let is_exclusive = small.is_none();
         slot.home.scheduler.start_job(number, steps, is_exclusive);
         let failed = match small {

@@ -86,8 +86,9 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Whether an input for an account that is not loaded may concern its sessions on other nodes,
-    /// which only the routing table knows of so far.
+    /// Whether an account that is not in memory must be loaded for this input, because the routing
+    /// table lists sessions of it on other nodes. False for an input that reports the end of a
+    /// session.
     fn concerns_elsewhere(&self, account: &BareJid, input: &AccountInput) -> bool {
         let is_over = matches!(
             input,
@@ -146,8 +147,9 @@ impl WorkerLocalAccounts {
                     }
                     continue;
                 }
-                // Write the delivery confirmations before a session moves. The home may move with it, and the next
-                // home would deliver the confirmed messages again.
+                // A session asks to move to another node. Wait until its delivery confirmations are
+                // written: the account may move with it, and the new node would deliver the
+                // confirmed messages again.
                 AccountInput::Suspend(_)
                     if self.remote.is_some() && slot.is_persisting_confirmations() =>
                 {
@@ -326,8 +328,8 @@ impl WorkerLocalAccounts {
         ) else {
             return;
         };
-        // Stanzas read before the last failover get the longer timeout, because they may have waited for the dead
-        // node.
+        // Use the longer timeout shortly after a failover, because the queued stanzas may have been
+        // waiting for the dead node.
         let failover = self.remote.as_ref().and_then(|it| it.last_failover);
         let has_failed_over =
             failover.is_some_and(|at| at + FAILOVER_TIMEOUT > now + QUEUE_TIMEOUT);
@@ -335,8 +337,9 @@ impl WorkerLocalAccounts {
         self.dispatcher.bounce_overdue(before);
         let remote = self.remote.as_mut().map(|it| it.take_overdue(long_before));
         let remote = remote.unwrap_or_default();
-        // Stanzas from other nodes get the longer timeout, because those nodes may resend after a failover that this
-        // node has not noticed yet.
+        // Also use the longer timeout for accounts that wait for other nodes, and for stanzas from
+        // other nodes. Those may have been resent after a failover that this node has not noticed
+        // yet.
         let limit = |waits_for_nodes: bool, source: StanzaSourceNode| {
             if waits_for_nodes || source != StanzaSourceNode::Here {
                 long_before
@@ -394,7 +397,8 @@ impl WorkerLocalAccounts {
             AccountInput::Probed { from } => {
                 self.store.queue_existence_check(account, from, &self.env);
             }
-            // No home has this session, because the one that bound it may have crashed. Free its resource anyway.
+            // The account is not loaded and does not know this session; the node that bound it may
+            // have crashed. Free the session's resource anyway.
             AccountInput::Unbound { session, .. } => {
                 self.perform(account, AccountEffect::Forget(session.id), permit);
             }

@@ -20,10 +20,10 @@ pub(super) struct LegacyAccountRecord {
 /// The serialised state that an account keeps for one session, such as its presence. Survives a change of node.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AccountSessionRecord {
-    /// The session's full JID. Set only inside an [`LegacyAccountRecord`].
+    /// The session's full JID. Set only inside a [`LegacyAccountRecord`].
     #[prost(string, tag = "1")]
     pub(super) jid: String,
-    /// The session's id. Set only inside an [`LegacyAccountRecord`].
+    /// The session's id. Set only inside a [`LegacyAccountRecord`].
     #[prost(fixed64, tag = "2")]
     pub(super) id: u64,
     #[prost(bytes = "vec", optional, tag = "3")]
@@ -44,7 +44,7 @@ pub(super) struct AccountSessionRecord {
     pub(super) questions: Vec<PendingIqQueryRecord>,
     #[prost(message, repeated, tag = "13")]
     pub(super) kept: Vec<FeatureStateRecord>,
-    /// The messages that the client has not confirmed. Set only inside an [`LegacyAccountRecord`].
+    /// The messages that the client has not confirmed. Set only inside a [`LegacyAccountRecord`].
     #[prost(message, repeated, tag = "14")]
     pub(super) unconfirmed: Vec<MessageLogIdRecord>,
     /// The session's backlog. Absent unless the session has yet to catch up with the message log.
@@ -97,8 +97,8 @@ pub(super) struct BacklogRecord {
     pub(super) unlogged: Vec<UnstoredMessageRecord>,
 }
 
-/// A serialised message that waits for a session but is not in the message log. Has the id of the stored message that
-/// follows it, to keep their order.
+/// A serialised message that is queued for a session but is not in the message log. To preserve the
+/// order, the record has the id of the stored message that must be delivered after it.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct UnstoredMessageRecord {
     #[prost(message, optional, tag = "1")]
@@ -201,7 +201,8 @@ impl FeatureStateRecord {
 mod tests {
     use super::*;
 
-    /// A record from an earlier version with all fields, of which only the sessions and the feature state are read.
+    /// Test data: an account record that an earlier version wrote, with all its fields set. The
+    /// current version reads only the sessions and the feature state.
     const GOLDEN_ACCOUNT: &[u8] =
         b"\x08\x01\x12\xfc\x01\x08\x01\x12\x9c\x01\x0a\x05a@b/c\x11\x02\0\0\0\0\0\0\0\x1a\x10\x03\
         \x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x20\x01*\x11\x0a\x0b<presence\

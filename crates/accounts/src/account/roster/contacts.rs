@@ -37,7 +37,7 @@ struct ContactEntry {
 #[derive(Clone, Copy)]
 pub(super) struct ContactView<'a> {
     entry: &'a ContactEntry,
-    /// The shared string buffer, from the start of this contact's strings to its end.
+    /// The tail of the roster's shared string buffer, beginning with this contact's JID.
     texts: &'a str,
     requests: &'a BTreeMap<BareJid, Vec<u8>>,
 }
@@ -114,7 +114,8 @@ impl CompactRosterEntries {
             .binary_search_by(|entry| self.view(entry).jid().cmp(jid))
     }
 
-    /// The buffer offset at which the strings of the contact at this index begin; past the last contact, the length.
+    /// The offset in the string buffer at which the contact with index `at` begins. The buffer's
+    /// length if `at` is past the last contact.
     fn start(&self, at: usize) -> usize {
         let entry = self.entries.get(at);
         entry.map_or(self.texts.len(), ContactEntry::start)

@@ -10,10 +10,12 @@ use std::hash::{DefaultHasher, Hasher};
 
 use super::contacts::CompactRosterEntries;
 
-/// The bit that is set in every unique roster version. Earlier releases counted versions from 1 for each account.
+/// The bit that marks a roster version as globally unique. It sets these versions apart from those
+/// of earlier releases, which counted up from 1 for each account.
 const UNIQUE_BIT: u64 = 1 << 52;
 
-/// How many bits of a roster version come from a random number that the account's actor holds, to keep versions unique.
+/// The number of random bits in a roster version. They come from a number that is drawn for each
+/// instance of the account's actor, and keep versions unique.
 const HOME_BITS: u32 = 10;
 
 /// Generates a roster version greater than `before`, from the time `now` in unix milliseconds and the random number

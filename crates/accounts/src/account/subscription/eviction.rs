@@ -46,12 +46,11 @@ impl Account {
     }
 }
 
-/// Picks the pending subscription request to evict: one from the sender domain that has the most
-/// requests. `group_of` decides which domains count as one.
+/// Picks the pending subscription request to evict. Requests are grouped by their sender's domain,
+/// as `group_of` maps it, and one from the largest group is picked.
 ///
-/// `newcomer` is the domain of the new request. Nothing is picked if the eviction would leave the
-/// largest group with fewer requests than the newcomer's. Pass `None` if the new request takes
-/// precedence over all others.
+/// `newcomer` is the domain of the new request. Nothing is picked if the largest group would end up
+/// smaller than that domain's group. Pass `None` to evict in any case.
 fn over_fair_share<'a>(
     requesters: &'a [Jid],
     newcomer: Option<&str>,

@@ -38,7 +38,8 @@ impl Account {
         else {
             return step.next_effects().ignore(&stanza);
         };
-        // Check for a stanza to a full JID that has no session (RFC 6121 §8.5.3.2.2).
+        // Drop a stanza to a full JID that has no session, unless it is a subscription request
+        // (RFC 6121 §8.5.3.2.2).
         let absent = stanza
             .to
             .as_ref()

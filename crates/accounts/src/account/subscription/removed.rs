@@ -68,8 +68,8 @@ impl Account {
         step: &mut AccountActionsAndWrites,
     ) {
         if *contact == self.jid {
-            // This account itself was removed. The notice only had to trigger a reload from the
-            // store, and that has already happened.
+            // The removed account is this one, not a contact. The removal notice then serves only
+            // to make the account reload from the store, which has already happened.
             return;
         }
         if let Some(item) = self.roster.get(contact).filter(has_relationship) {

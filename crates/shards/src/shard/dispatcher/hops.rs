@@ -103,8 +103,8 @@ impl StanzaDispatcher {
             }
         }
         if let Some(hop) = self.batches.get_mut(index) {
-            // The bounces above may have queued error replies for this same worker thread. Put them
-            // after the older stanzas, to keep the order.
+            // Bouncing stanzas above may have added error replies to this worker thread's batch.
+            // Keep them behind the older, buffered stanzas.
             waiting.append(hop);
             *hop = waiting;
         }

@@ -40,8 +40,9 @@ impl StanzaDispatcher {
         }
     }
 
-    /// Sends a stanza to several addresses outside the local accounts, such as remote contacts. For a presence probe
-    /// this builds the stanza (RFC 6121 §4.3.1), which local accounts do not need.
+    /// Sends a stanza to several recipients that are not local accounts, such as remote contacts. A
+    /// presence probe is turned into a real stanza here (RFC 6121 §4.3.1); between local accounts
+    /// it is only a pair of addresses.
     pub(super) fn fan_out_to_services(
         &mut self,
         content: RoutedPayload,

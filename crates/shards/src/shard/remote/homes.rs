@@ -20,8 +20,8 @@ pub(super) struct RemoteHome {
     pub(super) outbox: HomeOutbox<QueuedInput>,
     /// The account's sessions that are on this node.
     pub(super) sessions: Vec<SessionId>,
-    /// The state of ended sessions whose unbind the home has not confirmed. If the home moves first, the next home
-    /// needs this state to send their unavailable presence.
+    /// The state of ended sessions whose unbind the account's node has not confirmed yet. If the
+    /// account moves first, its next node needs this state to send their unavailable presence.
     pub(super) ended: Vec<SessionRegistration>,
     /// Counts the local sessions' stanzas that are in flight to the remote home.
     pub(super) sent: InFlightCounter,
@@ -57,8 +57,8 @@ impl RemoteHome {
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
-    /// Where to send an input for an account whose home was last known to be on another node. `None` if no such home
-    /// is known.
+    /// Decides where an input goes if its account was last known to be on another node: to that
+    /// node, or on hold because the account has moved. `None` if no such node is on record.
     pub(super) fn known_location(&mut self, account: &BareJid) -> Option<HomeLocation> {
         let home = self.homes.get(account)?;
         if home.outbox.is_moving() {
@@ -168,8 +168,8 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Queues a peer message for resending, in the outbox of each account that it is for. Its node has returned it
-    /// unprocessed, or is down.
+    /// Queues a message for resending, after the node `from` has returned it unprocessed or has
+    /// gone down. The message goes into the outbox of each account that it is addressed to.
     fn requeue_returned(
         &mut self,
         from: NodeId,
@@ -230,16 +230,16 @@ impl AccountHomeRouter<'_> {
             let is_its =
                 |(input, _): &&QueuedInput| matches!(input, AccountInput::Suspend(it) if it == id);
             if let Some(port) = self.local.sessions.ports.get_mut(id) {
-                // The account's previous node will never answer this session's requests to pause
-                // deliveries. So expect answers only to the requests that are now resent to the new
-                // node.
+                // Recount the session's unanswered requests to pause deliveries. The account's
+                // previous node will never answer, so count only the requests that are about to be
+                // resent to the new node.
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
             }
         }
         match remote.homes.get_mut(account) {
-            // The account has moved twice: it was briefly on this node, and the node before that
-            // has yet to return our unprocessed stanzas. Delay registering the sessions until those
-            // stanzas are back.
+            // The account has moved twice: from another node to this one, and away again. The first
+            // node has yet to return the stanzas that it did not process, so register the sessions
+            // only once those are back.
             Some(home) if home.outbox.is_moving() => {
                 home.sessions.retain(|id| !sessions.contains(id));
                 home.sessions.extend(sessions);
@@ -251,8 +251,8 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Sends the inputs that were held back after an account moved to another node, once none of
-    /// the earlier stanzas is still in flight through its previous nodes.
+    /// Sends the inputs that were held back after an account moved to another node. An account's
+    /// inputs are released once its previous nodes have finished with all earlier stanzas.
     pub(super) fn release_held_inputs(&mut self) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -274,7 +274,8 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Counts a local session's stanzas as in flight to the current home of its account.
+    /// Attaches a counter to the flow-control permit of a local session's stanzas. The counter
+    /// tracks how many stanzas are in flight to the node that currently owns the account.
     pub(super) fn count_sent(
         &mut self,
         account: &BareJid,

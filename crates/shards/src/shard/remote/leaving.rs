@@ -25,9 +25,9 @@ impl ShardClusterState {
         let Some(slot) = slots.of(account) else {
             return;
         };
-        // The account may have followed a moving session to another node and come back, without
-        // this node seeing it leave. A higher epoch (fencing number) reveals that. The account must
-        // then be reloaded, or it would wait for that session forever.
+        // Detect an account that followed a moving session to another node and came back, without
+        // this node noticing: its fencing token (epoch) is higher than the one in memory. It must
+        // be reloaded, or it would wait forever for that session to finish moving.
         let home = &slot.home.account;
         let was_away = || home.has_suspended() && home.epoch() < self.epoch(account);
         if self.nodes.home(account).is_some() || was_away() {
@@ -56,8 +56,8 @@ impl ShardClusterState {
         self.returns.post(&*self.nodes);
     }
 
-    /// Schedules the account to be closed on this node, because a newer owner has opened its
-    /// message log with the higher fencing number `epoch`.
+    /// Schedules the account to be closed on this node, because another node has taken it over in
+    /// the message log. `epoch` is that node's fencing token.
     pub(in crate::shard) fn fenced(&mut self, slot: &mut LoadedAccountHome, epoch: u64) {
         slot.shared().fenced_by = epoch;
         self.leaving.insert(slot.home.account.jid().clone());
@@ -139,8 +139,9 @@ impl AccountHomeRouter<'_> {
         remote.mark_if_leaving(account, &mut self.local.slots);
         match self.local.slots.of(account) {
             None => remote.returns.answer_recall(account, cause.source),
-            // Answer at once, to avoid a deadlock: the home may be waiting for that node to register its sessions,
-            // which the node does only after it has this answer.
+            // The account is waiting for nodes to register their sessions, and the requesting node
+            // does that only after it has this answer. So answer at once: queueing the request
+            // would deadlock.
             Some(slot) if slot.awaits_registrations() => {
                 remote.answer_recall(slot, cause.source, &mut self.local.sessions);
             }
@@ -259,8 +260,8 @@ impl AccountHomeRouter<'_> {
             }
         }
         late.extend(self.register_again(account, &mut waiting, &here, &mut sessions));
-        // Requeue the stanzas that were not yet sent to sessions on other nodes first, because they
-        // are older than everything in the account's input queue.
+        // Stanzas that were not yet sent to sessions on other nodes are older than everything in
+        // the account's input queue, so requeue them first.
         let late = late.into_iter();
         let late = late
             .flat_map(|(batch, by)| self.deliveries_to_inputs(batch, FlowControlPermit::merge(by)));
@@ -292,7 +293,8 @@ impl AccountHomeRouter<'_> {
             return (self.remove_local_session(account, id), permits);
         }
         if let Some(remote_port) = &port.remote_port {
-            // The session's node passes this state to the next home.
+            // Send the session's state to the session's node, which passes it on to the account's
+            // next node.
             remote_port.send_state(state.clone(), None);
         }
         let rest = std::mem::take(&mut port.outgoing);
@@ -300,9 +302,9 @@ impl AccountHomeRouter<'_> {
         (rest, permits)
     }
 
-    /// Takes the unhandled session registrations out of the queue of an account that is leaving
-    /// this node, so that they can be repeated on its next node. Returns the unsent stanzas of
-    /// those sessions that are on other nodes.
+    /// Removes the pending session registrations from the queue of an account that is leaving this
+    /// node; the sessions must register with its next node instead. Adds the local ones to
+    /// `sessions`, and returns the stanzas not yet sent to the others.
     fn register_again(
         &mut self,
         account: &BareJid,

@@ -56,7 +56,8 @@ impl ShardClusterState {
         }
     }
 
-    /// Keeps the state of an ended session until its home has confirmed the unbind.
+    /// Keeps the state of an ended session until the node that owns its account has confirmed the
+    /// unbind.
     fn keep_ended(&mut self, account: &BareJid, ended: Option<SessionRegistration>) {
         if let (Some(mut ended), Some(home)) = (ended, self.homes.get_mut(account)) {
             ended.is_suspended = false;
@@ -175,8 +176,9 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Turns a session's unsent stanzas into inputs for its account's home, to be routed again. Skips stored messages,
-    /// which the home finds in the message log, and carbons, which stay in the archive.
+    /// Turns the stanzas that were not sent to a session back into inputs of its account, to be
+    /// routed again. Skips stored messages, which are reread from the message log, and carbons,
+    /// whose originals are in the archive.
     pub(super) fn deliveries_to_inputs(
         &self,
         batch: Vec<SessionDelivery>,
@@ -275,8 +277,8 @@ impl AccountHomeRouter<'_> {
     /// Handles a local session having moved to another node.
     pub(in crate::shard) fn session_left(&mut self, session: &SessionKey) {
         let account = session.jid.bare();
-        // If the account is on this node, it holds the session's stanzas back until the session's
-        // new node has registered the session.
+        // Check whether the account is on this node and knows the session. If so, the account holds
+        // the session's stanzas back until the session has registered from its new node.
         let slot = self.local.slots.of(&account);
         let is_known = slot.is_some_and(|slot| {
             let AccountHome {

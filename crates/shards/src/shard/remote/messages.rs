@@ -28,7 +28,8 @@ impl AccountHomeRouter<'_> {
         input: AccountInput,
         permit: Option<FlowControlPermit>,
     ) {
-        // The home needs only the session id, so the bare JID will do.
+        // The receiving node identifies the session by its id alone, so the bare JID can stand in
+        // for the session's full JID.
         let jid = account.to_jid();
         let by = |id: SessionId| SessionKey { jid, id };
         let (session, from_session) = match input {
@@ -104,7 +105,8 @@ impl AccountHomeRouter<'_> {
         self.post(node, [account], message, permit);
     }
 
-    /// Gives a client's message an id for deduplication, because it is resent if its home crashes while handling it.
+    /// Gives a client's message a deduplication id. The message is resent if the node that owns the
+    /// sender's account crashes while handling it.
     fn with_ingress_id(&mut self, mut sent: ClientStanza) -> ClientStanza {
         if let (StanzaType::Message(_), None, Some(remote)) =
             (sent.stanza.kind, sent.ingress, &mut self.local.remote)
@@ -114,8 +116,8 @@ impl AccountHomeRouter<'_> {
         sent
     }
 
-    /// Sends a peer message to a node. Records it for each account in `about`, so that it can be resent in order if
-    /// that account's home moves.
+    /// Sends a message to another node, and records its sequence number in the outbox of each
+    /// account in `about`. If such an account moves, the message can then be resent in order.
     pub(super) fn post(
         &mut self,
         node: NodeId,
@@ -247,8 +249,8 @@ impl AccountHomeRouter<'_> {
         self.route_with_indices(content, cause, None);
     }
 
-    /// Like [`Self::route_stanzas`], for a part of a peer message. `items` has the positions that these recipients had
-    /// in the whole message.
+    /// Like [`Self::route_stanzas`], for only some of the recipients of a message from another
+    /// node. `items` holds their indices in that message's full list of recipients.
     fn route_with_indices(
         &mut self,
         content: RoutedPayload,

@@ -60,7 +60,7 @@ pub(super) struct ShardClusterState {
     metrics: RouterMetrics,
     /// Generates the deduplication ids of messages from local clients to remote homes.
     ingress: DeduplicationIdGenerator,
-    /// The remote homes that were recently sent to, or that have sessions here.
+    /// The accounts on other nodes that this node has recently sent to, or that have sessions here.
     homes: HashMap<BareJid, RemoteHome>,
     /// Inputs of local sessions that are held back after a home move, so that they do not overtake earlier stanzas
     /// that are still passing through the former home.
@@ -71,13 +71,14 @@ pub(super) struct ShardClusterState {
     awaiting_registrations: BTreeSet<BareJid>,
     /// Unprocessed inputs whose home has moved. They are sent back to their nodes after the current actor message.
     pub(super) returns: PeerMessagesToReturn,
-    /// Accounts whose new homes have asked this node to list its sessions. They need an answer even if it has none.
+    /// Accounts whose new node has asked this node to register its sessions. That node needs an
+    /// answer even if there are no sessions here.
     registration_requests: BTreeSet<BareJid>,
     /// Nodes that are down. Their late messages are ignored.
     down_nodes: BTreeSet<NodeId>,
     /// When a node was last declared dead.
     pub(super) last_failover: Option<Instant>,
-    /// Unbound sessions whose resources are not freed yet.
+    /// Ended sessions whose resource (full JID) is still reserved.
     released: Vec<PendingResourceRelease>,
     /// Accounts whose sessions must be closed, but whose home is moving or does not know all its sessions yet.
     closing: Vec<(BareJid, SessionCloseReason)>,
@@ -273,7 +274,8 @@ impl AccountHomeRouter<'_> {
         remote.homes.retain(|_, home| home.is_needed(&*nodes));
         super::shrink_if_sparse(&mut remote.homes);
         let closing = std::mem::take(&mut remote.closing);
-        // Also retry the confirmations that former homes could not persist.
+        // Also retry the failed writes of delivery confirmations that an account has inherited from
+        // its previous node.
         let unpersisted = self
             .local
             .slots

@@ -18,7 +18,8 @@ const ARRIVAL_TIMEOUT: u64 = 20_000;
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
-    /// Returns the accounts whose sessions have all registered or ended, and stops their homes from waiting.
+    /// Finds the accounts that have moved here and whose sessions have all registered or ended by
+    /// now. Ends their wait for registrations, and returns them.
     fn take_fully_registered(&mut self, slots: &mut LoadedAccountTable, now: u64) -> Vec<BareJid> {
         let own = self.nodes.own_id();
         let mut complete = Vec::new();
@@ -27,7 +28,8 @@ impl ShardClusterState {
                 return false;
             };
             let there = self.nodes.sessions(account);
-            // A session that is still moving to a node is missing from that node's list, so wait for it separately.
+            // A session that is still moving between nodes is not included when its new node
+            // registers its sessions, so wait for it separately.
             let mut moved = self.nodes.moved_sessions(account);
             moved.retain(|id| slot.home.queue.find(|it| it.ends(*id)).is_none());
             let Some(gathering) = &mut slot.shared().pending_registrations else {
@@ -52,7 +54,8 @@ impl ShardClusterState {
         complete
     }
 
-    /// Makes a new home wait until all nodes have registered their sessions of the account.
+    /// Asks the nodes that have sessions of an account to register them, after the account has
+    /// moved to this node. The account handles no input until they have.
     pub(in crate::shard) fn await_registrations(&mut self, slot: &mut LoadedAccountHome, now: u64) {
         let account = &slot.home.account.jid().clone();
         if account.local().is_none() {
@@ -136,7 +139,8 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Handles a new home's request to register the local sessions.
+    /// Handles a request from an account's new node to register this node's sessions of the
+    /// account.
     pub(super) fn asked_to_register(&mut self, account: &BareJid) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -199,9 +203,9 @@ impl AccountHomeRouter<'_> {
                 port.is_suspended = session.is_suspended;
             }
         }
-        // A session that has just moved to this node registers alone. This node's other sessions
-        // register only after the account's previous node has returned their unprocessed stanzas,
-        // so do not count this node as fully registered yet.
+        // Check whether this node has more sessions of the account to register. A session that has
+        // just moved here registers on its own. The others follow only once the account's previous
+        // node has returned their unprocessed stanzas.
         let is_first =
             |it: &ShardClusterState| from == it.nodes.own_id() && it.homes.contains_key(account);
         let is_first = self.local.remote.as_deref().is_some_and(is_first);

@@ -40,7 +40,8 @@ impl ShardClusterState {
         let (session, remote_port) = if let Some(known) = known {
             known
         } else {
-            // The session is unknown because its previous home has crashed, but it may still hold its resource.
+            // The account does not know this session, because the account's previous node crashed.
+            // The session may still hold its resource, so look it up in the routing table.
             let mut sessions = self.nodes.sessions(account).into_iter();
             let Some((session, node)) = sessions.find(|(key, _)| key.id == id) else {
                 return;
@@ -59,9 +60,11 @@ impl ShardClusterState {
         });
     }
 
-    /// Returns a permit for an ended session's presence to a local room; `None` for other presence.
-    /// The session's resource stays reserved while the permit is held. Otherwise a new session with
-    /// the same JID, perhaps on another node, could join the room ahead of this presence.
+    /// Returns a flow-control permit that tracks an ended session's presence to a local room;
+    /// `None` for any other presence.
+    ///
+    /// The session's full JID stays reserved until the permit is dropped. Otherwise a new session
+    /// with that JID, perhaps on another node, could join the room before this presence arrives.
     pub(in crate::shard) fn departure_permit(
         &self,
         presence: &Stanza,
@@ -76,17 +79,19 @@ impl ShardClusterState {
         Some(permit.counted_on(&released.departures))
     }
 
-    /// Creates a permit that holds no flow-control credit, and serves only to observe when a stanza has been
-    /// processed.
+    /// Creates a flow-control permit that counts against no sender's limit. It serves only to
+    /// detect when a stanza has been processed.
     pub(super) fn empty_permit(&self) -> FlowControlPermit {
         let nothing = StanzaAndByteCount::default();
         SenderCredit::new(nothing).take(nothing, self.clock.now().into_std())
     }
 
-    /// Frees the resources of unbound sessions, on their nodes.
+    /// Frees the resource (full JID) of each ended session that has nothing left to wait for. For a
+    /// session on another node, tells that node to free it.
     pub(in crate::shard) fn release(&mut self, slots: &mut LoadedAccountTable, now: u64) {
-        // The account may move to another node after its last session has ended. So wait until its
-        // delivery confirmations are persisted, or that node would deliver the messages again.
+        // Wait until rooms have processed the session's departure. After the account's last
+        // session, also wait until the delivery confirmations are stored: the account may then move
+        // to another node, which would deliver those messages again.
         let is_noted = |released: &mut PendingResourceRelease| {
             if !released.departures.is_drained() && now < released.until {
                 return false;

@@ -60,8 +60,9 @@ impl RemoteSession {
         self.waiting.store(bytes, Ordering::Relaxed);
     }
 
-    /// Sends a batch of stanzas to the session, in order. `permits` delay the acknowledgement to the senders of those
-    /// stanzas that are not in the message log.
+    /// Sends a batch of stanzas to the session, in order. `permits` are the flow-control permits of
+    /// the stanzas that are not in the message log; holding them delays the acknowledgement to
+    /// their senders.
     pub(in crate::shard) fn send_batch(
         &self,
         batch: Vec<SessionDelivery>,
@@ -116,7 +117,8 @@ impl RemoteSession {
         self.nodes.post(self.node, envelope)
     }
 
-    /// Sends the session its state, and confirms that deliveries have stopped.
+    /// Tells a session that wants to move to another node that deliveries to it are paused. First
+    /// sends it `state`, the data that its account keeps about it.
     pub(in crate::shard) fn suspend(&self, state: Bytes, permit: Option<FlowControlPermit>) {
         self.send_state(state, None);
         self.send(HomeToSessionMessage::Suspended, permit);

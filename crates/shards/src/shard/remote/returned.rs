@@ -59,7 +59,8 @@ impl AccountHomeRouter<'_> {
                 };
                 return vec![(account, input, cause)];
             }
-            // Other messages need no resending: they are created afresh for the next home, or their recipient is gone.
+            // Other messages are not resent. Either they are generated again for the account's next
+            // node, or their recipient no longer exists.
             _ => return Vec::new(),
         };
         let account = key.jid.bare();

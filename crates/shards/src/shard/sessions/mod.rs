@@ -47,8 +47,8 @@ pub(super) enum SessionFlushResult {
     /// Nothing was sent: the session has no pending stanzas, or is moving to another node.
     Nothing,
     Taken,
-    /// The session rejected the batch. The flow-control permit keeps the stanzas that are not in
-    /// the message log from being acknowledged to their senders yet.
+    /// The session rejected the batch. The flow-control permit covers the stanzas that are not in
+    /// the message log: their senders get no acknowledgement while it is held.
     Refused(BareJid, RejectedBatch, Option<FlowControlPermit>),
 }
 
@@ -80,7 +80,8 @@ impl ShardSessions {
             Some(port) => {
                 let may_return = port.is_suspended || !port.is_local();
                 if may_return && delivery.custody.row().is_none() || delivery.stanza.is_request() {
-                    // The stanza is not stored, so delay its sender's acknowledgement in case it has to be resent.
+                    // The stanza is not in the message log and may have to be resent. Keep its
+                    // flow-control permit, which delays the acknowledgement to its sender.
                     port.permits.extend(permit.cloned());
                 }
                 if port.outgoing.is_empty() {

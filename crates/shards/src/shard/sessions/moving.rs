@@ -29,9 +29,9 @@ impl ShardSessions {
         }
     }
 
-    /// Resumes deliveries to a session whose account is on another node, and updates its `state` in
-    /// the metrics. Called when the session reports its state, which shows that it is not moving to
-    /// another node.
+    /// Cancels the move of a local session whose account is on another node: resumes deliveries to
+    /// it, and updates its `state` in the metrics. Called when the session reports its state, which
+    /// a moving session does not do.
     pub(in crate::shard) fn cancel_move(&mut self, session: SessionId, state: SessionStateLabel) {
         self.count_as(session, state);
         self.resume_port(session);
@@ -60,9 +60,9 @@ impl ShardSessions {
             return port.suspended(state);
         };
         port.is_suspended = true;
-        // Pass the permit along, so that the session's pause request is acknowledged only after
-        // this answer has arrived. If this node crashes first, the session's node resends the
-        // request.
+        // Attach the flow-control permit of the session's pause request to the answer, so that the
+        // request is acknowledged only once the answer has arrived. If this node crashes before
+        // that, the session's node resends the request.
         remote_port.suspend(state, permit.cloned());
     }
 
@@ -197,8 +197,9 @@ impl ShardSessions {
         }
     }
 
-    /// Connects a session that registers with its home on this node. `remote_port` is set if the session is on another
-    /// node. Deliveries that were pending for the session are kept.
+    /// Sets up delivery to a session that has registered with its account on this node.
+    /// `remote_port` is set if the session is on another node. Pending deliveries to the session
+    /// are kept.
     pub(in crate::shard) fn connect(
         &mut self,
         key: &SessionKey,

@@ -25,8 +25,8 @@ pub(in crate::shard) struct SessionDeliveryState {
     pub(in crate::shard) state: SessionStateLabel,
     /// The deliveries that the session gets after the current actor message.
     pub(in crate::shard) outgoing: Vec<SessionDelivery>,
-    /// The senders' flow-control permits for the IQ requests in `outgoing`. If the session is remote or moving, also
-    /// the permits for the other stanzas that are not in the message log.
+    /// Flow-control permits that are held until `outgoing` is sent: those of IQ requests and, if
+    /// the session is remote or moving, those of all stanzas that are not in the message log.
     pub(in crate::shard) permits: Vec<FlowControlPermit>,
     /// Whether the session is moving to another node, and so gets no deliveries until it resumes.
     pub(in crate::shard) is_suspended: bool,
@@ -62,8 +62,8 @@ pub(in crate::shard) struct CachedSessionRegistration {
 pub(in crate::shard) struct BindingSession {
     pub(in crate::shard) port: Arc<dyn SessionDeliverySink>,
     pub(in crate::shard) answer: BindReply,
-    /// Stanzas that arrived for the session before its bind result. They stem from messages to the
-    /// account's other clients, whose store write finished while this session was binding.
+    /// Stanzas for the session that arrived before its bind result. This happens when the store
+    /// write of a message to the account's other clients finishes while this session is binding.
     pub(in crate::shard) early: Vec<SessionDelivery>,
     /// The serialised session state that the home last sent, if the home is remote.
     pub(in crate::shard) state: Bytes,
