@@ -58,8 +58,8 @@ impl ClusterNode {
     /// Waits until the cluster has declared this process dead while its node is still a member. The
     /// node then needs a restart.
     pub async fn until_declared_dead(&self) {
-        // Removing a node first declares it dead and then ends its membership. Check several times, so that a removal
-        // in progress is not mistaken for a member that needs a restart.
+        // A node that is being removed is also declared dead, just before its membership ends.
+        // Check several times in a row, so that such a node is not restarted by mistake.
         let mut looks = 0;
         while looks < REQUIRED_CONFIRMATIONS {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -84,7 +84,8 @@ impl ClusterNode {
         self.member.raft.metrics().borrow().current_term
     }
 
-    /// Asks all nodes for their progress. Omits nodes that do not reply, or reply with another member id.
+    /// Asks all nodes for their Raft replication progress. Omits a node if it does not reply, or if
+    /// a different member answers at its address.
     pub async fn query_progress(&self) -> BTreeMap<MemberId, NodeReplicationStatus> {
         let members = self.table().members();
         let asked = members.iter().map(|(id, member)| async move {

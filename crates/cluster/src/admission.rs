@@ -83,13 +83,15 @@ pub(crate) async fn load_valid_identity(
     Ok(None)
 }
 
-/// Returns this node's stored cluster identity. A new node gets one by founding a cluster or from the leader.
+/// Returns this node's identity: its cluster id and member id. A new node obtains one by founding a
+/// cluster, or by asking the leader to admit it.
 pub(crate) async fn identify(
     settings: &ClusterNodeSettings,
     others: &PeerDiscovery,
     known: Option<NodeIdentity>,
 ) -> Result<NodeIdentity, ClusterError> {
-    // Discard an unfinished attempt to join a cluster that the operator has declared lost in `cluster.replaces`.
+    // If this node was still trying to join a cluster that the operator has since declared lost
+    // (`cluster.replaces`), discard that attempt and start over.
     let is_lost =
         |it: &NodeIdentity| it.member == 0 && settings.replaces.as_ref() == Some(&it.cluster);
     let mut identity = match known.filter(|it| !is_lost(it)) {

@@ -54,7 +54,8 @@ enum StatusRequestFailure {
 // === impl PeerDiscovery ===
 
 impl PeerDiscovery {
-    /// Creates a directory of the peers in `names` (each `host:port`) for the node that advertises `own`.
+    /// Creates the peer discovery of this node. `names` are the configured peers, and `own` is this
+    /// node's advertised address, all as `host:port`.
     pub(crate) fn new(names: &[String], own: &str, resolver: PeerAddressResolver) -> Self {
         Self {
             peer_names: names.to_vec(),
@@ -63,7 +64,7 @@ impl PeerDiscovery {
         }
     }
 
-    /// The resolver that finds the nodes.
+    /// The resolver that turns the nodes' advertised addresses into socket addresses.
     pub(crate) fn resolver(&self) -> &PeerAddressResolver {
         &self.resolver
     }
@@ -76,8 +77,9 @@ impl PeerDiscovery {
             .remove(&self.own_address)
             .unwrap_or_default()
             .sockets;
-        // Trust an announced node only if it has the same `cluster.peers` or is listed there. Another deployment may
-        // share this store by mistake, and the two must not merge.
+        // Use a node found through the store only if it has the same `cluster.peers` setting as
+        // this node, or is listed in that setting. Another deployment may share this store by
+        // mistake, and the two clusters must not merge.
         let peers = peers_digest(&self.peer_names);
         announced
             .retain(|address, it| it.peers_digest == peers || self.peer_names.contains(address));
@@ -198,11 +200,12 @@ impl PeerDiscovery {
 // === impl PeerStatuses ===
 
 impl PeerStatuses {
-    /// Adds the status replies of nodes that were found only through the store. If nodes in
-    /// `cluster.peers` have replied, replies from other clusters are dropped, so that they cannot
-    /// hide a wrong `cluster.peers` setting.
+    /// Adds the status replies of nodes that are not in `cluster.peers`, but were found through the
+    /// store. If a configured peer has replied, replies from any other cluster are dropped: they
+    /// could hide that `cluster.peers` points to the wrong cluster.
     ///
-    /// An address in the store may be stale, so a certificate mismatch there is not an error.
+    /// An address from the store may be stale, so a failed TLS handshake with it counts only as
+    /// "unreachable".
     fn add_announced(&mut self, announced: Self) {
         let configured = self.clusters();
         let fits =
@@ -278,7 +281,7 @@ impl PeerStatuses {
     pub(crate) fn leader(&self, cluster: &str) -> Option<(u64, &str)> {
         let members = self.answers.iter().filter(|one| one.cluster == cluster);
         let mut leaders = members.filter(|status| !status.leader_address.is_empty());
-        // Prefer the leader's own reply.
+        // Several nodes may name a leader. Prefer the reply of a node that names itself.
         let own = leaders
             .clone()
             .find(|status| status.leader == status.member);
@@ -300,7 +303,8 @@ impl PeerStatuses {
         text
     }
 
-    /// Checks that no peer failed the TLS handshake. Called when no peer replied, so there is no cluster id to return.
+    /// Fails if the TLS handshake with any peer failed. Otherwise returns `Ok(None)`, meaning "no
+    /// cluster found", because this is called only when no peer has replied.
     ///
     /// # Errors
     /// When a peer failed the TLS handshake.
@@ -325,7 +329,7 @@ impl StatusRequestFailure {
         let mut hangs_up = cause.is_some();
         while let Some(error) = cause {
             reason = error.to_string();
-            // TLS failures surface as `InvalidData`.
+            // A failed TLS handshake appears in the error chain as an `InvalidData` I/O error.
             let failure = error.downcast_ref::<io::Error>();
             if failure.is_some_and(|failure| failure.kind() == io::ErrorKind::InvalidData) {
                 return Self::TlsMismatch(reason);
@@ -369,7 +373,7 @@ mod tests {
         }
     }
 
-    /// The directory of a node at `localhost:2`, with an empty store.
+    /// Builds the peer discovery of a test node at `localhost:2`, with an empty store.
     fn directory(names: &[String]) -> PeerDiscovery {
         PeerDiscovery::new(names, "localhost:2", PeerAddressResolver::for_tests())
     }

@@ -32,7 +32,8 @@ pub(crate) struct NodeIdentity {
     /// Whether this node has left the cluster, which invalidates this identity.
     #[serde(default)]
     pub(crate) left: bool,
-    /// The secret shared by all nodes. Until this node has joined a cluster, it holds the node's own secret.
+    /// The secret that all nodes of the cluster share. Until this node has joined a cluster, this
+    /// is the node's own secret.
     pub(crate) secret: ClusterSecret,
 }
 
@@ -91,10 +92,11 @@ impl NodeIdentity {
         }
     }
 
-    /// The cluster's founding time in microseconds, which is the base of its epochs (fencing tokens for store writes).
+    /// Returns the cluster's founding time in microseconds, which is the starting value of its
+    /// fencing tokens (epochs) for store writes.
     ///
-    /// An epoch is this base plus a Raft log index. No Raft log grows by one entry per microsecond, so the base
-    /// exceeds every epoch that an earlier cluster left in the store.
+    /// An epoch is this value plus a Raft log index. A Raft log grows by less than one entry per
+    /// microsecond, so a new cluster's epochs are higher than all epochs of an earlier cluster.
     pub(crate) fn first_epoch(&self) -> u64 {
         let founded = self.cluster.split_once('-').map(|(founded, _)| founded);
         let founded = founded.and_then(|founded| u64::from_str_radix(founded, 16).ok());

@@ -105,7 +105,8 @@ impl RaftMember {
             request.set_timeout(RPC_TIMEOUT);
             Some(async move { client.append(request).await })
         });
-        // Ignore failures: a voter that misses the new term votes against the next leader, but so would an absent one.
+        // Ignore failed RPCs. A voter that is not told about the new term will refuse to vote for
+        // the next leader, which is no worse than that voter being down.
         futures_util::future::join_all(told).await;
         let own = AppendEntriesRequest {
             vote: next,

@@ -191,7 +191,8 @@ impl RaftMember {
         if self.pause.is_paused() {
             return Err(LeaderAppendError::NotLeader);
         }
-        // Use a timeout: openraft never replies if a new leader truncates the entry and a snapshot replaces it.
+        // A timeout is needed: openraft never answers this write if a new leader discards the entry
+        // and then sends this node a snapshot.
         let written = timeout(
             COMMIT_TIMEOUT,
             self.raft.client_write(raft::EncodedRoutingCommand(command)),
@@ -242,9 +243,9 @@ impl RaftMember {
         }
         let applied = self.table.applied();
         let members = self.table.members();
-        // Member `about` was removed if the Raft entry that admitted it (whose index is its id) is
-        // applied, but the routing table does not list it. An empty table only means that the
-        // cluster has not been founded yet.
+        // A member's id is the index of the Raft entry that admitted it. So if this node has
+        // applied that entry and its routing table lacks the member, the member was removed. The
+        // exception is an empty table, which means that the cluster is not founded yet.
         let admitted = (1..=applied).contains(&about) && !members.is_empty();
         let removed = admitted && members.get(MemberId(about)).is_none();
         let metrics = self.raft.metrics().borrow().clone();
@@ -336,7 +337,8 @@ impl RoutingTableView for RaftMember {
     fn until_applied(&self, index: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.table.applied() < index && self.applied(index).await.is_err() {
-                // The entry will never be applied, because the node is being stopped.
+                // Raft has stopped, so the entry will never be applied. Wait until shutdown cancels
+                // this task.
                 std::future::pending::<()>().await;
             }
         })

@@ -181,9 +181,11 @@ pub struct ClusterNode {
 // === impl ClusterNode ===
 
 impl ClusterNode {
-    /// Founds, joins or rejoins a cluster, and registers this node process. Returns when the process holds a lease.
+    /// Founds, joins or rejoins a cluster, and registers this node process. Returns when the
+    /// process holds a lease, and so may serve clients.
     ///
-    /// The events of applied entries are sent to `applied`. While that channel is full, no entries are applied.
+    /// The routing events of each applied Raft log entry are sent to the channel `applied`. While
+    /// that channel is full, no further entries are applied.
     ///
     /// # Errors
     /// When the node's files or settings do not fit the cluster, or the cluster refuses it or cannot reach it.
@@ -447,8 +449,9 @@ impl ClusterNode {
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = &metrics.membership_config;
         let votes = group.membership().voter_ids().any(|id| id == member.0);
-        // On the leader, the member counts as a voter until its removal is committed. A follower
-        // need not check that, because it learns of the change from the leader.
+        // The leader's configuration changes before the change is committed, so on the leader,
+        // count the member as a voter until the commit. A follower needs no such check, because it
+        // learns of the change from the leader.
         let is_agreed = metrics.last_applied >= *group.log_id();
         votes || (metrics.state == ServerState::Leader && !is_agreed)
     }

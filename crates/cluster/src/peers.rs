@@ -56,8 +56,8 @@ pub(crate) struct PeerChannels {
     pub(crate) calls: PeerRpcMetrics,
     /// The channel to each member, with its address.
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
-    /// The address that each member sent with its own RPCs. It may be newer than the one in the
-    /// Raft membership.
+    /// The address that each member reported for itself when it called this node. It may be newer
+    /// than the address in the Raft membership.
     reported_addresses: Arc<Mutex<HashMap<u64, String>>>,
 }
 
@@ -123,8 +123,8 @@ impl PeerChannels {
         )
     }
 
-    /// Records the address that a member sent with its own RPC. Without this, a leader that knows
-    /// only a follower's old address could never update the Raft membership.
+    /// Records the address that a member reported for itself when it called this node. This lets
+    /// the leader reach a follower whose address in the Raft membership is outdated.
     pub(crate) fn record_address(&self, member: u64, address: &str) {
         let mut moved = self.reported_addresses.lock();
         if member != 0 && moved.get(&member).is_none_or(|known| known != address) {

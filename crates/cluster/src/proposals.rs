@@ -51,7 +51,8 @@ struct QueuedProposal {
 
 /// Routing table changes that no caller waits for, and that are retried until they are committed.
 ///
-/// These are removals (at most one per table entry) and connections of external components.
+/// Each either removes a table entry (at most one change per entry) or records that an external
+/// component has connected.
 #[derive(Debug, Default)]
 struct BackgroundRouteChanges {
     changes: Mutex<Vec<RouteChange>>,

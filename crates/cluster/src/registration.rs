@@ -22,8 +22,8 @@ use crate::raft::NodeAddress;
 use crate::retry::StartupRetry;
 use crate::{lease, reform};
 
-/// If a start-up command is not committed within this time, the node asks its peers for the current leader and
-/// addresses. Those on its disk may be outdated.
+/// If a starting node's Raft proposal is not committed within this time, the node asks its peers
+/// for the current leader and node addresses. The values on its own disk may be outdated.
 const ASK_PEERS_AFTER: Duration = Duration::from_millis(250);
 
 /// How long start-up waits for the followers when it announces this node's address to them.
@@ -177,7 +177,8 @@ impl NodeProcessRegistration<'_> {
                 }
             }
             match done {
-                // The command was refused, so the leader will not replicate to this node. Do not wait to catch up.
+                // The cluster refused to register this node, so the leader will not replicate its
+                // Raft log here. Return without waiting for the log.
                 Some((_, refused @ RoutingCommandResult::Refused(_))) => {
                     return Ok((refused, attempt));
                 }

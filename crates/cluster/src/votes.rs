@@ -16,7 +16,7 @@ const DEMOTION_TIMEOUT: Duration = Duration::from_secs(4);
 // === impl ClusterNode ===
 
 impl ClusterNode {
-    /// Waits until this node votes, if the leader is going to promote it.
+    /// If the leader is going to promote this node to Raft voter, waits briefly for the promotion.
     pub(crate) async fn await_promotion(&self) {
         let own = self.id().0;
         let is_settled = |node: &Self| {
@@ -41,7 +41,8 @@ impl ClusterNode {
         .is_err()
         {
             tracing::warn!(
-                "the other nodes have no quorum without this one, and the Raft voters were not changed in time: logins fail while this node is down"
+                "timed out waiting for this node to be removed from the Raft voters; the others \
+                 have no quorum without it, so logins will fail while it is down"
             );
         }
         let Some(successor) = self.successor() else {
@@ -65,8 +66,8 @@ impl ClusterNode {
         }
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = &metrics.membership_config;
-        // Require the change of voters to be committed. This node uses it as soon as it is in the local Raft log, but
-        // the other nodes may not have it yet.
+        // The latest change of voters must be committed. Raft on this node uses the new voters as
+        // soon as the change is in its log, when the other nodes may not have received it yet.
         let is_committed = *group.log_id() <= metrics.last_applied;
         let mut sets = group.membership().get_joint_config().iter();
         is_committed && sets.all(|voters| others.tolerance(voters).is_some())

@@ -33,9 +33,11 @@ impl SessionQueueByteLimit {
         }
     }
 
-    /// Reserves `bytes`. Returns `false` and reserves nothing if they do not fit.
+    /// Reserves `bytes` in the session's queue. Returns `false` and reserves nothing if they do not
+    /// fit.
     ///
-    /// An empty queue accepts any size, so a stanza larger than the budget cannot get stuck.
+    /// An empty queue accepts any size, so that a stanza larger than the limit can still be
+    /// delivered.
     pub fn try_reserve(&self, bytes: usize) -> bool {
         let fits = |queued: usize| {
             (queued == 0 || queued.saturating_add(bytes) <= self.limit)

@@ -32,10 +32,10 @@ pub struct StanzaAndByteCount {
     pub bytes: usize,
 }
 
-/// Makes stanzas count against their sender's flow-control limit (its *credit*) while they are in flight.
+/// A guard that counts stanzas against their sender's flow-control limit while they are in flight.
 ///
-/// Dropping the last clone releases the credit, and *settles* the stanzas: from then on they count as delivered,
-/// stored or answered.
+/// Drop it once the stanzas are delivered, stored or answered. When the last clone is dropped, they
+/// stop counting and may be acknowledged to the sender.
 #[derive(Clone, Debug)]
 pub struct FlowControlPermit {
     held: Arc<CreditGuard>,
@@ -43,9 +43,10 @@ pub struct FlowControlPermit {
     observers: Option<Arc<PermitAttachmentList>>,
 }
 
-/// Counts the stanzas in flight to one home (the actor of an account, room or domain). After the
-/// home has moved to another node, a sender waits for the count to reach zero before it sends
-/// there, so that its stanzas stay in order.
+/// Counts the stanzas in flight to one account, room or domain.
+///
+/// When that recipient moves to another node, the sender waits for the count to reach zero before
+/// it sends to the new node. This keeps the stanzas in order.
 #[derive(Clone, Debug, Default)]
 pub struct InFlightCounter(Arc<()>);
 
@@ -63,8 +64,8 @@ struct PermitAttachmentList {
 
 #[derive(Debug)]
 enum PermitAttachment {
-    /// Reports the stanzas' sequence numbers as processed, to the session or node-to-node queue
-    /// that assigned them.
+    /// A guard that reports the stanzas' sequence numbers as processed when it is dropped, so that
+    /// they can be acknowledged to the client or node that sent them.
     Numbered(StanzaCompletionGuard),
     /// Keeps the stanzas counted in an `InFlightCounter` until the permit is dropped.
     InFlight { _counted: InFlightCounter },
@@ -149,7 +150,8 @@ impl FlowControlPermit {
         self.held.since
     }
 
-    /// Whether a session waits for this permit to be released, in order to acknowledge the stanzas to its client.
+    /// Whether a session is waiting for these stanzas to be processed, so that it can acknowledge
+    /// them to its client.
     pub fn is_awaited(&self) -> bool {
         let mut observers = self.observers.as_deref();
         while let Some(PermitAttachmentList { observer, next }) = observers {
@@ -187,8 +189,8 @@ impl FlowControlPermit {
         }
     }
 
-    /// Returns a clone with a child span that records the recipient count of a fan-out. `None` if not traced or
-    /// without recipients.
+    /// Returns a clone of this permit with a child tracing span that records the number of
+    /// recipients. `None` if the stanzas are not traced, or have no recipients.
     pub fn fan_out(&self, name: &'static str, recipients: impl FnOnce() -> usize) -> Option<Self> {
         let span = self.span()?;
         let recipients = Some(recipients()).filter(|recipients| *recipients > 0)?;
@@ -206,9 +208,11 @@ impl FlowControlPermit {
         self.numbered(settlements, numbers, true)
     }
 
-    /// Makes this permit report the sequence number of a message from another node to
-    /// `settlements`, once that message is fully processed. `is_awaited` is true if a session on
-    /// the sending node waits for this before it acknowledges the stanzas to its client.
+    /// Ties this permit to a message from another node: once the message is fully processed, its
+    /// sequence number is reported to `settlements`, so that it can be acknowledged.
+    ///
+    /// `is_awaited` is true if a session on the sending node waits for that acknowledgement before
+    /// it acknowledges the stanzas to its client.
     #[must_use]
     pub fn for_peer_message(
         self,
@@ -227,8 +231,8 @@ impl FlowControlPermit {
         })
     }
 
-    /// Removes the stanzas from the in-flight counter that they were last added to, because the receiving node has
-    /// sent them back unprocessed.
+    /// Removes the stanzas from the `InFlightCounter` that they were last added to. Call it when
+    /// the receiving node has sent them back unprocessed.
     #[must_use]
     pub fn leave_route(self) -> Self {
         match self.observers.as_deref() {
@@ -243,7 +247,8 @@ impl FlowControlPermit {
         }
     }
 
-    /// Merges several permits into one, which takes the read time of the last. Returns `None` for an empty list.
+    /// Merges several permits into one, whose timestamp is that of the last permit in the list.
+    /// Returns `None` for an empty list.
     pub fn merge(mut permits: Vec<Self>) -> Option<Self> {
         let last = permits.pop()?;
         if permits.is_empty() {
@@ -283,7 +288,8 @@ impl InFlightCounter {
         Arc::strong_count(&self.0) == 1
     }
 
-    /// Returns a weak handle, which can tell when all counted stanzas are done but does not count as one itself.
+    /// Returns a weak handle, which can check whether stanzas are still in flight. Unlike a clone,
+    /// it does not raise the count.
     pub fn downgrade(&self) -> WeakInFlightCounter {
         WeakInFlightCounter(Arc::downgrade(&self.0))
     }
@@ -329,7 +335,7 @@ mod tests {
         credit.take(load, Instant::now())
     }
 
-    /// The starts of the ranges that were settled since the last call.
+    /// Returns the first sequence number of each range of stanzas completed since the last call.
     fn settled(settlements: &CompletedStanzaNumbers) -> Option<Vec<u64>> {
         let ranges = settlements.next().now_or_never()?;
         Some(ranges.into_iter().map(|range| range.start).collect())

@@ -32,8 +32,8 @@ pub struct BindRequest {
 /// Options of a Bind 2 request (XEP-0386 §"Performing the bind"). A plain RFC 6120 bind enables none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BindParams {
-    /// When the client connected, in unix milliseconds, if known. A login from before an account removal or password
-    /// change is rejected.
+    /// When the client connected, in Unix milliseconds, if known. The bind is rejected if the
+    /// account was removed or its password was changed after that time.
     pub connected_at: Option<u64>,
     /// The client's id, if known. Earlier sessions of the same client are closed.
     pub client: Option<ClientId>,
@@ -67,7 +67,8 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
     /// The index of the worker thread that runs the home, sessions and connections of `account`.
     fn arbiter(&self, account: &BareJid) -> usize;
 
-    /// Whether `domain` hosts local rooms, whose messages arrive in the order of their stanza ids.
+    /// Whether `domain` is a MUC service of this server. Its rooms send their messages in the order
+    /// of their stanza ids.
     fn has_rooms(&self, domain: &str) -> bool {
         let _ = domain;
         false
@@ -101,10 +102,12 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
         rows: Vec<StoredMessageId>,
     ) -> Result<(), AccountMailboxFull<Vec<StoredMessageId>>>;
 
-    /// Reports that the session has lost its connection and stays bound for resumption (XEP-0198 §5).
+    /// Reports that the session has lost its connection and stays bound for resumption
+    /// (XEP-0198 §5).
     ///
-    /// `waiting` holds the stored messages that are queued in the session, in order. The first call passes the
-    /// unacknowledged ones, and later calls pass those delivered since.
+    /// `waiting` lists stored messages that are queued in the session, in order. The first call
+    /// passes all that the client has not acknowledged. Each later call passes those queued since
+    /// the previous call.
     fn detached(
         &self,
         session: &SessionKey,

@@ -41,7 +41,8 @@ label! {
         SaslRetries = "stream.sasl_retries",
         /// The number of attempts to bind a resource on one stream.
         BindRetries = "stream.bind_retries",
-        /// The node's memory limit. Counts refused logins; refused connections have their own metric.
+        /// The node's memory limit. Only logins refused for this reason are counted here; refused
+        /// connections have their own metric.
         Memory = "limits.memory_bytes",
         /// The number of bound resources of one account.
         Sessions = "router.sessions_per_account",
@@ -59,7 +60,8 @@ label! {
         CrossThreadBytes = "router.waiting_parcel_bytes",
         /// The number of recipients of one session's directed presence.
         DirectedPresence = "directed_presence",
-        /// The number of background tasks that wait for the store or for a feature.
+        /// The number of concurrent background tasks that wait for the store or for an XMPP
+        /// feature's handler.
         Tasks = "tasks",
     }
 }
@@ -216,8 +218,9 @@ impl DeliveryMetrics {
         self.durations.of(DeliveryPath::Offline).observe(duration);
     }
 
-    /// Records the latency of a batch passed to a client's connection. Calls `now` at most once, and only if the
-    /// batch has live messages.
+    /// Records the delivery latency of the messages in a batch that was passed to a client's
+    /// connection. Stored messages are skipped. `now` is called at most once, and only if there is
+    /// a latency to record.
     pub fn record_delivered(&self, batch: &[SessionDelivery], now: impl FnOnce() -> Instant) {
         let mut fresh = batch.iter().filter_map(read_at).peekable();
         if fresh.peek().is_none() {

@@ -5,19 +5,21 @@ use rookery_stanza::{IqType, Jid, Stanza, StanzaType};
 /// The IQ id that identifies a [`FederationBlockNotice::Suspended`] when it is encoded as a stanza.
 const SUSPEND_ID: &str = "suspend";
 
-/// Information about a remote server that every node needs.
+/// A notification between cluster nodes about remote servers or users to block.
 #[derive(Clone, Debug)]
 pub enum FederationBlockNotice {
     /// This remote user or domain has tried to find out which accounts exist, so its stanzas are refused for a while.
     Suspended(Jid),
-    /// A pubsub service has sent part of a subscribed list of blocked servers and users, or a change to that list.
+    /// A block list update from a pubsub service that this server subscribes to: part of the list
+    /// of blocked servers and users, or a change to it.
     BlockList(Stanza),
 }
 
 // === impl FederationBlockNotice ===
 
 impl FederationBlockNotice {
-    /// Encodes the notice as a stanza from a remote domain to itself, which nodes of the previous version understand.
+    /// Encodes the notice as a stanza that is addressed to its sender's own domain. Nodes of the
+    /// previous release understand this format.
     pub fn to_stanza(&self) -> Stanza {
         let mut stanza = match self {
             Self::Suspended(name) => Stanza::iq(IqType::Set, SUSPEND_ID).with_from(name.clone()),

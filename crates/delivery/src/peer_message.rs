@@ -26,16 +26,16 @@ use crate::session::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeId(pub u64);
 
-/// The node and peer message that a stanza came from, so that it can be sent back if the recipient's home is not on
-/// this node.
+/// The node and peer message that a stanza came from. Used to send the stanza back if another node
+/// now handles its recipient.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StanzaSourceNode {
-    /// The input originated on this node, and has no sequence number.
+    /// The stanza originated on this node.
     #[default]
     Here,
-    /// The input came in a numbered peer message, which its sender can resend.
+    /// The stanza came from another node, in a numbered peer message that the node can resend.
     Node {
-        /// The node that sent the input.
+        /// The node that sent the stanza.
         node: NodeId,
         /// The number of the peer message.
         number: u64,
@@ -45,8 +45,7 @@ pub enum StanzaSourceNode {
 }
 
 impl StanzaSourceNode {
-    /// The node that sent the input; `None` if the input has no sequence number, because it
-    /// originated on this node.
+    /// The node that sent the stanza; `None` if the stanza originated on this node.
     pub fn node(self) -> Option<NodeId> {
         match self {
             Self::Here => None,
@@ -54,7 +53,8 @@ impl StanzaSourceNode {
         }
     }
 
-    /// Returns this source with the index `at`, which names one stanza or recipient of the peer message.
+    /// Returns a copy that refers to the stanza or recipient at index `at` of the same peer
+    /// message.
     #[must_use]
     pub fn item(mut self, at: u32) -> Self {
         if let Self::Node { item, .. } = &mut self {
@@ -74,17 +74,18 @@ pub struct PeerEnvelope {
     pub permit: Option<FlowControlPermit>,
     /// The message's sequence number between this sender and receiver; 0 until the message is sent.
     pub number: u64,
-    /// If the message was split, the indices that its remaining recipients had in the original message.
+    /// For a message to several recipients that was split: the position of each remaining recipient
+    /// in the original message.
     pub items: Option<Box<[u32]>>,
 }
 
 /// A message from one cluster node to another, such as routed stanzas or a session's state.
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
-    /// Stanzas for accounts whose homes are on the receiving node.
+    /// Stanzas for accounts that the receiving node handles.
     ///
-    /// Nodes of the previous version also use this for stanzas to rooms and other services. Those must not be returned
-    /// to such a node, because it cannot resend them.
+    /// Nodes of the previous release also use this variant for stanzas to rooms and other services.
+    /// Such stanzas must not be handed back unprocessed, because those nodes cannot resend them.
     Stanzas(RoutedPayload),
     /// A stanza for a room, a pubsub service, a remote domain or a component.
     ForService(Stanza, Option<StanzaDedupId>),
@@ -100,10 +101,10 @@ pub enum PeerMessage {
     /// The sending node has taken over this account, and asks the receiving node which sessions of
     /// the account it has. Answered by `Register`.
     AskToRegister(BareJid),
-    /// Asks the former home of an account, room or domain to return the sender's unprocessed messages.
-    /// Answered by [`ReturnedPeerMessages`].
+    /// Asks the node that used to handle an account, room or domain to hand back the requesting
+    /// node's unprocessed messages for it. Answered by [`ReturnedPeerMessages`].
     Recall(BareJid),
-    /// Unprocessed messages, returned by a node that does not have their recipient's home.
+    /// Messages that a node hands back unprocessed, because it does not handle their recipient.
     Returned(ReturnedPeerMessages),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
     CloseAccount(BareJid, SessionCloseReason),
@@ -157,8 +158,8 @@ pub struct ClientStanza {
     pub ingress: Option<StanzaDedupId>,
 }
 
-/// A message from a session to its home on another node. It carries a call of [`crate::AccountHomes`], or the result
-/// of a call of [`crate::SessionDeliverySink`].
+/// A message from a session to its account's actor on another node. It carries a call of
+/// [`crate::AccountHomes`], or the result of a call of [`crate::SessionDeliverySink`].
 #[derive(Clone, Debug)]
 pub enum SessionToHomeMessage {
     /// Binds the session's resource, which the cluster's routing table has already reserved for it.
@@ -210,11 +211,11 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
         Vec::new()
     }
 
-    /// The node that has the home of an account; `None` if it is this node.
+    /// The node that runs the actor (home) of an account; `None` if it is this node.
     fn home(&self, account: &BareJid) -> Option<NodeId>;
 
-    /// The epoch (generation number) of an account's home, with which the store rejects writes of earlier homes.
-    /// `None` if the home is not on this node.
+    /// The fencing token (epoch) for this node's store writes to an account. The store rejects
+    /// writes with an older token. `None` if another node handles the account.
     fn epoch(&self, account: &BareJid) -> Option<u64>;
 
     /// The bound sessions of an account, with their nodes.
@@ -226,7 +227,8 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// binding.
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId>;
 
-    /// Whether any node is serving. If none is, all are stopping or starting, and sessions may be saved.
+    /// Whether any node of the cluster is serving clients. If none is, all are stopping or
+    /// starting, and may have saved their sessions to disk.
     fn is_any_serving(&self) -> bool;
 
     /// Whether this node is serving, and so neither starting nor draining.
@@ -259,12 +261,13 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// The sequence number up to which the node `by` has acknowledged all peer messages as processed.
     fn settled_up_to(&self, by: NodeId) -> u64;
 
-    /// Takes the messages that the node `from` has declined to process out of the send queue, so that the caller can
-    /// resend them in order. That node is no longer expected to acknowledge them.
+    /// Removes from the send queue the messages that node `from` has handed back unprocessed, and
+    /// returns them so that the caller can resend them in order. That node will not acknowledge
+    /// them.
     fn take_back(&self, from: NodeId, unbegun: &[UnprocessedPeerMessageRef]) -> Vec<PeerEnvelope>;
 
-    /// Frees the resource of a session on this node, after its account has unbound it. Called by
-    /// the actor that handles the account on this node.
+    /// Frees a local session's resource in the cluster's routing table. Called by this node's actor
+    /// for the account, after the session has been unbound.
     fn released(&self, session: &SessionKey);
 }
 
@@ -287,7 +290,8 @@ pub trait ClusterEventHandler: Send + Sync + fmt::Debug {
     /// sessions of it.
     fn home_moved(&self, account: BareJid) -> BoxFuture<'_, ()>;
 
-    /// Handles a membership change, after which homes without sessions may belong to other nodes.
+    /// Handles a change of the cluster's nodes, after which accounts without sessions may belong to
+    /// a different node.
     fn nodes_changed(&self) -> BoxFuture<'_, ()>;
 
     /// Sends unavailable presence, through the accounts' homes, for sessions that were lost when their node crashed.

@@ -9,8 +9,9 @@ use rookery_stanza::{Jid, MessageType, PresenceType, Stanza, StanzaType};
 
 use crate::LastRoomMessageIds;
 
-/// How many remote occupants fit into one generation of the cache before a new generation starts. An occupant that
-/// gets no message during a whole generation is evicted.
+/// Number of remote occupants in one generation of the duplicate-detection cache. When the current
+/// generation is full, a new one starts, and occupants that got no message during the full one are
+/// evicted.
 const GENERATION_SIZE: usize = 32_768;
 
 /// The newest message sent from each room, for every remote occupant that was recently sent a room message.

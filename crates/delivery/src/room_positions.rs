@@ -26,8 +26,10 @@ impl FromIterator<(Box<str>, StoredMessageId)> for LastRoomMessageIds {
 }
 
 impl LastRoomMessageIds {
-    /// Records a stanza for the occupant, and returns whether it is a duplicate. `has_rooms` tests whether a domain
-    /// hosts local rooms: the ids of other rooms are unordered.
+    /// Records a stanza for the occupant, and returns whether it is a duplicate room message.
+    ///
+    /// `has_rooms` tests whether a domain is a MUC service of this server. Only those rooms are
+    /// checked, because other servers' stanza ids are not ordered.
     #[inline]
     pub fn is_duplicate(&mut self, stanza: &Stanza, has_rooms: impl Fn(&str) -> bool) -> bool {
         match stanza.kind {

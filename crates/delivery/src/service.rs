@@ -29,10 +29,11 @@ pub struct ServiceStanza {
     pub stanza: Stanza,
     /// Counts the stanza against its sender's in-flight limit until it is written to the service.
     pub permit: Option<FlowControlPermit>,
-    /// For a message, the id that reveals it as a duplicate if it is resent after a node crash. For
-    /// presence, the id identifies the available session that sent it.
+    /// On a message: its deduplication id, which stays the same if the message is resent after a
+    /// node crash. On presence: identifies the available session that sent it.
     pub ingress: Option<StanzaDedupId>,
-    /// The node and peer message that the stanza came from, so that it can be sent back if its recipient's home moves.
+    /// The node and peer message that the stanza came from. Used to send the stanza back if its
+    /// recipient moves to another node.
     pub source: StanzaSourceNode,
 }
 
@@ -41,9 +42,9 @@ pub struct ServiceStanza {
 pub enum ServicePlacement {
     /// The sender's own node handles the stanza.
     AnyNode,
-    /// The node that the routing table names as the home of this address.
+    /// The stanza is handled by the node that the routing table assigns to this JID.
     Home(BareJid),
-    /// The node to which the component is connected.
+    /// The stanza is handled by the node to which the component is connected.
     Connection {
         /// Whether the component is connected to this node.
         is_here: bool,
@@ -57,7 +58,7 @@ pub enum UnreachableReason {
     NotConnected,
     /// The component or remote server is not reading its stream, or disconnected before it read the stanza.
     NotReading,
-    /// The remote domain has no server, or none that this server federates with.
+    /// The remote domain has no XMPP server, or this server does not federate with it.
     NoServer,
     /// The server of the domain does not answer.
     NoAnswer,
@@ -95,8 +96,8 @@ pub enum BindStatus {
 
 /// Handles the stanzas for domains other than the hosts. Implemented by rooms, pubsub, components and federation.
 pub trait DomainService: Send + Sync + fmt::Debug {
-    /// The service's normalised domains, connected or not; the same on every node. The hosts list them in service
-    /// discovery (XEP-0030 §4).
+    /// The service's normalised domains, including those whose component is not connected. The list
+    /// is the same on every node, and appears in the hosts' service discovery (XEP-0030 §4).
     fn domains(&self) -> Vec<String>;
 
     /// Queues a stanza for one of the service's domains, in order, or rejects it. An accepted stanza is later reported
@@ -154,13 +155,15 @@ pub trait DomainService: Send + Sync + fmt::Debug {
         Box::pin(std::future::ready(None))
     }
 
-    /// Handles a membership change: local homes may belong to other nodes now, and sessions may have crashed with
-    /// their nodes.
+    /// Called when the cluster's nodes change. This node's rooms or domains may now belong to other
+    /// nodes, and sessions may have been lost with a crashed node.
     fn nodes_changed(&self) {}
 
-    /// Removes and returns the stanzas that have been queued since before `before`, for the caller to bounce.
+    /// Removes and returns the queued stanzas that are older than `before`, for the caller to
+    /// bounce.
     ///
-    /// A stanza that may be partly written stays queued, and only stops counting against its sender's flow control.
+    /// A stanza that may already be partly written stays queued, but no longer counts against its
+    /// sender's flow-control limit.
     fn take_overdue(&self, before: Instant) -> Vec<ServiceStanza> {
         let _ = before;
         Vec::new()
@@ -182,15 +185,16 @@ pub trait ServiceStanzaSink: Send + Sync + fmt::Debug {
     /// service's domain, a `to`, and an id for deduplication if it may be resent.
     fn submit(&self, batch: Vec<(Stanza, Option<StanzaDedupId>)>, permit: FlowControlPermit);
 
-    /// Like [`submit`](Self::submit), but if the homes are overloaded, returns a future that resolves when they have
-    /// accepted the whole batch.
+    /// Like [`submit`](Self::submit), but with backpressure: if the account actors are overloaded,
+    /// returns a future that resolves when they have accepted the whole batch.
     fn submit_with_backpressure(&self, batch: Vec<RoutedStanzas>)
     -> Option<BoxFuture<'static, ()>>;
 
     /// Looks up the sessions that are bound to these full JIDs. A bare JID matches any session of its account.
     fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>>;
 
-    /// Resolves once no node may still restore the sessions that it saved when it stopped, or this node stops serving.
+    /// Resolves when all restarting nodes have restored the sessions that they saved at shutdown,
+    /// or can no longer do so. Also resolves if this node stops serving.
     fn sessions_restored(&self) -> BoxFuture<'static, ()> {
         Box::pin(std::future::ready(()))
     }

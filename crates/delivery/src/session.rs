@@ -26,14 +26,16 @@ pub struct SessionDelivery {
     pub stanza: Stanza,
     /// How the stanza is recovered if the client does not get it.
     pub custody: StanzaRecoveryMode,
-    /// When the server read the stanza, or the request that it answers. `None` unless it is delivered live.
+    /// When the server read the stanza, or the request that it answers. Used to measure delivery
+    /// latency; `None` if the stanza was stored or held back before delivery.
     pub since: Option<Instant>,
 }
 
 /// How a stanza is recovered if the client does not receive it: from the session, from the message log, or not at all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StanzaRecoveryMode {
-    /// The session holds the only copy, and returns the stanza to the home if the client does not receive it.
+    /// The session holds the only copy. If the client does not receive the stanza, the session
+    /// hands it back to the account's actor.
     #[default]
     Session,
     /// The stanza is stored in the account's message log under this id.
@@ -41,8 +43,9 @@ pub enum StanzaRecoveryMode {
     /// The session reports the id through [`crate::AccountHomes::confirmed`] once the client has the stanza, or else
     /// returns the stanza.
     Log(StoredMessageId),
-    /// The stanza may be lost: it is a carbon (XEP-0280), or the result of a repeatable query. A carbon of an archived
-    /// message carries that message's id.
+    /// The stanza is not recovered, because losing it is acceptable: it is a carbon (XEP-0280), or
+    /// the result of a query that the client can repeat. For a carbon of an archived message, the
+    /// value is that message's id.
     Copy(Option<StoredMessageId>),
     /// A carbon of a message that was resent after a crash. The session drops the carbon if it has already seen this
     /// message id or a newer one.
@@ -54,13 +57,14 @@ pub enum StanzaRecoveryMode {
 pub enum SessionCloseReason {
     /// Another session took this session's resource (RFC 6120 §7.7.2.2). The stream error is `conflict`.
     Conflict,
-    /// The account was removed or its password changed: `not-authorized`.
+    /// The account was removed or its password changed. The stream error is `not-authorized`.
     NotAuthorized,
     /// The node is shutting down. The stream error is `system-shutdown`.
     SystemShutdown,
-    /// The client did not read what was sent to it: `policy-violation`.
+    /// The client did not read what was sent to it. The stream error is `policy-violation`.
     SlowConsumer,
-    /// The account's state was lost through a server bug: `internal-server-error`.
+    /// The account's state was lost through a server bug. The stream error is
+    /// `internal-server-error`.
     Internal,
     /// The session moves to another node. Its client gets no stream error, and resumes there.
     Moved,

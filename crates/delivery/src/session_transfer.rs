@@ -56,12 +56,13 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
         stream: &str,
     ) -> BoxFuture<'static, Result<(), SessionMoveError>>;
 
-    /// Whether this node is stopping and saves the resumable sessions of this account.
+    /// Whether this node is shutting down and will save this account's resumable sessions to disk.
     fn saves(&self, _account: &BareJid) -> bool {
         false
     }
 
-    /// Resolves when a session of this account may move to the node `to`.
+    /// Waits until a session of this account may be transferred to node `to`. It resolves at once,
+    /// unless the session is being saved to disk at shutdown.
     ///
     /// # Errors
     /// Fails if this node is stopping and can no longer save the session, which must then end.
@@ -83,7 +84,8 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'static, Result<(), SessionMoveError>>;
 }
 
-/// The view of the cluster that a node needs to save or restore its sessions.
+/// The cluster state that a node needs in order to save its sessions at shutdown and restore them
+/// after a restart.
 pub trait RestartClusterView: SessionTransfer {
     /// Whether another member is starting or has stopped cleanly, and so may be about to restore saved sessions.
     fn is_any_returning(&self) -> bool;
@@ -97,12 +99,12 @@ pub trait RestartClusterView: SessionTransfer {
     /// Whether the home of an account is on this node.
     fn is_home_here(&self, account: &BareJid) -> bool;
 
-    /// Whether a session is moving to this node. Once the node is draining, the only sessions that still arrive are
-    /// those that the Raft log has already assigned to it.
+    /// Whether a session is moving to this node. A draining node accepts no new moves, but moves
+    /// that are already committed to the Raft log still complete.
     fn has_incoming_sessions(&self) -> bool;
 
-    /// Enters a restored session in the routing table. Returns false if its resource is taken or the nodes reach no
-    /// agreement; the session then counts as ended.
+    /// Adds a restored session to the routing table. Returns false if its resource is taken or the
+    /// cluster cannot commit the change; the session then counts as ended.
     fn claim_restored<'a>(&'a self, session: &'a SessionKey) -> BoxFuture<'a, bool>;
 }
 
@@ -137,7 +139,8 @@ pub trait LocalSessions: Send + Sync + fmt::Debug {
         why: SessionMoveReason,
     ) -> BoxFuture<'static, Result<(), SessionMoveError>>;
 
-    /// Restores a session from another node, without a connection until its client resumes. Called on the worker
-    /// thread of its account. `None` if `written` cannot be decoded.
+    /// Restores a session that has moved here from its serialised form, `written`; `None` if that
+    /// cannot be decoded. The session has no connection until its client resumes it. Called on the
+    /// worker thread of the session's account.
     fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<MovedOrRestoredSession>;
 }

@@ -9,10 +9,10 @@ use std::task::{Context, Poll};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
-/// Collects the sequence numbers of stanzas that are delivered, stored or bounced, so that their session can
-/// acknowledge them.
+/// Collects the sequence numbers of stanzas that are delivered, stored or bounced, so that their
+/// session can acknowledge them.
 ///
-/// The collection is bounded, because the client's credit limits its stanzas in flight.
+/// The collection is bounded, because a client may have only a limited number of stanzas in flight.
 #[derive(Debug, Default)]
 pub struct CompletedStanzaNumbers {
     settled: Mutex<Vec<Range<u64>>>,

@@ -18,8 +18,8 @@ pub struct Clock {
     inner: Arc<ClockState>,
 }
 
-/// A function that returns the Unix time at which the `Clock` was created, as the system clock now
-/// implies it. The result changes when the system clock jumps.
+/// A function that computes the Unix time at which the `Clock` was created: the current system time
+/// minus the time elapsed since. Its result changes only when the system clock jumps.
 type WallTimeSource = Box<dyn Fn() -> Duration + Send + Sync>;
 
 struct ClockState {
@@ -42,8 +42,8 @@ impl Clock {
         reason = "the one place that reads the machine's clocks"
     )]
     pub fn system() -> Self {
-        // Use the standard `Instant`, because tests can pause tokio's, and this one must keep pace
-        // with the system time.
+        // Use `std`'s `Instant`, not tokio's: tests can pause tokio's clock, and `started` must
+        // keep pace with the system time.
         let started = std::time::Instant::now();
         Self::with_source(move || {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -147,7 +147,7 @@ mod tests {
 
     const START: u64 = 1_700_000_000_000;
 
-    /// A clock, and a handle that changes the start time reported by its wall-clock source.
+    /// Creates a test clock, and a handle with which the test makes the system time jump.
     fn clock() -> (Clock, Arc<AtomicU64>) {
         let wall = Arc::new(AtomicU64::new(START));
         let source = Arc::clone(&wall);

@@ -7,10 +7,12 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
 
-/// A node's time-limited right to serve clients, which a quorum of the cluster renews. Cheap to clone.
+/// A node's time-limited right to serve clients, which a quorum of the cluster renews. Cheap to
+/// clone.
 ///
-/// Check that the lease [holds](Self::holds) right after reading from a client and right before writing to one. A
-/// process that was frozen until after its lease expired then does nothing when it resumes.
+/// Check that the lease [holds](Self::holds) right after reading from a client and right before
+/// writing to one. This keeps a process that was frozen, and whose lease has expired meanwhile,
+/// from serving clients when it resumes.
 #[derive(Clone, Debug, Default)]
 pub struct Lease(
     /// The lease's expiry time. `None` for a standalone node, whose lease never expires.

@@ -66,8 +66,8 @@ impl TaskScope {
         task: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), TaskSpawnError> {
-        // Box the future to keep the task small. Otherwise each future that wraps it would hold one
-        // or two copies inline.
+        // Box the future to keep the task's memory small. Unboxed, its size would be added once or
+        // twice to each future that wraps it.
         let task = self.track(task, Box::pin(future))?;
         drop(self.tasks.spawn_on(task, &self.runtime));
         Ok(())
@@ -104,7 +104,7 @@ impl TaskScope {
         Ok(async move {
             let _slot = slot;
             if cancelled.run_until_cancelled(future).await.is_none() {
-                tracing::debug!(scope, task, "task ended with its scope");
+                tracing::debug!(scope, task, "task cancelled: its scope was closed");
             }
         })
     }

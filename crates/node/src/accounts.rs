@@ -23,7 +23,7 @@ pub struct AccountDependencies<'a> {
     pub config: &'a RookeryConfig,
     /// The XMPP domains that the server serves.
     pub hosts: &'a VirtualHosts,
-    /// The store, with the message log.
+    /// The opened database: the account store and the message log.
     pub stores: OpenedStores,
     /// The runtime whose blocking threads hash passwords.
     pub runtime: &'a Handle,
@@ -42,8 +42,8 @@ impl AccountDependencies<'_> {
     pub fn authenticator(&self) -> Authenticator {
         let services = AuthenticatorDependencies {
             store: self.stores.store(),
-            // A task limit of 1 is enough: password hashing uses only the runtime's blocking
-            // threads, and the authenticator itself limits how many hashes run at once.
+            // A task limit of 1 is enough, because password hashes do not count towards it. They
+            // run on blocking threads, and the authenticator limits their number itself.
             scope: TaskScope::new("auth", self.runtime.clone(), 1),
             clock: Clock::system(),
             registry: self.registry.clone(),
@@ -79,8 +79,8 @@ impl AccountDependencies<'_> {
         }
     }
 
-    /// Lists where the store may refer to an account, so that deleting the account can remove those
-    /// references: in the lists of rooms, pubsub nodes and PEP nodes.
+    /// Lists the domains and record kinds that may refer to an account, such as room affiliations
+    /// and pubsub or PEP nodes. Deleting an account removes its references from these records.
     fn account_lists(&self) -> AccountReferenceLocations {
         let hosts = self.host_names();
         let rooms = service_names::rooms(self.config, &hosts);

@@ -84,8 +84,8 @@ impl ClusterMembership {
         stores: &OpenedStores,
         certificates: &CertificateStore,
     ) -> Result<Option<(Self, AppliedEntryReceiver)>, NodeError> {
-        // Only a store that nodes can share supports cluster bootstrap (`claims`). With any other
-        // store this node is standalone, since configuration validation rejects a cluster on it.
+        // A store that nodes cannot share has no cluster bootstrap interface (`claims`). This node
+        // is then standalone: configuration validation rejects a cluster on such a store.
         let Some(claims) = stores.claims() else {
             return Ok(None);
         };
@@ -109,8 +109,8 @@ impl ClusterMembership {
         let (answer, joined) = oneshot::channel();
         let (config, registry) = (context.config.clone(), context.registry.clone());
         let mut settings = settings(context, claims, tls)?;
-        // Run the join as a task in the cluster's scope, because the tasks that `ClusterNode`
-        // spawns stay on the runtime that starts it.
+        // Join in a task of the cluster's scope, so that the background tasks that `ClusterNode`
+        // spawns run on that scope's runtime and not on the caller's.
         let join = async move {
             let bound = bind(listen).await;
             let node = match bound.map_err(|error| NodeError::address(&config, listen, &error)) {
@@ -193,7 +193,8 @@ impl ClusterMembership {
         router: &AccountRouter,
         listening: &RunningClientListeners,
     ) -> Result<Option<NodeHandover>, NodeError> {
-        // A standalone server exports the drain metrics too.
+        // Register the drain metrics before the early return, so that a standalone server exports
+        // them too.
         let drained = DrainMetrics::of(&context.registry);
         let Some(cluster) = cluster else {
             return Ok(None);
@@ -227,8 +228,8 @@ impl ClusterMembership {
 
     /// Announces to the other nodes that this process stops, and shuts down Raft on this node.
     pub(crate) async fn leave(&self) {
-        // Step down again, although the drain already did. Since then, another node may have left
-        // or may have transferred the Raft leadership to this one.
+        // Give up the Raft leadership and vote again, although the drain has done so already. Since
+        // then, another node may have left, or may have made this node the leader.
         if self.node.has_leader() {
             self.node.step_down().await;
         }

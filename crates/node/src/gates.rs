@@ -57,7 +57,8 @@ pub(crate) fn watch(
     clock: Clock,
     scope: &TaskScope,
 ) -> Result<(), NodeError> {
-    // Certificates that are already expired were logged when they were loaded.
+    // Remember which certificates have already expired. They were logged when they were loaded, and
+    // must not be logged again.
     let mut expired = check_certificate_expiry(&certificates, &health, &clock);
     let watch = async move {
         let (mut store_outage, mut leaderless) =

@@ -50,8 +50,8 @@ pub(crate) struct NodeHandover {
 // === impl NodeHandover ===
 
 impl NodeHandover {
-    /// Starts the tasks that carry out drain and rebalance requests. They end at shutdown, when
-    /// [`leave`](Self::leave) moves the sessions instead.
+    /// Starts the tasks that carry out the operator's drain and rebalance requests. The tasks end
+    /// when shutdown begins, because [`leave`](Self::leave) then moves the sessions.
     pub(crate) fn spawn_tasks(
         &self,
         scope: &TaskScope,
@@ -85,7 +85,8 @@ impl NodeHandover {
             self.health.enter(NodeLifecycleState::Draining);
             self.listening.set_draining(true);
             self.drain_sessions().await;
-            // Drain rooms and other services last, so that they first learn which sessions have ended.
+            // Move rooms and other services away only after the sessions, so that they learn which
+            // sessions have ended before they move.
             self.services.set_draining(true);
             let serves = || self.peer_sessions.until_draining(false);
             while timeout(RECHECK_INTERVAL, serves()).await.is_err() {
@@ -162,8 +163,8 @@ impl NodeHandover {
         tracing::info!(gone, left, "sessions moved to other nodes");
     }
 
-    /// Waits until other nodes have acknowledged all that this node sent them, including the accounts that it handed
-    /// over.
+    /// Waits until the other nodes have acknowledged all messages from this node, including those
+    /// that hand its accounts over to them.
     pub(crate) async fn flush(&self) {
         let waits =
             async || self.router.waits_for_nodes().await || !self.peer_sessions.are_queues_empty();

@@ -223,7 +223,8 @@ struct TemporaryDirectory(PathBuf);
 impl TemporaryDirectory {
     fn create() -> Result<Self, NodeError> {
         let path = std::env::temp_dir().join(format!("rookery-{}", std::process::id()));
-        // Fails if the directory exists, so that one planted by another user is never used.
+        // `create_dir` fails if the directory exists, so a directory that another user has placed
+        // at this path is never used.
         match fs::create_dir(&path) {
             Ok(()) => Ok(Self(path)),
             Err(source) => Err(NodeError::Directory { path, source }),
@@ -234,7 +235,7 @@ impl TemporaryDirectory {
 impl Drop for TemporaryDirectory {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
-            tracing::debug!(%error, "cannot remove the temporary directory of the metrics listing");
+            tracing::debug!(%error, "cannot remove the temporary directory used to list the metrics");
         }
     }
 }

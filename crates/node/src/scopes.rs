@@ -3,7 +3,8 @@
 use rookery_lifecycle::TaskScope;
 use tokio::runtime::Handle;
 
-/// Limit of the node's own tasks: heartbeat, readiness gates, certificates, HTTP.
+/// Maximum number of the node's housekeeping tasks: heartbeat, readiness checks, certificates,
+/// HTTP.
 const MAX_NODE_TASKS: usize = 32;
 /// Limit of listener tasks; each address that clients connect to needs one.
 const MAX_LISTENER_TASKS: usize = 256;
@@ -13,9 +14,11 @@ const MAX_FEDERATION_TASKS: usize = 65_536;
 const MAX_ACCOUNT_TASKS: usize = 65_536;
 /// Limit of concurrent administration operations.
 const MAX_ADMIN_TASKS: usize = 16;
-/// Limit of tasks for the ports and replies of the PASS service.
+/// Maximum number of tasks of the PASS proxy (XEP-0003), which serve its ports and send its
+/// replies.
 const MAX_PASS_TASKS: usize = 65_536;
-/// Limit of cluster tasks: the listener, voter management, proposals, and two for each of possibly hundreds of peers.
+/// Maximum number of cluster tasks. A few run the listener, voter management and Raft proposals;
+/// each peer needs two more, and there may be hundreds of peers.
 const MAX_CLUSTER_TASKS: usize = 4096;
 
 /// The node's bounded groups of background tasks, which all run on the control runtime.

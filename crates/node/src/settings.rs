@@ -135,9 +135,11 @@ impl RunningSettings {
 // === impl RunningSettingsInner ===
 
 impl RunningSettingsInner {
-    /// Reloads the configuration files if they have changed, and have then stayed the same since the last poll.
+    /// Reloads the configuration files if they have changed. To avoid reading a half-written file,
+    /// it waits until two polls in a row see the same content.
     ///
-    /// A rejected configuration is retried on each poll, because a missing file that it names may have appeared.
+    /// A rejected configuration is retried on each poll, because a missing file that it names may
+    /// have appeared.
     fn poll_files(&self) {
         let mut seen = self.file_hashes.lock();
         let now = hash_watched_files(&self.sources, &self.current.get());

@@ -115,7 +115,8 @@ impl OpenedStores {
         Arc::clone(&self.log)
     }
 
-    /// The named values in the shared store through which nodes form a cluster; `None` if the store cannot be shared.
+    /// The store interface through which nodes found a cluster and find each other; `None` if nodes
+    /// cannot share this store.
     pub fn claims(&self) -> Option<Arc<dyn ClusterBootstrapStore>> {
         self.claims.clone()
     }

@@ -70,8 +70,8 @@ pub(crate) fn names(config: &RookeryConfig) -> Vec<String> {
     arbiters.chain(["control".to_owned()]).collect()
 }
 
-/// Starts the control runtime's heartbeat, and the task that measures waiting times in its blocking pool.
-/// The heartbeat's index is the last one in [`names`].
+/// Starts two tasks on the control runtime: its heartbeat, and a probe that measures how long work
+/// waits for a blocking thread. The heartbeat is reported under the last name in [`names`].
 pub(crate) fn start_control_heartbeat(
     config: &RookeryConfig,
     heartbeats: &ThreadHeartbeats,

@@ -114,7 +114,7 @@ impl<'a> RouteBatchApplier<'a> {
                 route.hosting_run() == by && route.moved_to.replace(custodian) != Some(custodian);
         });
         if !is_new {
-            // The proposer missed the reply and repeated the move. The session has already moved, so emit no event.
+            // This is a retry of a move that was already applied, so emit no second event.
             return outcome;
         }
         let routes = self.table.routes(&named.account);
@@ -131,8 +131,8 @@ impl<'a> RouteBatchApplier<'a> {
             session,
             to: custodian,
         });
-        // If another session waits for this resource, repeat the request that the moved session
-        // close. The first request may have reached the old node after the session had left.
+        // If a new session waits for this resource, ask the moved session again to close. The first
+        // request may have reached its old node after it had left.
         if let (Some(owner), Some(by)) = (owner, waiting) {
             self.events.push(RoutingEvent::Displaced {
                 account,
@@ -325,7 +325,8 @@ fn bind(
             (RouteChangeOutcome::Conflict(owner), Vec::new())
         }
         Some(owner) => {
-            // Only the latest bind waits for the resource, so remove the session that was waiting before.
+            // At most one session may wait for a resource. The new bind replaces the session that
+            // was waiting before.
             routes.retain(|route| Some(route.session_ref) != waiting || route.resource != resource);
             routes.push(route);
             let overtaken = waiting.map(|session| RoutingEvent::BindSuperseded {

@@ -205,9 +205,11 @@ pub enum RouteChangeOutcome {
 /// An effect of a command that nodes other than the proposer must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoutingEvent {
-    /// A new session wants the resource of an existing one, which must close and then propose `Unbind`.
+    /// A new session wants a resource that an existing session holds. The existing session must
+    /// close and then propose `Unbind`.
     ///
-    /// The new session's node asks it to close, and asks again if it moves to another node.
+    /// The new session's node sends the close request, and repeats it if the existing session moves
+    /// to another node.
     Displaced {
         /// The session's account.
         account: BareJid,
@@ -236,8 +238,8 @@ pub enum RoutingEvent {
         /// The session whose bind fails.
         session: SessionRef,
     },
-    /// The account's home has moved to another node. Emitted on the node that it left, and on nodes
-    /// where the account has sessions.
+    /// A different node now handles this account. Emitted on the node that handled it before, and
+    /// on nodes where the account has sessions.
     HomeMoved(BareJid),
     /// A session has moved to another node.
     SessionMoved {
@@ -252,7 +254,8 @@ pub enum RoutingEvent {
     },
     /// A node process has registered with the cluster.
     Up(NodeProcessId),
-    /// A node process has ended. Sessions that waited for a resource held on that node now get it.
+    /// A node process has ended. The resources of its sessions go to any sessions that were waiting
+    /// for them.
     Down(NodeProcessId),
     /// The cluster's nodes or their states have changed, so a JID may now hash to a different node.
     MembersChanged,

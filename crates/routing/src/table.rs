@@ -54,7 +54,8 @@ impl ClusterRoutingTable {
         }
     }
 
-    /// The index of the last applied entry. Later reads see a table that is at least this new.
+    /// The index of the last Raft log entry applied to the table. Any later lookup reflects at
+    /// least this entry.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
@@ -144,7 +145,7 @@ impl ClusterRoutingTable {
         self.sessions.read().bytes()
     }
 
-    /// Into how many parts the table is divided for [`sweep`](Self::sweep).
+    /// Number of partitions of the session table. [`sweep`](Self::sweep) cleans up one at a time.
     pub const PARTS: usize = SHARDS;
 
     fn first(
@@ -166,8 +167,10 @@ impl ClusterRoutingTable {
 // === impl ClusterRoutingTable: changing ===
 
 impl ClusterRoutingTable {
-    /// Whether an account's home has moved in a way that affects this node. `before` is the node process that hosted
-    /// the account's oldest session before the change.
+    /// Whether a change to an account's sessions has moved the account to another node, and this
+    /// node must be told: it handled the account before, or hosts sessions of it.
+    ///
+    /// `before` is the node process that hosted the account's oldest session before the change.
     pub(crate) fn home_move_affects_this_node(
         &self,
         account: &BareJid,
@@ -185,7 +188,8 @@ impl ClusterRoutingTable {
         };
         let (from, to) = (home(before), home(after));
         let is_here = |route: &SessionRoute| members.owner(route.hosting_run()) == Some(*own);
-        // An account that had no sessions before this change has no session to notify of the move.
+        // If the account had no sessions before this change, no existing session needs to learn of
+        // the move.
         let has_sessions = || before.is_some() && routes.iter().any(is_here);
         from != to && (from == Some(*own) || has_sessions())
     }

@@ -34,8 +34,8 @@ pub(crate) async fn start(
         },
         peers: founder.into_iter().collect(),
         claims: Arc::new(MemoryStore::new()),
-        // Each node has its own empty store here. Setting `replaces` lets a joining node write the
-        // cluster id to it.
+        // The benchmark nodes share no store, and a joining node refuses an empty one. Setting
+        // `replaces` to any value turns that check off.
         replaces: Some("nobody".to_owned()),
         registry: MetricRegistry::new(),
         tls: None,

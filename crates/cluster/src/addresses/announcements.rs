@@ -152,7 +152,8 @@ async fn read(
     }
 }
 
-/// An announcement is a list of words: socket addresses, `peers=DIGEST`, and whatever later versions add.
+/// Parses a node's address announcement: socket addresses and `peers=DIGEST`, separated by spaces.
+/// Unknown words are ignored, so that later versions can add fields.
 fn parse(value: &str) -> AddressAnnouncement {
     let sockets = value.split(' ').filter_map(|word| word.parse().ok());
     let peers = value

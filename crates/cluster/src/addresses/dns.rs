@@ -19,7 +19,7 @@ pub(crate) struct DnsResolver {
     names: Arc<Mutex<HashMap<String, watch::Sender<DnsLookupState>>>>,
 }
 
-/// Whether a DNS lookup of one name is running, and the result of the previous lookup.
+/// The DNS lookup state of one name: whether a lookup is running, and the previous result.
 #[derive(Debug, Default)]
 struct DnsLookupState {
     is_running: bool,

@@ -121,7 +121,7 @@ impl PeerAddressResolver {
         let outcome = match answer.map(tonic::Response::into_inner) {
             Ok(status) if status.cluster == cluster && status.address == address => Ok(()),
             Ok(status) => Err(format!(
-                "a different node answers there: {} of cluster {}",
+                "a different node answers at this address: {} of cluster {}",
                 status.address, status.cluster
             )),
             Err(status) => Err(status.message().to_owned()),

@@ -101,9 +101,11 @@ pub(crate) async fn run(member: Arc<RaftMember>, max_voters: usize) {
     }
 }
 
-/// Removes a member whose address a newer member has taken, which happens when a node loses its disk.
+/// Removes a member whose address now belongs to a newer member. This happens when a node loses its
+/// disk and joins again under a new member id.
 ///
-/// If the old member still replicates, two running nodes share one address. That is logged once per pair instead.
+/// If the old member still replicates the Raft log, two running nodes have the same address. The
+/// function then removes neither, and logs the conflict once.
 async fn remove_replaced_member(
     member: &RaftMember,
     members: &ClusterMembers,
@@ -155,9 +157,11 @@ async fn remove_replaced_member(
     }
 }
 
-/// Whether member `former` has replicated Raft entries written after `successor` joined, and so is still running.
+/// Whether member `former` is still running: it has replicated Raft entries that were written after
+/// member `successor` joined.
 ///
-/// A member id is the index of the Raft entry that admitted the member.
+/// The check can compare a log index with a member id, because a member's id is the index of the
+/// Raft entry that admitted it.
 fn is_replicating(member: &RaftMember, former: MemberId, successor: MemberId) -> bool {
     let metrics = member.raft.metrics().borrow().clone();
     let has = metrics.replication.iter().flatten();
@@ -210,7 +214,8 @@ async fn choose_verified(
     mut electorate: VoterCandidates,
     voters: &BTreeSet<u64>,
 ) -> Option<BTreeSet<u64>> {
-    // Choose again whenever a chosen voter proves ineligible. Each retry excludes a member, which bounds the loop.
+    // If a chosen voter turns out to be ineligible, exclude it and choose again. So there is at
+    // most one retry per member.
     for _ in 0..=electorate.members.len() {
         let chosen = electorate.choose(voters)?;
         let checks = chosen

@@ -46,8 +46,9 @@ impl VoterCandidates {
         }
     }
 
-    /// Returns new voters if they tolerate more node failures than `voters`, or if `voters` is invalid. `None` if no
-    /// change is needed.
+    /// Returns a better set of Raft voters than the current `voters`, or `None` if no change is
+    /// needed. A change is needed if it lets the cluster tolerate more node failures, or if
+    /// `voters` is invalid: too large, even in number, or containing a removed member.
     pub(crate) fn choose(&self, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
         let is_member = |id: &u64| self.members.contains_key(id);
         let is_valid = voters.iter().all(is_member)
@@ -74,7 +75,8 @@ impl VoterCandidates {
         serving.into_iter().take(odd.min(self.max_voters)).collect()
     }
 
-    /// How many more of these voters may fail; `None` if the available voters are already no majority.
+    /// How many more of these voters can fail without loss of quorum; `None` if the available
+    /// voters are already too few for a quorum.
     pub(crate) fn tolerance(&self, voters: &BTreeSet<u64>) -> Option<usize> {
         let conditions = voters.iter().filter_map(|id| self.members.get(id));
         let staying = conditions.filter(|it| **it != VoterAvailability::Unavailable);
@@ -89,7 +91,8 @@ mod tests {
     use super::VoterAvailability::{Serving, Starting, Unavailable};
     use super::*;
 
-    /// Members 1, 2, ... with these availabilities. Member 1 is the leader.
+    /// Builds test candidates with the member ids 1, 2, ... and the given availabilities. Member 1
+    /// is the leader.
     fn electorate(members: &[VoterAvailability]) -> VoterCandidates {
         VoterCandidates {
             members: (1..).zip(members.iter().copied()).collect(),

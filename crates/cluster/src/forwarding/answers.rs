@@ -60,8 +60,8 @@ impl PeerReceiveState {
         }
     }
 
-    /// Marks the sequence numbers below `end` as received, and returns the first one that had not
-    /// been received before.
+    /// Records that all peer messages with a sequence number below `end` have arrived. Returns the
+    /// first number that is new, so that the caller can skip duplicates.
     pub(super) fn mark_received(&self, end: u64) -> u64 {
         let before = self
             .received
@@ -75,8 +75,9 @@ impl PeerReceiveState {
         told.stream
     }
 
-    /// Polls for the next acknowledgement to send to the peer; `None` ends the stream. The first one lists all handled
-    /// messages, later ones only the newly handled.
+    /// Polls for the next acknowledgement to send to the peer; `None` ends the gRPC stream. A
+    /// stream's first acknowledgement lists all handled messages; later ones list only those
+    /// handled since.
     fn poll(
         &self,
         stream: u64,
@@ -91,8 +92,8 @@ impl PeerReceiveState {
         if has_greeted && settled.is_pending() {
             return Poll::Pending;
         }
-        // Shutdown drops unprocessed messages, and a dropped message looks handled. Check the
-        // shutdown flag after polling, so that no such message is acknowledged.
+        // A message counts as handled once it is dropped, but shutdown also drops unprocessed
+        // messages. Check the shutdown flag after polling, so that those are never acknowledged.
         if self.stopped_acknowledging.load(Ordering::SeqCst) {
             return Poll::Ready(None);
         }

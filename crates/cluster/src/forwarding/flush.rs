@@ -44,13 +44,15 @@ impl PeerForwarder {
             .is_err()
         {
             tracing::warn!(
-                "exiting although another node has not confirmed that no stanzas are in flight to this one; that node may send some stanzas twice"
+                "timed out waiting for another node to finish forwarding stanzas to this one; \
+                 exiting anyway, so that node may send some stanzas twice"
             );
         }
     }
 
-    /// Handles the flush message of an exiting node. The message is acknowledged, which lets that
-    /// node exit, once the node has acknowledged everything that this node queued for it.
+    /// Handles the `Flush` message with which node `from` asks whether it can exit. This node first
+    /// waits until `from` has acknowledged all messages queued for it. It then acknowledges the
+    /// `Flush`, which lets `from` exit.
     pub(super) fn answer_flush(&self, from: NodeId, permit: FlowControlPermit) {
         let Some(queue) = self.queue(from) else {
             return;
@@ -61,7 +63,7 @@ impl PeerForwarder {
             drop(permit);
         };
         if let Err(closed) = self.shared.scope.spawn("flush of another node", task) {
-            tracing::debug!(%closed, "this node is stopping, so it lets an exiting peer go without waiting for the peer to acknowledge all queued stanzas");
+            tracing::debug!(%closed, "this node is stopping; allowing a peer to exit before it has acknowledged all stanzas");
         }
     }
 }

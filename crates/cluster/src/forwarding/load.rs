@@ -22,15 +22,17 @@ pub(super) fn limit_factor(envelope: &PeerEnvelope) -> Option<usize> {
         {
             Some(1)
         }
-        // Never refuse error replies and IQ results: a sender that misses an error would assume delivery. Their number
-        // is bounded by the sender's limit on in-flight stanzas.
+        // Always queue error replies and IQ results, even if the queue is full: a sender that gets
+        // no error assumes that its stanza was delivered. They cannot pile up, because each sender
+        // has a limit on stanzas in flight.
         PeerMessage::Stanzas(RoutedPayload::One(stanza, _))
             if envelope.permit.is_some() && !matches!(stanza.kind, StanzaType::Presence(_)) =>
         {
             None
         }
-        // Refuse a client's batch only if all its stanzas can be bounced. Responses and presence cannot, and would be
-        // lost. Their number is bounded by the session's limit on in-flight stanzas.
+        // A full queue may refuse a client's batch only if every stanza in it can be bounced.
+        // Responses and presence cannot be bounced, so refusing would lose them. They cannot pile
+        // up, because each session has a limit on stanzas in flight.
         PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => {
             let is_answerable = batch.iter().all(|sent| sent.stanza.kind.gets_error_reply());
             is_answerable.then_some(1)

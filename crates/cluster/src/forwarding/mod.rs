@@ -108,7 +108,8 @@ impl Default for PeerQueueLimits {
 // === impl PeerForwarder ===
 
 impl PeerForwarder {
-    /// Creates the forwarder of the node process `run`. It calls other nodes through `peers`, on tasks of `scope`.
+    /// Creates the message forwarder of this node, whose process id is `run`. The forwarder calls
+    /// other nodes through `peers`, and spawns its tasks in `scope`.
     pub fn new(
         settings: PeerQueueLimits,
         table: Arc<dyn RoutingTableView>,
@@ -156,8 +157,9 @@ impl PeerForwarder {
         Ok(answers::PeerAckReporter::new(inbox, messages).boxed())
     }
 
-    /// Stops acknowledging messages from other nodes. Call it before stopping the actors of accounts and rooms:
-    /// messages that these drop then stay unacknowledged, and the senders reroute them.
+    /// Stops acknowledging messages from other nodes. Call it before stopping the account and room
+    /// actors. Messages that a stopping actor drops then stay unacknowledged, so their senders
+    /// reroute them.
     pub fn stop_acknowledging(&self) {
         self.shared
             .stopped_acknowledging

@@ -22,8 +22,8 @@ pub(super) struct QueuedPeerMessage {
     pub(super) envelope: PeerEnvelope,
     /// Estimated memory use of the message, in bytes.
     pub(super) bytes: usize,
-    /// Original indexes of the items, such as the recipients of a fan-out, that were removed from
-    /// this message because the peer reported that it will not process them.
+    /// Positions, in the original message, of the stanzas or recipients that the peer has handed
+    /// back unprocessed. They are no longer part of this message.
     pub(super) taken: Vec<u32>,
 }
 
@@ -44,9 +44,10 @@ pub(super) struct SendWindow {
     messages: VecDeque<Option<QueuedPeerMessage>>,
     /// Sequence number of the first element of `messages`.
     first: u64,
-    /// How many entries at the front of `messages` need no more sending on the current gRPC stream.
+    /// Index in `messages` of the next message to send on the current gRPC stream.
     sent: usize,
-    /// Number of the current gRPC stream. It may send only once `is_open` is set.
+    /// Number of the current gRPC stream to the peer. That stream sends nothing until `is_open` is
+    /// set.
     stream: u64,
     is_open: bool,
     writer: PeerMessageEncoder,
@@ -105,7 +106,8 @@ impl SendWindow {
         self.is_open
     }
 
-    /// Lets gRPC stream number `stream` start sending, after sequence number `received`, which the peer already has.
+    /// Allows the gRPC stream numbered `stream` to start sending. It skips the messages up to
+    /// sequence number `received`, because the peer already has them.
     pub(super) fn open(&mut self, stream: u64, received: u64) {
         if self.stream == stream {
             self.sent = self.index(received.saturating_add(1));
@@ -128,7 +130,8 @@ impl SendWindow {
         self.messages.extend(messages.map(Some));
     }
 
-    /// Builds the next batch of messages. The receiver must apply Raft log index `table` before it dispatches them.
+    /// Builds the next batch of messages. `table` is the Raft log index that the receiver's routing
+    /// table must reach before it dispatches the batch.
     pub(super) fn batch(&mut self, table: u64) -> OutgoingPeerBatch {
         self.writer.set_send_time(Instant::now().into_std());
         let settled = self.messages.range(self.sent..);
@@ -147,8 +150,8 @@ impl SendWindow {
         }
         self.sent += messages.len();
         OutgoingPeerBatch {
-            // A batch holds consecutive messages only, so it ends at an acknowledged message.
-            // Unsent messages may therefore remain even if the batch is not full.
+            // More messages may be waiting even if this batch is not full: a batch needs
+            // consecutive sequence numbers, so it stops at an already acknowledged message.
             more_follows: messages.len() == MAX_BATCH_MESSAGES
                 || bytes >= MAX_BATCH_BYTES
                 || self.has_more(),
@@ -176,8 +179,8 @@ impl SendWindow {
         settled
     }
 
-    /// Removes the messages, or parts of them, that the peer has not processed. Returns the removed content, and the
-    /// queue entries that became empty.
+    /// Removes the messages, or parts of messages, that the peer has handed back unprocessed.
+    /// Returns them for resending, together with the queue entries that are now empty.
     pub(super) fn take_back(
         &mut self,
         unbegun: &[UnprocessedPeerMessageRef],

@@ -145,11 +145,10 @@ impl PeerQueue {
         })
     }
 
-    /// Whether the peer has acknowledged all messages except the flush message, which announces
-    /// that this node is exiting.
+    /// Whether the peer has acknowledged all queued messages, not counting the `Flush` message that
+    /// announces this node's exit.
     ///
-    /// Without that exception, two exiting nodes would each wait for the other to acknowledge
-    /// first.
+    /// If `Flush` counted, two nodes that exit together would each wait for the other.
     pub(super) fn is_empty(&self) -> bool {
         let flush = self.flush.load(Ordering::Acquire);
         let depth = self.depth();
@@ -195,7 +194,8 @@ impl PeerQueue {
         let bytes = entries.iter().map(|entry| entry.bytes).sum();
         posted.bytes = posted.bytes.saturating_sub(bytes);
         drop(posted);
-        // Dropping a message notifies its sender, so do it outside the locks.
+        // Dropping a message acknowledges it to its original sender, so drop the entries only after
+        // releasing the locks.
         drop(entries);
     }
 }
@@ -214,7 +214,8 @@ impl PeerQueue {
         self.outstanding.lock().new_stream()
     }
 
-    /// Lets gRPC stream number `stream` start sending, after sequence number `received`, which the peer already has.
+    /// Allows the gRPC stream numbered `stream` to start sending. It skips the messages up to
+    /// sequence number `received`, because the peer already has them.
     pub(super) fn open(&self, stream: u64, received: u64) {
         self.outstanding.lock().open(stream, received);
         let waker = self.posted.lock().waker.take();
@@ -223,7 +224,7 @@ impl PeerQueue {
         }
     }
 
-    /// Whether the newest stream was opened for sending.
+    /// Whether the current gRPC stream to the peer is allowed to send messages yet.
     pub(super) fn is_open(&self) -> bool {
         self.outstanding.lock().is_open()
     }
@@ -248,15 +249,16 @@ impl PeerQueue {
             return Poll::Pending;
         }
         drop(posted);
-        // Read the routing table's applied index only after dequeuing the messages. The index sent
-        // with the batch is then at least as new as the table that routed them.
+        // Each batch carries a Raft log index that the receiver's routing table must reach first.
+        // Read that index after dequeuing, so that it is at least as new as the table that was used
+        // to route these messages.
         let filled = outstanding.batch(self.table.applied());
         drop(outstanding);
         self.metrics.sent.add(filled.stanzas);
         Poll::Ready(Some(filled))
     }
 
-    /// Removes the messages that the peer's progress report acknowledges.
+    /// Removes from the queue the messages that the peer acknowledges in `progress`.
     pub(super) fn progress(&self, progress: &wire::Progress) {
         let mut outstanding = self.outstanding.lock();
         let settled = outstanding.settle(&progress.settled);

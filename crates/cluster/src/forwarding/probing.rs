@@ -58,8 +58,8 @@ impl PeerForwarder {
             return;
         };
         let begun = Instant::now();
-        // When the peer acknowledges the probe, the queue drops `permit`, and that wakes
-        // `settlements`.
+        // Detect the peer's acknowledgement through a drop guard: the queue drops `permit` when the
+        // probe is acknowledged, which wakes the task that waits on `settlements`.
         let settlements = CompletedStanzaNumbers::new();
         let permit = SenderCredit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
         let permit = Some(permit.report_when_settled(&settlements, 0..1));

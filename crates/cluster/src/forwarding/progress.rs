@@ -7,7 +7,8 @@ use std::ops::Range;
 #[derive(Debug, Default)]
 pub(super) struct CompletedSequenceRanges {
     upto: u64,
-    /// Disjoint ranges beyond the prefix, as start and exclusive end.
+    /// The ranges of completed sequence numbers that come after the first gap. Maps the start of
+    /// each range to its exclusive end.
     beyond: BTreeMap<u64, u64>,
 }
 

@@ -23,8 +23,8 @@ use crate::peer_api::PeerAckStream;
 /// Maximum number of queued batches per peer. Further batches are not read from the stream.
 const MAX_QUEUED_BATCHES: usize = 8;
 
-/// Consecutive messages from a peer share one flow-control permit if their timestamps differ by
-/// less than this.
+/// Consecutive messages from a peer are given the same read timestamp, and share one flow-control
+/// guard, if their own timestamps differ by less than this.
 const AGE_TOLERANCE: Duration = Duration::from_millis(10);
 
 /// The gRPC service that receives messages from other nodes. It refuses calls until `open` is called at start-up.
@@ -219,7 +219,8 @@ impl PeerMessageDispatcher {
     }
 }
 
-/// Received peer messages count as zero towards flow control, because the sending node already limits their number.
+/// The flow-control cost of a message from another node. It is zero, because the sending node
+/// already limits the number of such messages.
 const NO_LOAD: StanzaAndByteCount = StanzaAndByteCount {
     stanzas: 0,
     bytes: 0,

@@ -17,19 +17,20 @@ use super::{RENEW_INTERVAL, RPC_TIMEOUT, with_rpc_timeout};
 use crate::member::RaftMember;
 use crate::rpc_metrics::RpcMethod;
 
-/// How long the leader may act on the voters' confirmation that a node is dead.
+/// After asking the voters whether a node is dead, the leader has this long to act on their
+/// answers.
 ///
-/// A voter forgets its confirmation when it restarts, so this is shorter than the time that a voter
-/// needs to restart and register again.
+/// A voter that restarts forgets its answer and might renew that node's lease again. So this is
+/// shorter than a voter's restart can take.
 const INQUIRY_VALIDITY: Duration = Duration::from_secs(1);
 
-/// How many consecutive checks must pick a node that only some peers can reach, before it is
-/// declared dead.
+/// A partly partitioned node (one that only some peers can reach) is declared dead after this many
+/// consecutive failure checks have picked it.
 ///
 /// One check is not enough, because nodes notice a partition at different times.
 const REQUIRED_CONFIRMATIONS: u32 = 4;
 
-/// Checks for failed nodes while this node is the leader, until it stops.
+/// Runs the failure detector until Raft stops. It acts only while this node is the leader.
 pub(crate) async fn run(member: Arc<RaftMember>) {
     let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -84,7 +85,8 @@ async fn declare_dead(member: &RaftMember, run: NodeProcessId, is_odd: bool) {
     let members = member.table.members();
     let id = members.owner(run).unwrap_or(MemberId(0));
     let address = members.get(id).map(|node| &*node.address);
-    // Append only if this node is still the leader, because a new leader must ask the voters again.
+    // Write to the local Raft log instead of forwarding to the leader. If leadership has changed,
+    // the write fails, and the new leader asks the voters itself.
     match member
         .append_as_leader(Bytes::from(RoutingCommand::Down(run).encode()))
         .await
@@ -156,10 +158,11 @@ impl RaftMember {
     }
 }
 
-/// Picks the node process to declare dead, given the peers that each node reports as unreachable.
+/// Picks the node process to declare dead in a partial partition. `reports` lists the peers that
+/// each node cannot reach.
 ///
-/// Of two nodes that cannot reach each other, it picks the one that is still `joining`; then the one that fewer others
-/// reach; then the newer one. It never picks the leader, `own`.
+/// Of two nodes that cannot reach each other, it prefers one that is still `joining`, then the one
+/// that more nodes fail to reach, then the newer one. It never picks the leader (`own`).
 fn partitioned_run(
     reports: &BTreeMap<NodeProcessId, BTreeSet<NodeProcessId>>,
     joining: &BTreeSet<NodeProcessId>,

@@ -44,16 +44,17 @@ enum LeaseRenewalReply {
 struct LeaseRenewalReplies {
     /// For each voter, when the newest request that it granted was sent.
     granted: BTreeMap<u64, Duration>,
-    /// For each peer process, the send time of the last lease renewal that it answered. If it never answered, the send
-    /// time of the first one.
+    /// For each peer process, when this node sent the newest lease renewal request that the peer
+    /// answered. For a peer that has never answered, when the first request was sent.
     last_answered: BTreeMap<NodeProcessId, Duration>,
     /// The last reply from each peer process.
     last: BTreeMap<NodeProcessId, LeaseRenewalReply>,
 }
 
-/// Renews the lease of this node process (`own`) until it is declared dead.
+/// Keeps renewing the lease of this node process (`own`), until the process is declared dead.
 ///
-/// During start-up, it publishes on `obstacle` why the node cannot serve clients yet.
+/// During start-up, the reason why the node cannot serve clients yet is sent to the `obstacle`
+/// channel.
 pub(crate) async fn run(
     member: Arc<RaftMember>,
     own: NodeProcessId,
@@ -249,7 +250,7 @@ impl LeaseRenewalReplies {
 // === impl super ===
 
 impl super::ClusterLeaseState {
-    /// Grants this node's own lease renewal in its role as a voter, and returns whether it was granted.
+    /// Records this node's own vote for renewing its lease, and returns whether it is in favour.
     fn grant_own_lease(&self, own: NodeProcessId) -> bool {
         self.renewals
             .lock()

@@ -46,21 +46,22 @@ async fn with_rpc_timeout<T>(answer: impl Future<Output = Result<T, Status>>) ->
     answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
 }
 
-/// This node's state of its own lease and of its peers' leases.
+/// The lease state of this node: its own renewals, and those that it grants to its peers.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterLeaseState {
     renewals: Mutex<LeaseRenewalTracker>,
     /// This node's process id, set once the local routing table lists it.
     ///
-    /// Until then the node renews no peer's lease, because after a restart it does not yet know
-    /// which peers it must refuse.
+    /// Until then, this node grants no lease renewals: its table may be outdated after a restart,
+    /// so it cannot tell which peers were declared dead.
     own_run: Mutex<Option<NodeProcessId>>,
-    /// This node's process id, once so many voters refuse its renewals that it can never get a lease again.
+    /// Set to this node's process id when so many voters refuse to renew its lease that it can
+    /// never get a quorum again.
     refused: Mutex<Option<NodeProcessId>>,
     /// The peer processes that do not answer this node's renewal requests.
     unreachable: Mutex<BTreeSet<NodeProcessId>>,
-    /// Signalled when a peer requests its first lease renewal. This node must then contact that peer, which waits for
-    /// a connection in both directions before it serves.
+    /// Signalled when a peer first asks this node to renew its lease. This node then calls the peer
+    /// back, because a starting peer serves clients only after connections work in both directions.
     new_caller: Notify,
 }
 
@@ -73,10 +74,11 @@ pub(crate) fn detect_failures(
     spawned.map_err(|_| ClusterError::stopping())
 }
 
-/// Obtains the first lease of this registered node process, and keeps renewing it. `None` if it is declared dead first.
+/// Obtains this node process's first lease, and starts the task that keeps renewing it. Returns
+/// `None` if the process is declared dead first.
 ///
-/// It also waits until every connection to a peer works in both directions. Otherwise this node would be declared dead
-/// soon after its first logins.
+/// Also waits until connections to and from each peer work. A node with a one-way connection would
+/// be declared dead soon after it had accepted its first clients.
 pub(crate) async fn acquire(
     member: &Arc<RaftMember>,
     run: NodeProcessId,
@@ -104,7 +106,8 @@ pub(crate) async fn acquire(
 // === impl RaftMember ===
 
 impl RaftMember {
-    /// Whether this node's process was declared dead. The voters' refusals show it even if the leader is unreachable.
+    /// Whether this node's process was declared dead: either the routing table says so, or the
+    /// voters refuse to renew its lease. The second test works even if the leader is unreachable.
     pub(crate) fn is_declared_dead(&self, run: NodeProcessId) -> bool {
         self.table.members().has_ended(run) || *self.leases.refused.lock() == Some(run)
     }

@@ -10,11 +10,12 @@ use super::LEASE_DURATION;
 /// A node that has not renewed its lease for this long is considered dead. By then its last lease has expired.
 const DEAD_AFTER: Duration = Duration::from_secs(15);
 
-/// How long after its last granted renewal a node counts as dead, if this voter has begun to refuse
-/// its lease renewals. Slightly longer than a lease lasts.
+/// If this voter refuses to renew a node's lease, it considers the node dead this long after the
+/// last renewal that it granted. Slightly longer than a lease lasts.
 const DEAD_AFTER_REFUSAL: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(500));
 
-/// Time without a renewal after which a node is dead if its port refuses connections. Three renewal intervals.
+/// A node whose port refuses connections is considered dead once it has not renewed its lease for
+/// this long (three renewal intervals).
 const DEAD_AFTER_EXIT: Duration = Duration::from_millis(1500);
 
 /// If a voter sees no lease request for this long, not even its own, it assumes that its own process was frozen.
@@ -132,8 +133,8 @@ impl LeaseRenewalTracker {
         self.last_request = now;
     }
 
-    /// Time since a node last renewed its lease. It is counted from this voter's start at the
-    /// earliest, because the voter may have granted a lease just before it restarted.
+    /// Time since a node last renewed its lease, but at most the time since this voter started. The
+    /// voter does not remember renewals that it granted just before a restart.
     fn silence(&self, run: NodeProcessId, now: Duration) -> Duration {
         let first = || self.first_seen.get(&run).copied().unwrap_or(now);
         let last = self

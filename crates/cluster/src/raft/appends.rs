@@ -16,8 +16,8 @@ use super::{Raft, RaftTypeConfig};
 
 /// Maximum number of `AppendEntries` requests passed to openraft at once.
 ///
-/// While one request waits for the disk, a second must already be queued. Otherwise openraft could
-/// check its election timer before it hears from the leader again.
+/// Two, so that the next request is already queued when a slow disk write finishes. Otherwise
+/// openraft could find its election timer expired although the leader is alive.
 const MAX_CONCURRENT_APPENDS: usize = 2;
 
 /// Maximum number of the leader's heartbeats passed to openraft at once.

@@ -31,10 +31,10 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Writes a received snapshot to disk, and returns it with the sender's vote.
+    /// Writes a snapshot from the leader to disk, and returns it with the leader's Raft vote.
     ///
-    /// The next transfer waits until the returned snapshot is dropped. If the sender times out and resends, openraft
-    /// may still be installing this one.
+    /// The next snapshot transfer waits until the returned snapshot is dropped. The leader may time
+    /// out and resend while openraft is still installing this snapshot.
     pub(crate) async fn receive(
         &self,
         mut chunks: impl Stream<Item = Result<SnapshotChunk, Status>> + Unpin,
@@ -59,8 +59,9 @@ impl SnapshotReceiver {
             return Err(MissingRaftFieldError("end").into());
         }
         let (directory, id) = (self.directory.clone(), meta.snapshot_id.clone());
-        // Give the snapshot file its final name now. openraft next purges the log entries that it covers, and a crash
-        // must not leave the node with neither.
+        // Give the snapshot file its final name before returning. openraft then purges the log
+        // entries that the snapshot covers, and a crash must not lose both the entries and the
+        // snapshot.
         let kept = tokio::task::spawn_blocking(move || {
             writer.finish()?;
             let path = snapshot_file::move_into_place(&path, &directory, &id)?;

@@ -28,7 +28,7 @@ use super::{
 pub struct AppliedRaftEntry {
     /// The index of the entry.
     pub index: u64,
-    /// The events caused by the entry, which nodes other than its proposer must handle too.
+    /// The routing events that the entry caused, such as a session move or a node going down.
     pub events: Vec<RoutingEvent>,
 }
 
@@ -237,7 +237,8 @@ impl RaftStateMachine<RaftTypeConfig> for RoutingStateMachine {
         })?;
         self.set_restored_from(restored.map_err(failed)?);
         done();
-        // The snapshot skips log entries, so emit the node-down and membership events that they would have caused.
+        // Installing a snapshot skips log entries, and so their events. Emit the important ones
+        // here: `Down` for each node process that has ended, and `MembersChanged`.
         let now = self.table.members();
         let runs = before.iter().filter_map(|(_, member)| member.run);
         let over = runs.filter(|run| !now.is_alive(run.run_id));

@@ -78,8 +78,8 @@ impl ClusterSessionTransfer {
             let answers = join_all(under_way).await;
             let gone = answers.iter().filter(|answer| answer.is_ok()).count();
             given.moved += gone;
-            // Count only `NotMoved` sessions as remaining. One that this node no longer knows has
-            // ended, or was fetched by another node.
+            // Only the error `NotMoved` means that a session is still on this node. After any other
+            // error, the session has ended or another node has fetched it.
             let stays = |answer: &&Result<(), SessionMoveError>| {
                 **answer == Err(SessionMoveError::NotMoved)
             };
@@ -88,11 +88,13 @@ impl ClusterSessionTransfer {
         given
     }
 
-    /// Waits until this node's draining state in the table equals `is_draining`.
+    /// Waits until the routing table lists this node as draining, or as not draining if
+    /// `is_draining` is false.
     pub async fn until_draining(&self, is_draining: bool) {
         let mut standing = self.view.own_state.subscribe();
         let changed = standing.wait_for(|now| (*now == MemberState::Draining) == is_draining);
-        // This cannot fail: the view, which `self` holds, owns the channel's sender.
+        // Ignore the result: the wait fails only if the channel's sender is dropped, and
+        // `self.view` owns the sender.
         drop(changed.await);
     }
 

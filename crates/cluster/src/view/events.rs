@@ -17,7 +17,8 @@ use crate::raft::machine::AppliedRaftEntry;
 
 /// Pause after removing dead nodes' sessions from one partition of the routing table.
 ///
-/// Sending unavailable presence for them loads their accounts from the store. The pause avoids overloading it.
+/// Sending unavailable presence for those sessions loads their accounts from the store, so the
+/// pause keeps the store from being overloaded.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
 
 impl ClusterRouter {
@@ -31,12 +32,13 @@ impl ClusterRouter {
         // Publish this node's state now, in case it changed before this task started.
         self.publish_own_state();
         if !self.others().is_empty() {
-            // Silently drop the sessions of nodes that died before this node started. Other nodes
-            // have already sent unavailable presence for them. Left in the table, they would get it
-            // a second time when the next node dies.
+            // Remove the sessions of nodes that died before this node started, without sending
+            // unavailable presence: other nodes have already sent it. If they stayed in the table,
+            // this node would send it again at the next node failure.
             (0..ClusterRoutingTable::PARTS).for_each(|part| drop(self.table.sweep(part)));
         }
-        // The next routing table partition to clear of dead nodes' sessions, and the delay before doing so.
+        // After a node dies, its sessions are removed one routing table partition at a time.
+        // `unswept` is the next partition, and `pause` is the delay before clearing it.
         let (mut unswept, mut pause) = (ClusterRoutingTable::PARTS, Duration::ZERO);
         loop {
             let applied = tokio::select! {
@@ -60,10 +62,11 @@ impl ClusterRouter {
         }
     }
 
-    /// Removes dead nodes' sessions from one partition of the routing table. Returns those for
+    /// Removes dead nodes' sessions from one partition of the routing table. Returns the JIDs for
     /// which this node must send unavailable presence.
     ///
-    /// Exactly one node sends it for each session, no matter where the client has reconnected.
+    /// Exactly one node of the cluster sends that presence for each session, no matter where the
+    /// client has reconnected.
     fn sweep(&self, part: usize) -> Vec<Jid> {
         let over = self.table.sweep(part).into_iter();
         if part == 0 {
@@ -177,7 +180,7 @@ impl ClusterRouter {
         } else if self.forwarder.post(node, close.into()).is_err() {
             tracing::debug!(
                 %account,
-                "no need to close a session after a resource conflict: its node is down"
+                "resource conflict: no close request sent, because the old session's node is down"
             );
         }
     }
@@ -195,13 +198,14 @@ impl ClusterRouter {
         let id = session.id;
         if let Some(written) = self.sessions_service.arriving.get(id) {
             homes.session_arrived(session.clone(), written).await;
-            // If another session has claimed this resource, close the arrived session. An earlier close request may
-            // have reached this node before the session did.
+            // If a new login wants this session's resource, close the session now that it has
+            // arrived. An earlier close request may have reached this node too early and been
+            // missed.
             if let Some(displaced) = self.displaced_ref(&session) {
                 self.displace(&session.jid.bare(), displaced, homes).await;
             }
-            // Remove the saved session only after the account's actor has received it, because
-            // shutdown waits until `arriving` is empty.
+            // Remove the session from `arriving` only now that the account's actor has it. Shutdown
+            // waits until `arriving` is empty, and must not proceed earlier.
             return self.sessions_service.arriving.remove(id);
         }
         // The sending node took too long to commit the move.

@@ -44,7 +44,8 @@ pub enum ResourceConflictPolicy {
 #[derive(Clone, Debug)]
 pub struct ClusterAccountHomes {
     view: Arc<ClusterRouter>,
-    /// The actors on this node that host account homes, or route to homes on other nodes.
+    /// This node's account actors. Each handles an account itself, or forwards to the node that
+    /// does.
     shards: Arc<dyn AccountHomes>,
     conflict_policy: ResourceConflictPolicy,
     scope: TaskScope,
@@ -119,7 +120,8 @@ impl ClusterAccountHomes {
                 }
                 Ok(it @ (RouteChangeOutcome::Pending(_) | RouteChangeOutcome::Conflict(_))) => {
                     if let RouteChangeOutcome::Pending(_) = it {
-                        // The routing table may still list this session as waiting, if the bind timed out. Remove it.
+                        // If the bind timed out, the routing table may still list this session as
+                        // waiting for the resource. Remove that entry.
                         self.release_resource(&key);
                     }
                     // RFC 6120 §7.7.2.2: another session keeps the resource.
@@ -206,8 +208,8 @@ impl AccountHomes for ClusterAccountHomes {
             if let Ok(Ok(bound)) = tokio::time::timeout(BIND_TIMEOUT, answered).await {
                 return bound;
             }
-            // Cancel the timed-out bind. It then closes no other session, and releases the resource
-            // if that is granted later.
+            // The bind timed out, so cancel it. A cancelled bind does not close the session that
+            // holds the resource, and frees the resource if the cluster grants it later.
             view.pending_binds.cancel(session);
             Err(busy())
         }

@@ -212,7 +212,8 @@ impl ClusterNodes for ClusterRouter {
             let Ok(jid) = account.with_resource(&route.resource) else {
                 continue;
             };
-            // List only the first session per resource: a second one is still waiting for the first to release it.
+            // Skip a second session with the same resource: it is not bound yet, and waits for the
+            // first one to close.
             if sessions.iter().all(|(session, _)| session.jid != jid) {
                 let node = node_id(route.hosting_run());
                 let id = route.session_ref.session;
@@ -288,7 +289,7 @@ fn run_of(node: NodeId) -> Option<NodeProcessId> {
     u32::try_from(node.0).ok().map(NodeProcessId)
 }
 
-/// Converts a session key to the table's form.
+/// Converts a session's full JID and id to the key that the routing table uses.
 fn session_name(session: &SessionKey) -> Option<RoutedSessionKey> {
     Some(RoutedSessionKey {
         account: session.jid.bare(),

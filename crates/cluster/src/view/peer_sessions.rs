@@ -120,7 +120,8 @@ impl ClusterSessionTransfer {
         }
     }
 
-    /// Asks one node for a session. An RPC failure causes a retry for as long as the table lists the node.
+    /// Asks one node to transfer a session to this node. A failed RPC is reported as retryable,
+    /// unless that node is no longer in the routing table.
     async fn fetch_from_node(
         &self,
         run: NodeProcessId,
@@ -201,8 +202,9 @@ impl ClusterSessionTransfer {
             let change = RouteChange::MoveSession(named.clone(), run);
             match proposals.change(change).await {
                 Ok(RouteChangeOutcome::Done) => return Ok(()),
-                // The session is no longer here, so an earlier attempt to move it was committed. It has since moved
-                // again, or ended with the target node.
+                // This attempt failed, but the session is no longer on this node, so an earlier
+                // attempt must have succeeded. Since then, the session has moved again or its new
+                // node has died.
                 Ok(_) if !self.is_hosted_here(&session) => return Ok(()),
                 Ok(_) | Err(RouteChangeError::Refused(_) | RouteChangeError::Stopped) => {
                     return Err(SessionMoveError::NotMoved);
@@ -236,8 +238,9 @@ impl RestartClusterView for ClusterSessionTransfer {
             let mut absent: Vec<_> = table.members().iter().map(|(id, _)| id).collect();
             while Instant::now() < until {
                 let members = table.members();
-                // A member counts as returned if it serves clients. So does one that started after
-                // this node and is draining again, because it may have served between two polls.
+                // A member is back from its restart if it is serving clients. It is also back if it
+                // started after this node and is already draining again: it may have served between
+                // two polls.
                 let has_returned = |id| {
                     let is_new = members.run(id) > Some(self.view.run);
                     let is_draining = members

@@ -141,8 +141,9 @@ fn shares(own: u64, others: &BTreeMap<NodeProcessId, u64>) -> Vec<(NodeProcessId
     {
         return Vec::new();
     }
-    // Other nodes may be above the average too, and move sessions as well. So this node fills only
-    // part of each deficit, in proportion to its share of the total surplus.
+    // Other nodes above the average may be moving sessions to the same targets. To avoid
+    // overfilling a target, this node sends only a fraction of what the target lacks: its own
+    // surplus divided by the surplus of all nodes.
     let surplus = |has: u64| has.saturating_sub(average);
     let surpluses: u64 = others.values().copied().map(surplus).sum::<u64>() + surplus(own);
     let share = |(run, has): (&NodeProcessId, &u64)| {
@@ -239,8 +240,8 @@ impl ClusterSessionTransfer {
         let mut all: BTreeMap<NodeProcessId, u64> = serving
             .map(|run| (run, counts.get(&run).copied().unwrap_or_default()))
             .collect();
-        // A draining node is not in `all`, so it counts as having no sessions to rebalance. The
-        // drain moves them anyway.
+        // If this node is draining, it is missing from `all` and rebalances nothing. The drain
+        // moves its sessions anyway.
         let own = all.remove(&self.view.run).unwrap_or_default();
         let places = round_robin(shares(own, &all)).map(node_id);
         local_sessions

@@ -50,7 +50,8 @@ pub(crate) struct NodeContext {
     pub(crate) hosts: VirtualHosts,
     pub(crate) components: ComponentRegistry,
     pub(crate) built_in: BuiltInServices,
-    /// The addresses of the connected clients. Empty unless the PASS service is on.
+    /// The IP addresses of the connected clients. Recorded only if the PASS proxy (XEP-0003) is
+    /// enabled.
     pub(crate) client_addresses: ClientAddresses,
     /// Federation with remote servers.
     pub(crate) federation: FederationService,
@@ -273,8 +274,8 @@ impl NodeContext {
         stores: &OpenedStores,
         files: Option<UploadManager>,
     ) -> Result<AccountDependencies<'_>, NodeError> {
-        // All nodes of a cluster read the same secret here: joining has replaced the one in
-        // `data_dir` with the cluster's.
+        // In a cluster, this is the secret that all nodes share: joining the cluster has written it
+        // to `data_dir`.
         let secret = self.directory.secret()?;
         Tracer::of(&self.registry).set_hash_secret(secret);
         Ok(AccountDependencies {

@@ -56,7 +56,8 @@ impl BuiltInServices {
         }
     }
 
-    /// The services whose domains belong to this server. Those of the SIP gateway count as remote.
+    /// The built-in services whose domains belong to this server. The SIP gateway is left out,
+    /// because SIP domains are treated as remote.
     pub(super) fn local(&self) -> [Arc<dyn DomainService>; 5] {
         [
             Arc::new(self.rooms.clone()),

@@ -16,7 +16,7 @@ use crate::members::NodeProcessId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct SessionTableKey<'a> {
     domain: u32,
-    /// Empty for a bare domain. A real localpart is never empty.
+    /// The account's localpart; empty if its JID is a bare domain.
     local: &'a str,
 }
 
@@ -124,7 +124,8 @@ impl Iterator for EncodedSessionRoutes<'_> {
 }
 
 impl<'a> EncodedSessionRoutes<'a> {
-    /// Returns the next route with its resource as a separate borrowed string, without allocating.
+    /// Decodes the next session entry without allocating. The resource is returned as a borrowed
+    /// string, and the entry's own `resource` field is left empty.
     pub(crate) fn next_route(&mut self) -> Option<(&'a str, SessionRoute)> {
         self.left = self.left.checked_sub(1)?;
         let reader = &mut self.reader;

@@ -125,8 +125,8 @@ impl SessionTable {
         let (mut live, mut dead): (AccountSessionRoutes, AccountSessionRoutes) =
             before.iter().cloned().partition(is_alive);
         let answer = change(&mut live);
-        // Keep the oldest session first, even if its node is dead, because the first entry shows
-        // which node owns, or owned, the account.
+        // Keep the oldest session at the front of the list, even if its node is dead. The first
+        // entry determines which node handles the account, or handled it until it died.
         let after = if before.first().is_some_and(is_alive) {
             live.append(&mut dead);
             live
@@ -212,8 +212,9 @@ impl SessionTable {
         reason = "there are SHARDS of them, and the remainder is below that"
     )]
     fn shard(&self, key: SessionTableKey<'_>) -> &RwLock<Arc<SessionTablePartition>> {
-        // Use an unseeded hash, so that an account is always in the same partition. Partitions are
-        // cleaned up in order, and simulation tests need that order to be reproducible.
+        // Use an unseeded hash, so that an account is in the same partition in every process. Dead
+        // nodes' sessions are removed partition by partition, and simulation tests need that order
+        // to be reproducible.
         let (domain, local) = key.parts();
         let fnv = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
         let hash = local.bytes().fold(0x811c_9dc5 ^ domain, fnv);

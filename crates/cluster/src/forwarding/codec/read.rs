@@ -38,9 +38,10 @@ const NO_LIMITS: XmlLimits = XmlLimits {
 pub struct DecodedPeerMessage {
     /// The message from the other node.
     pub message: PeerMessage,
-    /// Whether the sender waits until the message is delivered, stored or bounced.
+    /// Whether a session on the sending node waits until this message is delivered, stored or
+    /// bounced before it acknowledges the stanzas to its client.
     pub is_awaited: bool,
-    /// When the sending node read the input, such as a client's stanza, that caused this message.
+    /// When the sending node read the stanza, or other input, that caused this message.
     pub since: Instant,
 }
 
@@ -226,7 +227,7 @@ fn deliveries(
     batch.deliveries.into_iter().map(delivery).collect()
 }
 
-/// Reads a stanza.
+/// Decodes a stanza from its protobuf form.
 fn stanza(written: Option<wire::Stanza>) -> Result<Stanza, PeerMessageDecodeError> {
     let written = written.ok_or(PeerMessageDecodeError("stanza"))?;
     let number = usize::try_from(written.kind).unwrap_or(usize::MAX);
@@ -338,7 +339,8 @@ fn close(why: i32) -> SessionCloseReason {
     }
 }
 
-/// The instant `age` microseconds before `now`, or `now` if that would precede the machine's boot.
+/// Returns the time `age` microseconds before `now`. Falls back to `now` if an `Instant` cannot go
+/// back that far.
 fn instant_before(now: Instant, age: u64) -> Instant {
     now.checked_sub(Duration::from_micros(age)).unwrap_or(now)
 }

@@ -57,12 +57,12 @@ impl PeerMessageEncoder {
         }
     }
 
-    /// Sets the time against which the ages of subsequently encoded timestamps are measured.
+    /// Updates the encoder's current time. Each timestamp is encoded as its age relative to `now`.
     pub fn set_send_time(&mut self, now: Instant) {
         self.now = now;
     }
 
-    /// Writes a peer message.
+    /// Encodes a peer message as protobuf.
     pub fn write(&mut self, envelope: &PeerEnvelope) -> wire::PeerMessage {
         let permit = envelope.permit.as_ref();
         wire::PeerMessage {
@@ -284,7 +284,7 @@ fn child(child: &PayloadName) -> wire::Child {
     }
 }
 
-/// Appends `bytes` to the shared buffer and returns the copy.
+/// Copies `bytes` into the encoder's shared buffer, and returns that slice of the buffer.
 fn copy_to_buffer(block: &mut BytesMut, bytes: &[u8]) -> Bytes {
     if block.capacity() < bytes.len() {
         *block = BytesMut::with_capacity(BUFFER_BYTES.max(bytes.len()));

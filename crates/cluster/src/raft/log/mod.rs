@@ -25,9 +25,10 @@ use super::{EncodedRoutingCommand, LogId, RaftEntry, RaftTypeConfig, StorageErro
 use record::RaftLogRecord;
 use writer::{RaftLogWrite, RaftLogWriter, RaftWriteCompletion};
 
-/// Maximum bytes of log entries read for one replication request. This size suits a link of 10 Mbit/s.
+/// Maximum size of the log entries in one replication request, in bytes.
 ///
-/// The follower must receive the request before the next heartbeat, or openraft resends it for ever.
+/// openraft keeps resending a request that takes longer than one heartbeat interval to arrive. This
+/// size arrives in time over a link of 10 Mbit/s.
 const READ_BYTES: usize = 256 << 10;
 
 /// A node's Raft log. Clones share the same state.

@@ -99,8 +99,8 @@ pub(crate) fn read_all(
 struct RaftLogGapCheck {
     /// The Raft log index that the next entry should have.
     next: u64,
-    /// The error for a damaged record found since the last entry. It is returned if the next entry
-    /// shows a gap.
+    /// The error for a damaged record that was found after the last intact log entry. It is
+    /// reported only if the next entry's index shows that entries are missing.
     damage: Option<RaftLogError>,
 }
 
