@@ -1,4 +1,5 @@
-//! The view of an account that features get, and their in-memory state for it.
+//! The read-only view of an account that is passed to features, and the in-memory state that
+//! features keep per account.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -71,8 +72,8 @@ pub trait RosterView: Send + Sync + fmt::Debug {
 #[derive(Clone, Copy, Debug)]
 pub struct EmptyRoster;
 
-/// A read-only view of the account for which a stanza is being handled. That is the recipient, or
-/// the sender if the stanza is addressed to a host.
+/// A read-only view of the account whose stanza is being handled: the recipient's account, or the
+/// sender's if the stanza is addressed to a host.
 #[derive(Clone, Copy, Debug)]
 pub struct AccountView<'a> {
     /// The account's bare JID.
@@ -159,8 +160,8 @@ impl FeatureStateMap {
         self.entries.shrink_to_fit();
     }
 
-    /// Replaces all per-account state with `recorded`, which was just loaded from the store.
-    /// Per-session state is not in the store, so it is kept.
+    /// Replaces the features' per-account state with `recorded`, which was just loaded from the
+    /// store. Keeps their per-session state, because the store does not have it.
     pub fn replace_account_data(&mut self, recorded: Self) {
         self.entries.retain(|item| item.serializer.is_some());
         self.entries.extend(recorded.entries);

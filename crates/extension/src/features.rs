@@ -1,4 +1,5 @@
-//! Dispatches calls to the installed features. A panic in a feature affects only the requester.
+//! Dispatches calls to the installed features. If a feature panics, only the request that it was
+//! handling fails.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -70,8 +71,8 @@ impl InstalledFeatures {
         &self.inner.specs
     }
 
-    /// Answers an IQ request. `None`, meaning `service-unavailable`, if no handler covers the payload and the
-    /// addressee.
+    /// Passes an IQ request to the handler for its payload. Returns `None`, meaning
+    /// `service-unavailable`, if no handler accepts this payload for this addressee.
     ///
     /// If the handler panics, the requester gets `internal-server-error`.
     pub fn answer(&self, payload: &Element, context: IqContext<'_>) -> Option<IqAnswer> {
@@ -118,7 +119,7 @@ impl InstalledFeatures {
     }
 }
 
-/// Hooks that an account's actor (its *home*) calls.
+/// Hooks that an account's actor calls while it loads the account and handles its stanzas.
 impl InstalledFeatures {
     /// The kinds of stored records that must be loaded with an account to build its feature state.
     pub fn data_kinds(&self) -> &[&'static str] {
@@ -153,11 +154,12 @@ impl InstalledFeatures {
         Ok(kept)
     }
 
-    /// Restores session data that this or another node has serialised. Unreadable data is dropped unless it is
-    /// required.
+    /// Deserialises the state that features keep for a session, as saved by this or another node. A
+    /// feature's unreadable data is dropped, unless it is marked as required.
     ///
     /// # Errors
-    /// Required session data cannot be read. The session must be closed, because a filter depends on that data.
+    /// Required data cannot be read. The session must then be closed, because a stanza filter
+    /// depends on that data.
     pub fn restore_session_data(
         &self,
         written: &[SerializedSessionData],
@@ -177,7 +179,7 @@ impl InstalledFeatures {
                 Ok(keep) => kept.apply(keep),
                 Err(error) if it.required => return Err(error),
                 Err(error) => {
-                    tracing::debug!(%error, "unreadable session data of a feature dropped");
+                    tracing::debug!(%error, "cannot decode a feature's session data; dropping it");
                 }
             }
         }
@@ -203,8 +205,9 @@ impl InstalledFeatures {
         })
     }
 
-    /// Whether the filters let a message or presence to the account's bare JID reach `session`. If
-    /// `session` is `None`, whether they let it be stored offline. False if a filter panics.
+    /// Whether the filters let a stanza that is addressed to the account's bare JID reach
+    /// `session`, or be stored offline if `session` is `None`. Applies to messages and presence.
+    /// False if a filter panics.
     pub fn allows_delivery(
         &self,
         stanza: &Stanza,
@@ -272,7 +275,8 @@ impl InstalledFeatures {
         self.dispatch_session_event(|events| events.on_presence(event, account))
     }
 
-    /// Notifies the features of presence or an IQ result from a remote subscriber's client, and returns their actions.
+    /// Notifies the features that a presence subscriber on another server has sent the account
+    /// presence or an IQ result. Returns the actions that the features request.
     pub fn on_remote_contact_stanza(
         &self,
         stanza: &Stanza,
@@ -374,7 +378,8 @@ impl InstalledFeatures {
         self.dispatch_to_waiting_handlers(|waiting| waiting.on_messages_waiting(messages, account))
     }
 
-    /// Notifies the features that a session in MUC rooms ended because it was not resumed, and returns their actions.
+    /// Notifies the features that a session that had joined MUC rooms has ended, because its client
+    /// did not resume it in time. Returns the actions that they request.
     pub fn on_session_expired(
         &self,
         session: &Jid,
@@ -423,8 +428,8 @@ impl InstalledFeatures {
         })
     }
 
-    /// Handles a message to a host from another server or a component. Returns the messages to send in its place, if
-    /// a handler understands it.
+    /// Handles a message that another server or a component addressed to a host, such as an abuse
+    /// report. Returns the messages to send as a result, or `None` if no handler recognises it.
     pub fn handle_external_message_to_host(
         &self,
         message: &Stanza,

@@ -31,11 +31,11 @@ pub trait StanzaFilter: Send + Sync + 'static {
         FilterVerdict::Pass
     }
 
-    /// Whether this filter must decide separately for each session whether it gets this stanza, a
+    /// Whether this filter must check the stanza once per receiving session. The stanza is a
     /// message or presence to the account's bare JID.
     ///
     /// If so, [`inbound`](Self::inbound) must pass the stanza, and
-    /// [`allows_delivery`](Self::allows_delivery) decides.
+    /// [`allows_delivery`](Self::allows_delivery) decides for each session.
     fn filters_per_session(&self, _stanza: &Stanza, _account: AccountView<'_>) -> bool {
         false
     }

@@ -78,7 +78,8 @@ pub struct VirtualHost {
 pub struct VirtualHosts {
     by_name: Arc<BTreeMap<String, Arc<VirtualHost>>>,
     components: Arc<BTreeSet<String>>,
-    /// Remote domains that a gateway reaches, whether or not federation is on.
+    /// Remote domains that are served through a gateway, such as the SIP gateway. They are
+    /// reachable even if federation is off.
     gateway_domains: Arc<BTreeSet<String>>,
     /// Whether federation is on, so that all unknown domains are remote.
     federation_enabled: bool,
@@ -141,7 +142,8 @@ impl VirtualHosts {
         }
     }
 
-    /// Sets the normalised remote domains that a gateway reaches. Their users count as users of another server.
+    /// Sets the normalised remote domains that are served through a gateway, such as the SIP
+    /// gateway. Their users are treated like users of another XMPP server.
     #[must_use]
     pub fn with_gateway_domains(self, domains: impl IntoIterator<Item = String>) -> Self {
         Self {
@@ -202,12 +204,13 @@ impl VirtualHosts {
         }
     }
 
-    /// Whether this normalised domain belongs to a component, a gateway or, if federation is on, to a remote server.
+    /// Whether this normalised domain is served by an external component or a gateway. Despite the
+    /// name, with federation on this is true of every domain that is not a virtual host.
     pub fn is_component(&self, domain: &str) -> bool {
         if self.federation_enabled {
             return !self.by_name.contains_key(domain);
         }
-        // Most servers have no components, so skip the lookup.
+        // Most servers have no components; checking for that first saves the set lookup.
         !self.components.is_empty() && self.components.contains(domain)
             || self.gateway_domains.contains(domain)
     }

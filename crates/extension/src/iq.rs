@@ -23,7 +23,8 @@ pub enum IqMethod {
     Set,
 }
 
-/// The sender's relation to the addressed account, from closest to most distant.
+/// How the sender of an IQ is related to the account that it addresses, from closest to most
+/// distant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SenderRelation {
     /// A session of the account itself.
@@ -43,8 +44,8 @@ pub enum IqAddressee {
     Account(BareJid, SenderRelation),
 }
 
-/// The addressees that a handler answers for. Other requests get `service-unavailable`, as if the payload were
-/// unknown or the account did not exist.
+/// Which IQ addressees (hosts, accounts) a handler answers for. A request outside this scope gets
+/// `service-unavailable`, as if the payload were unknown or the account did not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IqHandlerScope {
     /// Whether the handler answers requests that are addressed to a host.
@@ -81,19 +82,19 @@ pub enum IqAnswer {
     /// The answer is computed asynchronously, and the account processes no other stanza until then. The client's next
     /// stanza therefore sees any change that this request stored (RFC 6120 §10.1).
     Ordered(BoxFuture<'static, IqAnswerWithActions>),
-    /// The answer is sent after a series of result messages, without blocking the account. Only the account's own
-    /// sessions can receive results; other senders get `service-unavailable`.
+    /// The answer is preceded by a series of result messages, as for a MAM query. The account
+    /// handles other stanzas meanwhile. Senders other than the account's own sessions get
+    /// `service-unavailable`.
     Results(ResultMessageStream),
     /// The answer is built by a callback that is given the list of the account's offline messages.
     /// A request to a host gets `service-unavailable`, because hosts have no offline messages.
     Offline(OfflineMessagesCallback),
 }
 
-/// Builds an IQ answer from an account's offline messages: the stored messages that no client has
-/// received, in order.
+/// Builds an IQ answer from an account's offline messages, which are passed in order.
 ///
-/// The list comes from the account's actor, not the store, because the store learns of a delivery
-/// only a little later.
+/// The account's actor supplies the list. The store's list could still include messages that were
+/// just delivered, because deliveries are recorded there with a short delay.
 pub type OfflineMessagesCallback = Box<dyn FnOnce(Vec<MessageRowHeader>) -> IqAnswer + Send>;
 
 /// The payload of a request that a handler understands.

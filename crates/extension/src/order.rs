@@ -17,7 +17,8 @@ pub enum FeatureAction {
     /// Write records of the account in the background. A failure is only logged, and counted in the store's
     /// operation metrics.
     Store(AccountRecordUpdate),
-    /// Subscribe the requesting session to pushes about a topic, which is named by an XML namespace.
+    /// Subscribe the requesting session to a topic, so that it gets the IQ pushes for that topic,
+    /// such as block list changes. A topic is named by an XML namespace.
     SubscribeToPushes(&'static str),
     /// Unsubscribe the requesting session from pushes about this topic.
     UnsubscribeFromPushes(&'static str),
@@ -32,9 +33,10 @@ pub enum FeatureAction {
     PushToAll(Element),
     /// Deliver a stanza to the session with this full JID, bypassing the inbound filters.
     DeliverToSession(Jid, Stanza),
-    /// Send these addresses unavailable presence from every available resource of the account.
+    /// Send unavailable presence to these addresses from every available resource of the account.
     HidePresence(Vec<Jid>),
-    /// Send these addresses the presence of every available resource, as far as they may see it.
+    /// Send the current presence of every available resource to those of these addresses that may
+    /// see it.
     ShowPresence(Vec<Jid>),
     /// Send an IQ get to a session's client. The reply goes to the [`SessionEventHandler`](crate::SessionEventHandler)
     /// handlers.
@@ -46,9 +48,11 @@ pub enum FeatureAction {
     Send(Stanza),
     /// Send a message or presence of the account, with its `from` already set, to each of these addresses.
     SendToMany(Stanza, Vec<Jid>),
-    /// Record that a client has displayed the messages from this address, up to this message id (XEP-0490).
+    /// Record that a client has displayed the messages from this JID up to this message id
+    /// (XEP-0490), so that they no longer count as unread.
     Displayed(Jid, StoredMessageId),
-    /// Record that a client has deleted these offline messages, of this total size in bytes (XEP-0013 §2.5).
+    /// Record that a client has deleted these offline messages (XEP-0013 §2.5). The number is their
+    /// total size in bytes.
     OfflineMessagesRemoved(Vec<StoredMessageId>, u64),
     /// End all sessions of the account.
     EndAllSessions(SessionCloseReason),
@@ -67,13 +71,13 @@ pub struct IqToClient {
     pub session: Jid,
     /// The payload of the IQ get.
     pub payload: Element,
-    /// A label that is passed to the features with the client's reply, so that they can match it to
-    /// this query. It starts with the name of the sending feature. The query is not sent if another
-    /// with the same tag still awaits its reply.
+    /// A label that comes back with the client's reply, so that the feature can recognise it. It
+    /// starts with the feature's name. The IQ is not sent while another with the same tag awaits
+    /// its reply.
     pub tag: String,
 }
 
-/// The answer to an IQ request that needed the store, and the actions that the account's actor
+/// An IQ answer, with the actions (such as state updates and pushes) that the account's actor
 /// performs before and after sending it.
 #[derive(Debug)]
 pub struct IqAnswerWithActions {

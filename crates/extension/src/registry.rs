@@ -1,4 +1,4 @@
-//! The registry that features attach to.
+//! The registry in which features register their handlers at startup.
 
 use std::fmt;
 use std::sync::Arc;
@@ -177,7 +177,8 @@ impl FeatureRegistry {
         self.inner.commands.push(Box::new(command));
     }
 
-    /// Attaches a handler that notifies clients of pending messages.
+    /// Registers a handler for messages that no active client has received, such as one that sends
+    /// push notifications.
     pub fn waiting_message_handler(&mut self, waiting: impl UndeliveredMessageHandler) {
         self.inner.waiting_message_handlers.push(Box::new(waiting));
     }

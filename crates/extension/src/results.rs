@@ -11,10 +11,11 @@ use rookery_xml::Element;
 
 use crate::order::FeatureAction;
 
-/// The result messages for a request of the account's own session. They are sent in order, before the IQ answer.
+/// The result messages of a query, such as a MAM query, by one of the account's own sessions. They
+/// are sent in order, before the IQ answer.
 ///
-/// They are dropped if the session ends, because the client can repeat the query. The queries of one session are
-/// answered one at a time, in order.
+/// They are dropped if the session ends, because the client can repeat the query. The queries of
+/// one session are answered one at a time, in order.
 pub struct ResultMessageStream {
     /// Actions that the account's actor performs before the first result message is sent.
     pub actions: Vec<FeatureAction>,
@@ -25,7 +26,7 @@ pub struct ResultMessageStream {
 type SendQueryResultsFn =
     Box<dyn FnOnce(Box<dyn ResultMessageSink>) -> BoxFuture<'static, IqResult> + Send>;
 
-/// The payload of the answer, if it has one, or an error.
+/// The outcome of an IQ request: the optional payload of the result, or a stanza error.
 type IqResult = Result<Option<Element>, StanzaError>;
 
 /// Sends result messages to the requesting session.
@@ -54,7 +55,8 @@ impl ResultMessageStream {
         }
     }
 
-    /// Catches a panic while the results are produced, and answers with the result of `failed` instead.
+    /// Catches a panic while the result messages are produced. `failed` then converts the panic
+    /// into the IQ reply.
     pub(crate) fn catch_panics(self, failed: fn(Box<dyn Any + Send>) -> IqResult) -> Self {
         let Self {
             actions: orders,

@@ -14,8 +14,8 @@ use rookery_storage::record::VersionedRecord;
 /// under a name that is unique among features. The new node reads it with the function given to
 /// [`FeatureRegistry::session_data`](crate::FeatureRegistry::session_data).
 pub trait SessionData: VersionedRecord + Any + Send + Sync + fmt::Debug {
-    /// Whether a stanza filter depends on this data. If so, a session whose data cannot be read is closed, because
-    /// its stanzas could not be filtered.
+    /// Whether a stanza filter depends on this data. If so, and the data cannot be deserialised
+    /// after the account moves to another node, the session is closed rather than left unfiltered.
     const REQUIRED: bool = false;
 }
 

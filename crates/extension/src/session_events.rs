@@ -84,8 +84,8 @@ pub trait SessionEventHandler: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Called when a session's client answers the [`IqToClient`](crate::IqToClient) with this tag. All features are
-    /// called, so the query may be another feature's.
+    /// Called when a client replies to the [`IqToClient`](crate::IqToClient) query that has this
+    /// `tag`. Every feature gets this call, so a handler must ignore the tags of other features.
     fn on_client_reply(
         &self,
         _session: &Jid,

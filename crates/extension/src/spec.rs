@@ -90,7 +90,8 @@ impl FeatureSpec {
     };
 }
 
-/// A bare spec is a feature without handlers. It declares a protocol that another crate implements.
+/// A `FeatureSpec` can be installed by itself, as a feature without handlers. That advertises a
+/// protocol that another crate implements.
 impl Feature for FeatureSpec {
     fn spec(&self) -> FeatureSpec {
         *self

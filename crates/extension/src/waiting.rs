@@ -16,11 +16,12 @@ pub struct UndeliveredMessage<'a> {
 
 /// Reacts to messages that no active client of the user has received, for example by sending push notifications.
 pub trait UndeliveredMessageHandler: Send + Sync + 'static {
-    /// Handles messages that no reachable client has received, in arrival order. They are in the message log, or
-    /// queued in a session that lost its connection.
+    /// Handles messages that no reachable client has received, in arrival order. Each is either
+    /// stored offline or queued in a session that lost its connection.
     ///
-    /// An incoming call is reported even if one client has received it, so that the user's other devices ring too. The
-    /// returned actions run immediately. A stored message is not reported again once a feature has acted on it.
+    /// A message that starts a call is reported even if one client has received it, so that the
+    /// user's other devices ring too. The returned actions run immediately. A stored message is not
+    /// reported again once a feature has acted on it.
     fn on_messages_waiting(
         &self,
         messages: &[UndeliveredMessage<'_>],

@@ -21,8 +21,8 @@ pub(crate) const DATA: &str = "urn:xmpp:avatar:data";
 /// Configuration of the avatar nodes when the server creates them. Access is open, because a vCard photo is public.
 const SETTINGS: &[(&str, &str)] = &[("access_model", "open")];
 
-/// Returns the image hash from XEP-0084 avatar metadata (§"From PEP to vCard"). The image is stored under this item id
-/// in the PEP avatar data node.
+/// Returns the image hash in XEP-0084 avatar metadata (XEP-0398, "From PEP to vCard"). The hash is
+/// also the image's item id in the PEP avatar data node.
 pub(crate) fn hash(metadata: Option<&Element>) -> Option<PhotoHash> {
     let info = metadata.and_then(info)?;
     Some(PhotoHash::from_id(info.attribute("id")?))
@@ -60,7 +60,8 @@ pub(crate) async fn photo(
     Ok(Some(photo))
 }
 
-/// Returns the changes to the avatar PEP nodes that a new vCard requires. `hash` is the hash of its photo.
+/// Returns the changes that bring the PEP avatar nodes in line with a new vCard. `hash` is the hash
+/// of the new photo, and `before` that of the old one.
 pub(crate) fn changes(
     service: PubsubRequestProcessor<'_>,
     vcard: &Element,
@@ -107,7 +108,7 @@ mod tests {
 
     use crate::fixture::TestHost;
 
-    /// `printf image | sha1sum`
+    /// The test image's hash, computed with `printf image | sha1sum`.
     const HASH: &str = "0e76292794888d4f1fa75fb3aff4ca27c58f56a6";
     const GET: &str = "<vCard xmlns='vcard-temp'/>";
 

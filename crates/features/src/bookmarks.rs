@@ -43,7 +43,7 @@ pub(crate) fn empty_storage() -> Element {
     Element::new("storage", LEGACY)
 }
 
-/// Removes the bookmarks of rooms from a XEP-0048 element.
+/// Removes the room bookmarks (`<conference/>`) from a XEP-0048 `<storage/>` element.
 pub(crate) fn remove_rooms(storage: &mut Element) {
     storage.retain_children(|it| !it.is("conference", LEGACY));
 }
@@ -94,7 +94,8 @@ fn extensions(bookmark: &Element) -> impl Iterator<Item = &Element> {
     extensions.into_iter().flat_map(Element::children)
 }
 
-/// Adds extensions to a bookmark, skipping those whose name it already has.
+/// Adds elements to a bookmark's `<extensions/>`, except where it already has one with the same
+/// name and namespace.
 fn add_extensions(bookmark: &mut Element, mut added: Vec<Element>) {
     added.retain(|new| !extensions(bookmark).any(|it| it.is(new.name(), new.namespace())));
     if added.is_empty() {
@@ -124,7 +125,8 @@ fn to_legacy(item: &PubsubItem) -> Option<Element> {
     Some(older)
 }
 
-/// Fills the XEP-0048 element with the bookmarks from the node.
+/// Replaces the room bookmarks in a XEP-0048 `<storage/>` element with those in the XEP-0402 PEP
+/// node.
 pub(crate) async fn storage(
     mut storage: Element,
     records: &QuotaLimitedRecordStore,
@@ -148,9 +150,10 @@ pub(crate) fn node(
     service.ensure_capacity(service.change_as_account(NODE, SETTINGS)?, count)
 }
 
-/// Replaces the bookmarks in the PEP node with `wanted`, which come from a legacy XEP-0048 client.
-/// Unchanged ones are not republished (XEP-0402 §"Publishing via the old specification"), and
-/// existing extensions that `wanted` lacks are kept (§2).
+/// Replaces the bookmarks in the PEP node with `wanted`, which a legacy XEP-0048 client has stored.
+///
+/// Unchanged bookmarks are not republished (XEP-0402 §"Publishing via the old specification"). A
+/// bookmark keeps the `<extensions/>` that the legacy client omitted (§2).
 pub(crate) async fn replace(
     change: PubsubNodeChange,
     wanted: Vec<Bookmark>,
@@ -291,7 +294,8 @@ mod tests {
             storage.contains("jid='orchard@muc.example'") && storage.contains("<url "),
             "{storage}"
         );
-        // The older client removes one, and renames the other, whose extensions stay.
+        // A XEP-0048 client removes one bookmark and renames the other, which must keep its
+        // extensions.
         let renamed = "<query xmlns='jabber:iq:private'><storage xmlns='storage:bookmarks'><conference jid='orchard@muc.example' name='O'/></storage></query>";
         fixture.set_on_own(renamed).unwrap().unwrap();
         let items = text(&fixture.account_reply(ITEMS, SenderRelation::Own));

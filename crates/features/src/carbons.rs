@@ -54,7 +54,7 @@ impl Feature for CarbonsFeature {
     }
 
     fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
-        // A repeated request is not an error (§10.1).
+        // Enabling or disabling carbons twice is not an error (XEP-0280 §10.1).
         registry.answer(switch_request(CarbonsToggle::Enable), |_| {
             apply_and_reply(FeatureAction::SubscribeToPushes(ns::CARBONS))
         });
@@ -84,7 +84,8 @@ mod tests {
     const ENABLE: &str = "<enable xmlns='urn:xmpp:carbons:2'/>";
     const DISABLE: &str = "<disable xmlns='urn:xmpp:carbons:2'/>";
 
-    /// Whether the session follows the topic after this request; the answer is an empty result.
+    /// Sends `request`, expects an empty result, and returns whether carbons are then on for the
+    /// session.
     fn follows_after(fixture: &TestHost, request: &str) -> bool {
         assert_eq!(
             fixture.set_on_account(request, SenderRelation::Own),

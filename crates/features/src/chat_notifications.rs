@@ -160,8 +160,8 @@ pub(crate) fn allows_push(message: &Stanza, account: AccountView<'_>) -> bool {
     }
 }
 
-/// Whether a message may mention the user. Encrypted messages count, because the server cannot read them. So do
-/// XEP-0452 notifications, which a room sends only for mentions.
+/// Whether a message may mention the user. An encrypted message is assumed to, because the server
+/// cannot read it. A XEP-0452 mention notification from a room also counts.
 fn mentions(message: &Stanza, account: AccountView<'_>) -> bool {
     let Some(room) = &message.from else {
         return false;

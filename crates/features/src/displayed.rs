@@ -10,7 +10,8 @@ use rookery_xml::Element;
 /// The PEP node through which clients share their read position.
 pub(crate) const NODE: &str = "urn:xmpp:mds:displayed:0";
 
-/// Builds the action that tells the account's actor that `chat` was displayed up to a message.
+/// Converts a XEP-0490 `<displayed/>` item into the action that marks the messages of `chat` as
+/// read, up to the one that it names.
 pub(crate) fn displayed_action(
     account: &BareJid,
     chat: &str,
@@ -18,8 +19,9 @@ pub(crate) fn displayed_action(
 ) -> Option<FeatureAction> {
     let chat = Jid::parse(chat).ok()?;
     let last = displayed.child(StanzaId::NAME, ns::STANZA_ID)?;
-    // An id that a room assigned cannot be compared with the ids of the account's stored messages. In that case, use
-    // the highest id, which marks all messages from the room as displayed.
+    // A stanza id that a MUC room assigned cannot be compared with the account's own message ids.
+    // In that case, use the highest possible id, which marks all messages from the room as
+    // displayed.
     let row = if last.attribute("by") == Some(account.as_str()) {
         last.attribute("id")?.parse().ok()?
     } else {

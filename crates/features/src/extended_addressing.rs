@@ -67,7 +67,8 @@ enum MulticastAddressType {
 #[derive(Debug)]
 struct MulticastAddress {
     role: MulticastAddressType,
-    /// The JID that gets a copy. `None` if the address is not `to`, `cc` or `bcc`, or is marked as delivered.
+    /// The JID to send a copy of the stanza to. `None` if the address type is not `to`, `cc` or
+    /// `bcc`, or the address is marked `delivered`.
     receiver: Option<Jid>,
     element: Element,
 }
@@ -127,7 +128,8 @@ impl ExtendedAddressingFeature {
         let open = with_addresses(&stripped, &addresses, None);
         let mut seen = BTreeSet::new();
         let mut copies = Vec::new();
-        // Handle `to` and `cc` before `bcc`: a recipient listed in both gets one copy, without a `bcc` entry.
+        // Handle `to` and `cc` before `bcc`, so that a recipient who is listed in both gets only
+        // the ordinary copy.
         let blind_last = |blind: bool| {
             let of_kind = addresses.iter();
             of_kind.filter(move |address| (address.role == MulticastAddressType::Bcc) == blind)
@@ -231,7 +233,7 @@ impl MulticastAddress {
         let jid = element.attribute("jid");
         let receiver = match (jid, element.attribute("uri"), role) {
             (None, None, MulticastAddressType::NoReply) => None,
-            // §4: a multicast service needs exactly one of `jid` and `uri`.
+            // XEP-0033 §4: each address must have exactly one of `jid` and `uri`.
             (Some(_), Some(_), _) | (None, None, _) => return Err(Condition::BadRequest),
             // §4.2: the server cannot deliver to a `uri`, so refuse one in `to`, `cc` or `bcc`.
             // Other address types may have one.

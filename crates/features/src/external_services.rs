@@ -184,8 +184,8 @@ impl ExternalServicesFeature {
         if !server.is_relay() || config.secret.is_empty() {
             return service;
         }
-        // The username holds the expiry time and the user, which is all that a TURN server needs ("A REST API for
-        // Access to TURN Services").
+        // TURN REST API credentials ("A REST API for Access to TURN Services"): the username is
+        // `expiry:user`, and the password is its HMAC under the shared secret.
         let expires = context.account.now / 1000 + u64::from(config.lifetime_seconds);
         let Some(user) = pseudonym(&config.secret, context.account.jid) else {
             return service;
@@ -210,8 +210,8 @@ impl ExternalServicesFeature {
 ///
 /// The JID itself is unsuitable: TURN sends usernames in clear text, and coturn refuses backslashes and quotes.
 fn pseudonym(secret: &str, account: &BareJid) -> Option<String> {
-    // TURN passwords are HMAC-SHA1 values under this same secret. Use SHA-256, so that the pseudonym, which is sent in
-    // clear text, is not a valid password.
+    // Use SHA-256 here. TURN passwords are HMAC-SHA1 values under the same secret, so a SHA-1
+    // pseudonym, which is sent in clear text, could be a valid password.
     let mut hash = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).ok()?;
     hash.update(account.as_str().as_bytes());
     Some(HEXLOWER.encode(hash.finalize().into_bytes().get(..16)?))

@@ -40,7 +40,8 @@ pub(crate) struct TestHost {
     home: Mutex<FakeAccountActor>,
 }
 
-/// Stands in for the home of the test account (juliet): holds its state and records the `FeatureAction`s requested.
+/// A fake actor for the test account (juliet). It holds the account's feature state, and records
+/// the `FeatureAction`s that features request.
 #[derive(Default)]
 struct FakeAccountActor {
     kept: FeatureStateMap,
@@ -108,8 +109,8 @@ impl TestHost {
         self.home.lock().now = now;
     }
 
-    /// Takes the actions that features requested since the last call. `UpdateState` and `Store` actions are applied at
-    /// once and not returned.
+    /// Returns and clears the actions that features have requested since the last call. Omits
+    /// `UpdateState` and `Store` actions, which the fixture applies immediately.
     pub(crate) fn orders(&self) -> Vec<FeatureAction> {
         std::mem::take(&mut self.home.lock().orders)
     }
@@ -169,7 +170,8 @@ impl TestHost {
         self.with_view(|view| self.features.shares_presence(&with, view))
     }
 
-    /// Simulates a presence broadcast by juliet. `available` is the account's state afterwards.
+    /// Simulates a presence broadcast by juliet. `available` is whether her account still has an
+    /// available resource afterwards.
     pub(crate) fn broadcast(&self, xml: &str, available: bool) {
         let presence = stanza(xml);
         let session = Jid::parse("juliet@montague.lit/balcony").unwrap();
@@ -321,7 +323,8 @@ impl TestHost {
         answer.map(|answer| self.finish(answer))
     }
 
-    /// Drives an `IqAnswer` to its result, as an account's home would. All undelivered messages count as offline.
+    /// Resolves an `IqAnswer` to its final result, as an account's actor would. Treats every
+    /// undelivered message as an offline message.
     fn finish(&self, answer: IqAnswer) -> Result<Option<Element>, StanzaError> {
         match answer {
             IqAnswer::Now(answer) => answer,

@@ -74,7 +74,8 @@ impl LastActivityFeature {
     }
 }
 
-/// Builds the reply (§2): the seconds and the status, if any.
+/// Builds a last activity reply (XEP-0012 §2), with the elapsed time in seconds and the status
+/// text, if any.
 fn query(milliseconds: u64, status: &str) -> Element {
     Element::new("query", NAMESPACE)
         .with_attribute("seconds", (milliseconds / 1000).to_string())

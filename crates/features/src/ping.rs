@@ -12,8 +12,9 @@ use rookery_stanza::ns;
 #[derive(Debug)]
 pub struct PingFeature;
 
-/// A ping (§3). A ping to the sender's own account is one to the server (§4.2). The server also answers for other
-/// accounts, but only to their presence subscribers (§4.4).
+/// The ping request (XEP-0199 §3). A ping to the sender's own account counts as a ping to the
+/// server (§4.2). The server also answers for other accounts, but only to their presence
+/// subscribers (§4.4).
 const PING: EmptyPayloadIqSpec = EmptyPayloadIqSpec {
     method: IqMethod::Get,
     name: "ping",

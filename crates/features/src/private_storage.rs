@@ -93,7 +93,7 @@ impl PrivateStorageFeature {
 
     fn set(&self, view: AccountView<'_>, elements: Vec<Element>) -> IqAnswer {
         let account = view.jid.clone();
-        // Bookmarks are also updated in their PEP node.
+        // If the request stores XEP-0048 bookmarks, also write them to the XEP-0402 PEP node.
         let storage = elements.iter().find(|it| bookmarks::is_storage(it));
         let rooms = storage.map(bookmarks::of_storage);
         let node = if let Some(rooms) = &rooms {
@@ -206,7 +206,8 @@ fn record_name(element: &Element) -> String {
     format!("{{{}}}{}", element.namespace(), element.name())
 }
 
-/// Builds the write for an element. An empty element is removed, because a missing one is returned as empty anyway.
+/// Builds the store write for a private XML element. An empty element deletes the record instead,
+/// because a get returns a missing element as empty anyway.
 fn write(element: Element) -> AccountRecordWrite {
     let (kind, name) = (KIND, record_name(&element));
     let empty = element.attributes().next().is_none()
@@ -271,9 +272,11 @@ impl IqRequest for PrivateStorageRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = NAMESPACE;
 
-    /// Parses a request. It must hold at least one element, and each needs a namespace other than
-    /// `jabber:iq:private`. A get may use only one namespace (§2.3). A set may not repeat an
-    /// element name, because both values would go to the same record.
+    /// Parses a private storage request (XEP-0049 §2.3). It must hold at least one element, each
+    /// with a namespace other than `jabber:iq:private`.
+    ///
+    /// All elements of a get must share one namespace. A set may not repeat an element name,
+    /// because both values would go to the same record.
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         let mut elements: Vec<Element> = payload.children().cloned().collect();
         let foreign = |element: &Element| !matches!(element.namespace(), "" | NAMESPACE);

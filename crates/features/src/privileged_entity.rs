@@ -101,7 +101,8 @@ fn forwarded(answer: IqAnswer, account: BareJid, id: String) -> IqAnswer {
     }
 }
 
-/// Wraps the reply to the account in `<privilege/>` and `<forwarded/>`.
+/// Builds the IQ reply as if the account itself had sent the request, and wraps it in
+/// `<privilege/>` and `<forwarded/>` for the component.
 fn wrapped(account: &BareJid, id: &str, answer: Result<Option<Element>, StanzaError>) -> Element {
     let own = account.to_jid();
     let request = Stanza::iq(IqType::Get, id)

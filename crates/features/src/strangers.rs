@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::FeatureDependencies;
 
-/// Maximum number of non-contacts that an account remembers having written to. Their replies are accepted.
+/// Maximum number of non-contacts that are remembered per account after it has written to them, so
+/// that their replies are accepted.
 const MAX_CORRESPONDENTS: usize = 500;
 
 /// `[features.strangers]`: messages from strangers. A stranger is a user of another server who is not in the
@@ -71,7 +72,8 @@ impl AccountData for ContactedStrangers {
 }
 
 impl ContactedStrangers {
-    /// Adds a correspondent, evicting the oldest if the list is full. Returns the store writes.
+    /// Records that the account wrote to this bare JID, evicting the oldest entry if the list is
+    /// full. Returns the store writes.
     fn add(&mut self, name: String, now: u64) -> Vec<AccountRecordWrite> {
         let (kind, mut writes) = (Self::KIND, Vec::new());
         let earliest = self.0.iter().min_by_key(|(_, time)| **time);

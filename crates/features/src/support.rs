@@ -37,7 +37,8 @@ pub fn support_table(specs: &[FeatureSpec]) -> String {
     table + PROCESS_DOCUMENTS
 }
 
-/// The end of the support table: XEPs that belong in a complete list, but specify no protocol.
+/// The closing section of the protocol support table, which lists the XEPs that define no protocol
+/// to implement.
 const PROCESS_DOCUMENTS: &str = "
 These documents describe how the XMPP Standards Foundation works. They have nothing to implement.
 

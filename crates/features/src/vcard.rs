@@ -133,8 +133,8 @@ impl VCardFeature {
     /// Replaces the vCard (§3.2), and with it the photo hash, the PEP avatar (XEP-0398) and the vCard4 (XEP-0292).
     fn set(&self, context: &IqContext<'_>, mut vcard: Element) -> IqAnswer {
         let (photo, before) = (PhotoHash::of(&vcard), context.account.feature_state.get());
-        // An unchanged photo does not count against the size limit. A PEP avatar may be larger than the limit, and
-        // clients send back the photo that they received.
+        // Exempt an unchanged photo from the vCard size limit. Clients send back the photo that
+        // they received, and it may be a PEP avatar that is larger than the limit.
         let is_unchanged = photo.is_some() && photo.as_ref() == before;
         let unchanged = vcard.child("PHOTO", NAMESPACE).filter(|_| is_unchanged);
         let size = |element: &Element| element.to_bytes("").len();
@@ -149,7 +149,8 @@ impl VCardFeature {
         let before = before.filter(|_| has_node);
         let changes = self.eventing.with_service(context.account, |service| {
             let mut changes = avatar_conversion::changes(service, &vcard, photo.as_ref(), before)?;
-            // Update the vCard4 node only if it exists. Without it, vCard4 requests get a conversion of this vCard.
+            // Update the vCard4 PEP node only if it exists. Otherwise vCard4 requests are answered
+            // by converting this vcard-temp.
             if service.nodes.get(vcard4::NODE).is_some() {
                 let newer = ("current".into(), vcard4::from_temp(&vcard));
                 let change = service.change_as_account(vcard4::NODE, &[])?;
@@ -188,8 +189,8 @@ pub(crate) async fn read(
     Ok(read.map(|StoredElement(vcard)| vcard))
 }
 
-/// Builds the write that replaces the vcard-temp with a converted vCard4, or removes it for `None`. A photo stored
-/// inside the old vCard is kept.
+/// Builds the store write that updates the account's vcard-temp from a vCard4, or removes it if the
+/// vCard4 is `None`. A photo stored inside the old vcard-temp is kept.
 pub(crate) async fn replace_from_vcard4(
     newer: Option<&Element>,
     records: &QuotaLimitedRecordStore,

@@ -14,8 +14,8 @@ use crate::vcard::{self, NAMESPACE as TEMP};
 pub(crate) const NODE: &str = "urn:xmpp:vcard4";
 const VCARD4: &str = "urn:ietf:params:xml:ns:vcard-4.0";
 
-/// Mapping of a single-valued property: its vcard-temp path, its vCard4 element, the vCard4 value element, and the
-/// value's prefix.
+/// How a single-valued vcard-temp property maps to vCard4. The fields are the element path in
+/// vcard-temp, the vCard4 property name, the name of its value element, and a prefix for the value.
 struct VCardPropertyMapping(
     &'static [&'static str],
     &'static str,
@@ -44,7 +44,8 @@ const PROPERTIES: &[VCardPropertyMapping] = &[
 /// An element's name in vcard-temp and in vCard4.
 type VCardElementNames = (&'static str, &'static str);
 
-/// Structured properties: their element names and those of their parts.
+/// The vCard properties that consist of several parts. Each entry has the property's element names
+/// in both formats, and those of its parts.
 const STRUCTURED: &[(VCardElementNames, &[VCardElementNames])] = &[
     (
         ("N", "n"),
@@ -82,7 +83,7 @@ const TYPES: [&str; 8] = [
     "TEXTPHONE",
 ];
 
-/// Whether everybody may read an account's vCard, in either form.
+/// Whether anyone may read the account's vCard, both as vcard-temp and as vCard4.
 pub(crate) async fn is_public(
     store: &dyn AccountDataStore,
     account: &BareJid,

@@ -142,8 +142,9 @@ impl Feature for VCardAvatarFeature {
 // === impl VCardAvatarFeature ===
 
 impl StanzaFilter for VCardAvatarFeature {
-    /// Adds the hash to available presence, broadcast or directed, unless the client advertises no image. A
-    /// different hash is stale and is replaced. XEP-0398 §4 has the same rules.
+    /// Puts the account's photo hash into outgoing available presence, broadcast or directed,
+    /// replacing any stale hash. Leaves the presence alone if the client advertises that it has no
+    /// image (XEP-0398 §4).
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
         if stanza.kind == StanzaType::Presence(PresenceType::Available)
             && let Some(PhotoHash(hash)) = account.feature_state.get()
@@ -181,7 +182,7 @@ mod tests {
     use super::*;
     use crate::fixture::TestHost;
 
-    /// `printf image | sha1sum`
+    /// The test image's hash, computed with `printf image | sha1sum`.
     const HASH: &str = "0e76292794888d4f1fa75fb3aff4ca27c58f56a6";
     const WITH_PHOTO: &str = "<vCard xmlns='vcard-temp'><PHOTO><TYPE>image/png</TYPE>\
         <BINVAL>\n aW1h\n Z2U=\n</BINVAL></PHOTO></vCard>";

@@ -19,8 +19,9 @@ pub use affiliation::{Affiliation, Role};
 pub use config::{MucConfig, MucConfigError, RoomCreationPolicy};
 pub use service::{MucDependencies, MucService, RoomAdminError};
 
-/// Maximum total bytes of the history sent on a join, or of one archive page. A single larger message is still sent.
+/// Maximum total size of the history sent on a join, or of one archive page, in bytes. A single
+/// larger message is still sent.
 ///
-/// A client queries all its rooms at the same time, and each response is queued for its session as a whole. So this
-/// limit must be much smaller than the session's queue limit, `session.max_outgoing_bytes`.
+/// A client may query all its rooms at once, and its session must queue all the responses. So this
+/// must be much smaller than the session's queue limit, `session.max_outgoing_bytes`.
 const MAX_ANSWER_BYTES: usize = 256 * 1024;

@@ -12,7 +12,8 @@ pub(crate) struct MucMetrics {
     pub(crate) failed_writes: Counter,
 }
 
-/// One room's share of the room and occupant gauges. It is subtracted from them on drop.
+/// The amounts that one room adds to the room and occupant gauges. Dropping this value subtracts
+/// them again.
 #[derive(Debug)]
 pub(crate) struct RoomGaugeContribution {
     metrics: MucMetrics,

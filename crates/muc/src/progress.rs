@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 
 use rookery_delivery::InFlightCounter;
 
-/// A room counts its undelivered stanzas per time period, to find the time up to which all are
-/// delivered. This is the most periods it tracks; at the limit, the current period is extended.
+/// Maximum number of time periods for which a room keeps separate counts of undelivered stanzas. At
+/// the limit, the current period is extended instead of starting a new one.
 const MAX_PERIODS: usize = 8;
 
 /// Tracks which of the stanzas that a room has sent to its occupants have been delivered.
 #[derive(Debug)]
 pub(crate) struct RoomDeliveryProgress {
-    /// Counts the undelivered stanzas among those sent since the last entry of `periods` ended.
+    /// Counts the stanzas that were sent in the current time period and are not delivered yet.
     current: InFlightCounter,
     /// Timestamp of the last incoming stanza whose replies and broadcasts have been sent.
     sent_until: u64,
@@ -33,8 +33,9 @@ impl RoomDeliveryProgress {
         }
     }
 
-    /// Returns the counter of undelivered stanzas that the room's outgoing stanzas must be attached
-    /// to. `time` is the timestamp of the incoming stanza that caused them, if any.
+    /// Returns the counter to attach to the stanzas that the room is about to send, so that their
+    /// delivery is tracked. `time` is the timestamp of the incoming stanza that caused them, if
+    /// any.
     pub(crate) fn track_send(&mut self, time: Option<u64>) -> &InFlightCounter {
         self.sent_until = time.unwrap_or(self.sent_until);
         &self.current

@@ -34,7 +34,8 @@ pub(crate) struct LoadedPubsubDomain {
     nodes: PubsubNodeMap,
     /// Whether the domain has been created in the store.
     is_stored: bool,
-    /// Number of requests handled so far. It makes generated item, node and message ids unique.
+    /// Number of requests handled so far. It is part of generated item, node and message ids, to
+    /// make them unique.
     count: u64,
 }
 
@@ -268,8 +269,8 @@ impl ServiceStateMachine for LoadedPubsubDomain {
         output.is_stale = true;
     }
 
-    /// Runs the store operation for a batch of pubsub requests. There is at most one, because a
-    /// request that uses the store ends its batch.
+    /// Runs the store operation for a batch of pubsub requests. A batch has at most one such
+    /// operation, because it is closed at the first request that needs the store.
     fn write(&mut self, steps: Vec<&mut PubsubDomainAction>) -> StoreFuture<PubsubStoreResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps
@@ -319,8 +320,9 @@ impl ServiceStateMachine for LoadedPubsubDomain {
         }
     }
 
-    /// Bounces a stanza after a store failure. Dropping an account deletion notice is safe, because the deletion is
-    /// also recorded in the store and applied on the next load.
+    /// Bounces a stanza after a store failure, and never retries it. That is safe even for the
+    /// internal stanza that reports an account deletion: the deletion is also in the store, and is
+    /// applied when the domain is next loaded.
     fn refuse(
         shared: &PubsubSharedState,
         arrived: ServiceStanza,
@@ -345,7 +347,8 @@ impl ServiceStateMachine for LoadedPubsubDomain {
     }
 }
 
-/// The deleted account, if this is the internal stanza by which a local XMPP domain reports an account deletion.
+/// Returns the deleted account if `stanza` is the internal stanza by which a local host reports an
+/// account deletion.
 fn removed_account(stanza: &Stanza, from: &Jid) -> Option<BareJid> {
     let is_presence = matches!(stanza.kind, StanzaType::Presence(_));
     let item = is_presence.then(|| stanza.child("item", ns::ROSTER))?;

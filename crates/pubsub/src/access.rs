@@ -15,8 +15,8 @@ pub trait OwnerRoster: Sync {
     /// Whether the JID is in this roster group.
     fn is_in_group(&self, jid: &Jid, group: &str) -> bool;
 
-    /// The account and its presence subscribers. They are implicitly subscribed to all nodes that they may read
-    /// (§9.1).
+    /// Returns the account and its presence subscribers, who are implicitly subscribed to every PEP
+    /// node that they may read (XEP-0060 §9.1).
     fn subscribed(&self) -> Vec<Jid>;
 }
 
@@ -91,8 +91,9 @@ impl PubsubRequester<'_> {
 // === impl PubsubNode ===
 
 impl PubsubNode {
-    /// Checks that the requester may read the node's items. With `subscribing`, checks that they may request a
-    /// subscription, which the `authorize` model allows before approval.
+    /// Checks that the requester may read the node's items or, if `subscribing`, request a
+    /// subscription. The two differ only for the `authorize` access model, where a subscription may
+    /// be requested before access is approved.
     pub(crate) fn check_read_access(
         &self,
         requester: &PubsubRequester<'_>,
@@ -141,8 +142,8 @@ impl PubsubNode {
         }
     }
 
-    /// Whether the JID may receive notifications from this node. Its current access decides, not the access that it
-    /// had when it subscribed.
+    /// Whether the JID may receive notifications from this node. Access is checked again for each
+    /// notification, because a subscriber may have lost it since subscribing.
     pub(crate) fn may_notify(&self, jid: &Jid, contacts: &dyn OwnerRoster) -> bool {
         match self.affiliation(jid) {
             Some(

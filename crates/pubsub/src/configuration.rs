@@ -82,7 +82,8 @@ impl PubsubNodeConfig {
         changed.map(|(setting, values)| (setting.name, values.as_slice()))
     }
 
-    /// Sets a value in its stored form, without validation. Unknown settings are ignored.
+    /// Sets a node setting to values that are already in their stored form, without validating
+    /// them. Ignores unknown settings.
     pub(crate) fn set_stored(&mut self, name: &str, values: Vec<Box<str>>) {
         if let Some(setting) = SETTINGS.iter().find(|setting| setting.name == name) {
             self.put(setting, values);
@@ -232,8 +233,8 @@ impl PubsubNodeConfig {
         self.get(name).parse().ok()
     }
 
-    /// Builds form fields for the settings that `shown` accepts. Callers select all settings for
-    /// the owner's form (§8.2.2), or only the public ones for node metadata (§5.4).
+    /// Builds a form field for each setting whose name passes the filter `shown`. The owner's form
+    /// has all settings (XEP-0060 §8.2.2), and node metadata only the public ones (§5.4).
     pub(crate) fn fields(&self, mut shown: impl FnMut(&str) -> bool) -> Vec<FormField> {
         let settings = SETTINGS.iter().filter(|setting| shown(setting.name));
         let fields = settings.map(|setting| {

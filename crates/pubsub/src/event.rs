@@ -13,7 +13,8 @@ use crate::item::PubsubItem;
 /// XEP-0033: Extended Stanza Addressing.
 const ADDRESS: &str = "http://jabber.org/protocol/address";
 
-/// The namespace of the internal [`IMPLICIT`] element, which marks PEP notifications to contacts.
+/// The namespace of the server-internal [`IMPLICIT`] element. That element marks a PEP notification
+/// that a contact gets without an explicit subscription.
 pub const PERSONAL_EVENTING: &str = "urn:rookery:personal-eventing:0";
 
 /// Name of the internal element that marks a PEP notification to a contact who has no explicit subscription.

@@ -210,8 +210,8 @@ impl NodeConfigOption {
         }
     }
 
-    /// Converts a field's values to their stored form; `None` if invalid. A number that reaches the server's limit
-    /// for this option is stored as the keyword `max`.
+    /// Converts a form field's values to their stored form; `None` if they are invalid. A number at
+    /// or above the server's limit for this option is stored as `max`.
     pub(crate) fn read(
         &self,
         field: &FormField,

@@ -77,7 +77,8 @@ pub(crate) fn put(
     }
 }
 
-/// Stores a node, indexed by its affiliates and subscribers so that deleted accounts can be removed from it.
+/// Builds the write that stores a pubsub node. The record is indexed by the node's affiliated and
+/// subscribed accounts, so that it can be found when one of them is deleted.
 pub(crate) fn put_node(name: &str, node: &PubsubNode) -> AccountRecordWrite {
     AccountRecordWrite::Put {
         kind: NODES,
@@ -107,7 +108,7 @@ pub(crate) fn remove_item(node: &str, id: &str) -> AccountRecordWrite {
     remove(ITEMS, &item_name(node, id))
 }
 
-/// Reads the index of a node; an empty one where there is none.
+/// Reads the list of a node's items from the store. Returns an empty list if none is stored.
 pub(crate) async fn index(
     records: &QuotaLimitedRecordStore,
     account: &BareJid,

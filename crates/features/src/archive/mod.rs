@@ -67,7 +67,7 @@ impl ArchiveFeature {
     }
 }
 
-/// The error for requests from anyone but the owner (§8.1).
+/// The error for archive requests from anyone but the account's owner (XEP-0313 §8.1).
 const ERROR_FOR_OTHERS: Option<Condition> = Some(Condition::Forbidden);
 
 /// Rejects all requests on hosts without an archive.
@@ -81,8 +81,9 @@ fn require_archive(context: &IqContext<'_>) -> Result<(), StanzaError> {
     Ok(())
 }
 
-/// The archive-related disco features of a host's accounts (§7; XEP-0359 §3; XEP-0424 §4). Stanza ids are announced
-/// even with archiving off, because a message gets one when it is stored for delivery.
+/// Returns the archive-related disco features of a host's accounts (XEP-0313 §7; XEP-0359 §3;
+/// XEP-0424 §4). Stanza ids are advertised even with archiving off, because a message also gets a
+/// stanza id when it is stored for delivery.
 fn account_features(host: &VirtualHost) -> &'static [&'static str] {
     if host.archive {
         &[
@@ -143,7 +144,8 @@ impl Feature for ArchiveFeature {
                     note: "A tombstone replaces the retracted message in account and room archives.",
                 },
             ],
-            // XEP-0424 §"Discovering support" calls retraction a server feature, so host and account both announce it.
+            // Advertise retraction on the host as well as on accounts, because
+            // XEP-0424 §"Discovering support" calls it a server feature.
             conditional_host_features: |host| if host.archive { &[RETRACTIONS] } else { &[] },
             conditional_account_features: account_features,
             ..FeatureSpec::EMPTY

@@ -103,7 +103,8 @@ impl ArchivePreferencesHandler {
     }
 }
 
-/// Builds the write that stores the preferences, or removes them for `None`.
+/// Builds the store write that saves the archiving preferences, or deletes them if `kept` is
+/// `None`.
 fn write(kept: Option<&ArchivePreferences>) -> AccountRecordWrite {
     let name = String::new();
     match kept {

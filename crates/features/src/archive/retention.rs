@@ -27,12 +27,12 @@ const ROWS_PER_STEP: usize = 500;
 /// per second.
 const STEP_PAUSE: Duration = Duration::from_millis(20);
 
-/// Cap on the time span of expired messages that one retention round (a pass over all accounts)
-/// deletes per account: three days, in milliseconds.
+/// The most history that one pass of the retention task deletes from an account: three days' worth
+/// of expired messages, in milliseconds. If passes are slow, this rises to [`CATCH_UP_FACTOR`]
+/// times the duration of a pass.
 ///
-/// If rounds are slow, the cap rises to [`CATCH_UP_FACTOR`] times the duration of a round. Much
-/// history expires at once after long downtime, after retention was shortened, or when the clock is
-/// wrong. The cap gives operators time to notice before it is all deleted.
+/// Much history expires at once after long downtime, after retention was shortened, or when the
+/// clock is wrong. Deleting it gradually gives operators time to notice.
 const MIN_SPAN_MS: u64 = 3 * 24 * 60 * 60 * 1000;
 
 /// Speed at which a backlog of expired messages is deleted: this many hours of history per hour of real time.
@@ -63,8 +63,8 @@ pub(super) struct MessageLogTrimmer {
     clock: Clock,
     metrics: RetentionMetrics,
     delivery_metrics: rookery_delivery::DeliveryMetrics,
-    /// Maximum time span of the expired messages that one pass deletes per account, from the oldest
-    /// to the newest, in milliseconds.
+    /// The most history that one pass deletes from an account: the time from the oldest to the
+    /// newest deleted message, in milliseconds.
     max_span_ms: u64,
 }
 
@@ -103,7 +103,8 @@ pub(super) struct RetentionRoundStats {
     pub(super) logs: usize,
     pub(super) removed: usize,
     pub(super) lost: usize,
-    /// Number of accounts that still have expired messages, because one pass deletes only a limited time span.
+    /// Number of accounts that still have expired messages after the pass, because a pass deletes
+    /// only a few days of history per account.
     pub(super) held_back: usize,
 }
 
@@ -262,9 +263,9 @@ impl MessageLogTrimmer {
                 .rows
                 .of(ExpiredMessageKind::Undelivered)
                 .add(lost as u64);
-            // In the delivery metrics, every accepted message has exactly one outcome: done or
-            // lost. These expired messages already counted as done when they were stored. To keep
-            // the totals equal, count them as accepted again before counting them as lost.
+            // The delivery metrics must satisfy accepted = done + lost. These offline messages were
+            // counted as done when they were stored, so count them as accepted again before
+            // counting them as lost.
             self.delivery_metrics.count_accepted(lost as u64);
             self.delivery_metrics
                 .count_lost(MessageLossReason::Expired, lost as u64);
@@ -281,8 +282,8 @@ impl MessageLogTrimmer {
         }
     }
 
-    /// Returns the time to use as "now" when expiring an account's messages. It is at most
-    /// `max_span_ms` past the expiry of the oldest message, so that a clock jump cannot delete all
+    /// Returns the latest time that may be used as "now" when expiring an account's messages:
+    /// `max_span_ms` after its oldest message expires. This keeps a clock jump from deleting all
     /// messages at once.
     async fn capped_now(
         &self,

@@ -115,19 +115,22 @@ impl StanzaFilter for BlockListFilter {
     }
 }
 
-/// Whether an active privacy list overrides the block list for a session (§5; XEP-0016 §2.2).
+/// Whether the session has activated a privacy list, which then applies instead of the block list
+/// (XEP-0191 §5; XEP-0016 §2.2).
 fn is_overridden(account: AccountView<'_>, session: Option<&Jid>) -> bool {
     session.is_some_and(|session| replaces_block_list(account, session))
 }
 
-/// Returns the verdict for a stanza from a blocked sender, to whom the account appears offline.
+/// Decides whether to bounce or drop a stanza from a blocked sender, so that the account appears to
+/// be offline.
 pub(crate) fn blocked_sender_verdict(stanza: &Stanza, account: AccountView<'_>) -> FilterVerdict {
     let is_from_room = || {
         let from = stanza.from.as_ref();
         from.is_some_and(|from| account.sessions.nickname_in(from).is_some())
     };
     match stanza.kind {
-        // Do not bounce a private MUC message: the room would remove the user from it (XEP-0045 §18.1.2).
+        // Drop a blocked occupant's private MUC message. A bounce would make the room remove our
+        // user as unreachable (XEP-0045 §18.1.2).
         StanzaType::Message(_) if is_from_room() => FilterVerdict::Ignore,
         StanzaType::Message(MessageType::Normal | MessageType::Chat) => unavailable(),
         StanzaType::Iq(_) if stanza.is_request() => unavailable(),
@@ -141,7 +144,8 @@ fn unavailable() -> FilterVerdict {
     FilterVerdict::Refuse(Condition::ServiceUnavailable.into())
 }
 
-/// The error for a stanza sent to a blocked address. Its type follows the example in §3.3.
+/// Builds the error for a stanza that the user sent to an address they have blocked. The error type
+/// follows the example in XEP-0191 §3.3.
 fn blocked() -> StanzaError {
     StanzaError {
         error_type: rookery_stanza::StanzaErrorType::Cancel,

@@ -34,7 +34,8 @@ use crate::reports::AbuseReportsFeature;
 use crate::{FeatureDependencies, FeaturesConfigError};
 use rookery_storage::records::QuotaLimitedRecordStore;
 
-/// The XEP-0191 namespace. It is also the disco feature, and the topic that sessions subscribe to for pushes.
+/// The XEP-0191 namespace. It is also the disco feature, and the key under which sessions are
+/// subscribed to block list pushes.
 const NAMESPACE: &str = "urn:xmpp:blocking";
 
 /// `[features.blocking]`: per-account block lists (XEP-0191).
@@ -199,8 +200,8 @@ impl IqHandler for BlockHandler {
             then.extend(told);
             let reported = items.iter().filter_map(request::BlockRequestItem::reported);
             then.extend(reports.process(&account, reported));
-            // Send unavailable presence to the newly blocked addresses before updating the block
-            // list, which would otherwise stop that presence too.
+            // Send unavailable presence to the newly blocked addresses first. Once the block list
+            // is updated, it would block that presence too.
             Ok(IqAnswerWithActions {
                 answer: Ok(None),
                 before: vec![
@@ -306,8 +307,8 @@ fn contacts_changed(
     orders
 }
 
-/// Selects which of the just blocked or unblocked `items` must be sent a presence update. Skips the account itself,
-/// and addresses that another block list entry (in `rest`) blocks anyway.
+/// Returns the JIDs in `items`, just blocked or unblocked, that must be sent a presence update.
+/// Skips the account itself, and JIDs that the remaining block list (`rest`) blocks anyway.
 fn audience(account: &BareJid, items: &[Jid], rest: &BlockList) -> Vec<Jid> {
     let others = items
         .iter()

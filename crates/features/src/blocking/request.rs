@@ -84,7 +84,7 @@ impl IqRequest for UnblockJidsRequest {
     }
 }
 
-// === answers ===
+// === Replies and pushes ===
 
 /// Builds the `<blocklist/>` reply, with one item for each blocked address (§3.2).
 pub(super) fn list_element(list: Option<&BlockList>) -> Element {

@@ -13,7 +13,7 @@ const MAX_ATTRIBUTE_BYTES: usize = 1024;
 /// A valid XEP-0115 `<c/>` element from a client's presence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CapsAnnouncement {
-    /// The hash function; without one this is the legacy format (§13).
+    /// The name of the hash function. `None` means the legacy caps format (XEP-0115 §13).
     pub(super) hash: Option<Box<str>>,
     pub(super) node: Box<str>,
     pub(super) ver: Box<str>,
@@ -56,8 +56,8 @@ impl CapsAnnouncement {
             .all(|value| value.len() <= MAX_ATTRIBUTE_BYTES)
     }
 
-    /// Returns the announced hash and algorithm, against which the client's disco#info reply is verified. `None` for
-    /// unknown hash functions (XEP-0115 §5.4, step 2) and for the legacy format.
+    /// Returns the cache key: the announced hash and its algorithm. `None` if the hash cannot be
+    /// verified, because the algorithm is unknown (XEP-0115 §5.4, step 2) or the format is legacy.
     pub(super) fn key(&self) -> Option<CapsKey> {
         let algorithm = CapsHashAlgorithm::named(self.hash.as_deref()?)?;
         let ver = self.ver.clone();
@@ -76,7 +76,8 @@ impl CapsAnnouncement {
     }
 }
 
-/// Formats the announcement as the tag of its disco#info query, by which the client's reply is recognised.
+/// Formats the announced caps as a label for the disco#info query to the client. The label is used
+/// to match the client's reply to the announcement.
 impl fmt::Display for CapsAnnouncement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

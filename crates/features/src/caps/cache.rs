@@ -177,7 +177,8 @@ mod tests {
     }
 
     proptest! {
-        /// The cache behaves like a list in order of use that is truncated at the front.
+        /// Checks the cache against a model: a list of keys in order of use, from which the least
+        /// recently used are removed.
         #[test]
         fn the_least_recently_used_entry_is_evicted(
             steps in prop::collection::vec((any::<bool>(), 0_u8..12), 0..200),

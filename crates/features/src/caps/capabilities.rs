@@ -14,20 +14,23 @@ pub struct ClientCapabilities {
     features: Box<[Box<str>]>,
 }
 
-/// The capabilities of each of an account's available sessions whose presence had a XEP-0115 `<c/>` element.
+/// The XEP-0115 capabilities of an account's sessions. Only available sessions whose presence had a
+/// `<c/>` element have an entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CapsBySession {
     list: Vec<Arc<SessionCaps>>,
 }
 
-/// The announcement and capabilities of one session.
+/// The `<c/>` element that one session announced in its presence, and the disco features that it
+/// stands for.
 #[derive(Debug)]
 pub(super) struct SessionCaps {
     pub(super) session: Jid,
     pub(super) announcement: CapsAnnouncement,
     /// The client's capabilities. `None` until it answers the disco#info query, or if its reply was invalid.
     pub(super) capabilities: Option<Arc<ClientCapabilities>>,
-    /// The capabilities of the previous announcement, kept until those of the current one are known.
+    /// The client's capabilities before its caps hash changed. Kept until those for the new hash
+    /// are known.
     pub(super) earlier: Option<Arc<ClientCapabilities>>,
 }
 

@@ -12,8 +12,8 @@ use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::announcement::CapsAnnouncement;
 
-/// Maximum number of remote contacts' clients that are tracked per account. Beyond it the oldest is
-/// forgotten, and so is sent the last PEP items again.
+/// Maximum number of remote contacts' clients that are tracked per account. Beyond this, the oldest
+/// client is forgotten; its next presence then gets the last PEP items again.
 const MAX_CLIENTS: usize = 512;
 
 /// The online clients of an account's remote contacts, with their caps announcements, oldest first.

@@ -56,7 +56,8 @@ impl VersionedRecord for CapsBySession {
 impl SessionData for CapsBySession {}
 
 impl CapsBySession {
-    /// Saves memory after deserialising: sessions whose capabilities are also in the cache share the cached `Arc`.
+    /// Replaces each session's deserialised capabilities with the cache's `Arc` if they are equal,
+    /// to save memory.
     pub(super) fn shared_with(self, cache: &CapsCache) -> Self {
         let known = self.iter().map(|known| {
             let cached = known.announcement.key().and_then(|key| cache.get(&key));

@@ -13,11 +13,12 @@ use sha2::{Sha256, Sha384, Sha512};
 /// The field that identifies a form's type (XEP-0068).
 const FORM_TYPE: &str = "FORM_TYPE";
 
-/// The category of the identities of clients.
+/// The disco identity category of clients.
 const CLIENT: &str = "client";
 
-/// `FORM_TYPE` of the software information form (XEP-0232), the only form that clients put in disco#info. No disco
-/// feature has this name.
+/// `FORM_TYPE` of the software information form (XEP-0232), the only form that clients put in
+/// disco#info. No disco feature has this name, so the caps hash input cannot confuse the form with
+/// a feature.
 const SOFTWARE_INFO: &str = "urn:xmpp:dataforms:softwareinfo";
 
 /// Maximum total number of identities, features and forms in a reply.
@@ -57,7 +58,7 @@ pub(super) struct SortedDiscoInfo<'a> {
     forms: Vec<(Cow<'static, str>, DataForm)>,
 }
 
-/// Builder for the string that is hashed.
+/// Builds the string from which a caps hash is computed (XEP-0115 §5.1).
 #[derive(Debug, Default)]
 struct CapsHashInput {
     text: String,
@@ -250,7 +251,8 @@ fn is_hidden(form: &DataForm) -> bool {
     fields.all(|field| field.field_type == Some(FormFieldType::Hidden))
 }
 
-/// Whether a disco feature name looks like a client identity (`client/...`) in the caps hash input.
+/// Whether a disco feature name starts with `client/`, so that it could be mistaken for a client
+/// identity in the string that is hashed for XEP-0115.
 fn is_like_client(text: &str) -> bool {
     let rest = text.strip_prefix(CLIENT);
     rest.is_some_and(|rest| rest.starts_with('/'))

@@ -176,7 +176,8 @@ fn auth(methods: &[&'static str]) -> Element {
     })
 }
 
-/// Adds the permissions, which are unrestricted for every client.
+/// Adds `<auth/>` and `<permission/>` to a `<client/>` element. Every client's permission is
+/// `unrestricted`.
 fn with_permissions(client: Element, auth: Element) -> Element {
     let permission = Element::new("permission", NAMESPACE).with_attribute("status", "unrestricted");
     client.with_child(auth).with_child(permission)

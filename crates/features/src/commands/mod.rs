@@ -1,6 +1,7 @@
-//! XEP-0050: Ad-Hoc Commands, which the host offers to its accounts.
+//! XEP-0050: Ad-Hoc Commands, which a host offers to its accounts.
 //!
-//! Features register commands through `AdHocCommand`. This module has those that belong to no other standard.
+//! Any feature can add a command by implementing `AdHocCommand`. This module dispatches them, and
+//! holds the commands that belong to no other feature.
 
 mod sessions;
 #[cfg(test)]

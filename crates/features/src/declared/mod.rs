@@ -9,8 +9,8 @@ use rookery_stanza::ns;
 use self::gateway::{CPIM, SIP};
 use self::login::{AUTHENTICATION, PASSWORDS, SASL2, TOKENS};
 
-/// Declares the standards that other crates implement, for service discovery and the support table. Low-level crates
-/// come first.
+/// Declares the standards that other crates implement, so that service discovery and the protocol
+/// support table list them. Ordered from low-level crates to high-level ones.
 pub const SPECS: &[FeatureSpec] = &[
     ADDRESSES,
     PAYLOADS,
@@ -179,7 +179,7 @@ const STREAM_LIMITS: FeatureSpec = FeatureSpec {
     ..FeatureSpec::EMPTY
 };
 
-/// End-to-end standards, for which the server only routes stanzas unchanged.
+/// Best-practice XEPs that the server follows, such as the order of stream features.
 const PRACTICES: FeatureSpec = FeatureSpec {
     name: "practices",
     source: "crates/stream",

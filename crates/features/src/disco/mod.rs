@@ -118,8 +118,8 @@ impl IqHandler for DiscoInfoHandler {
         {
             return IqAnswer::Now(Ok(Some(info)));
         }
-        // No feature answered for a disco node. The only node that remains valid is the server's
-        // own caps `node#ver` (XEP-0115 §6.2).
+        // No feature has handled the query, so it must be for the entity itself or for the server's
+        // caps node, `node#ver` (XEP-0115 §6.2). Any other node is unknown.
         IqAnswer::Now(match node.0 {
             None => Ok(Some(info)),
             Some(node) if caps_node.as_ref() == Some(&node) => {
@@ -147,7 +147,8 @@ impl IqHandler for DiscoItemsHandler {
         match node.of_account(&context) {
             Ok(None) => {}
             Ok(Some(node)) => return node.items(context),
-            // Strangers get an empty list, so that they cannot tell whether the account exists (§8, rule 2).
+            // A sender without a presence subscription gets an empty list, so that it cannot tell
+            // whether the account exists (XEP-0030 §8, rule 2).
             Err(Condition::ServiceUnavailable) => {
                 return IqAnswer::Now(Ok(Some(match node.0 {
                     None => items(&context),
@@ -238,10 +239,11 @@ impl QueriedDiscoNode {
         }
     }
 
-    /// Finds the handler if the queried disco node is one that only the account's owner may query.
+    /// Checks the sender's access to an account's disco node. Returns the node's handler if the
+    /// node is one that only the owner may query.
     ///
-    /// Other users get `forbidden` for such a node. For any other node, senders without a presence subscription get
-    /// `service-unavailable`.
+    /// Other users get `forbidden` for an owner-only node. For any other node, senders without a
+    /// presence subscription get `service-unavailable`.
     fn of_account<'a>(
         &self,
         context: &IqContext<'a>,

@@ -121,7 +121,7 @@ impl IqHandler for FileUploadFeature {
     }
 }
 
-/// Answers a slot request with URLs below `url`.
+/// Answers an upload slot request. The slot's URLs start with `url`.
 async fn slot(
     files: &UploadManager,
     store: &dyn AccountDataStore,
@@ -131,7 +131,8 @@ async fn slot(
 ) -> Result<Option<Element>, StanzaError> {
     let known = store.credentials(account).await;
     if known.map_err(|error| to_stanza_error(&error))?.is_none() {
-        // An anonymous user gets a new JID at each login, so no quota would apply.
+        // Refuse anonymous users: they get a new JID at each login, so they could evade the upload
+        // quota.
         let error = StanzaError::new(Condition::Forbidden);
         return Err(error.with_text("only registered accounts can upload files"));
     }

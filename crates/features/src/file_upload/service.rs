@@ -55,7 +55,7 @@ impl UploadService {
     /// Starts answering requests.
     pub fn open(&self, context: UploadServiceContext) {
         if self.context.set(Arc::new(context)).is_err() {
-            tracing::error!("bug: the upload service was opened twice; the second call is ignored");
+            tracing::error!("bug: the upload service was started twice; ignoring the second start");
         }
     }
 }
@@ -81,8 +81,9 @@ impl DomainService for UploadService {
         let overloaded = stanza.error_reply(&Condition::ResourceConstraint.into());
         let task = Arc::clone(context).reply(stanza, permit);
         if context.scope.spawn("upload request", task).is_err() {
-            // Too busy to spawn a task for the request. Try once to send `resource-constraint`, without waiting; that
-            // reply is dropped if the requester's home is overloaded too.
+            // The service is too busy to spawn a task for this request. Reply with
+            // `resource-constraint` without waiting; the reply is dropped if the requester's
+            // account actor is overloaded too.
             drop(
                 context
                     .inlet
@@ -141,7 +142,8 @@ impl UploadServiceContext {
     fn info(&self) -> Element {
         let basic = &[ns::DISCO_INFO, ns::DISCO_ITEMS, ns::PING];
         let mut info = info::of([IDENTITY].iter(), FEATURES.iter().chain(basic));
-        // Advertise the file size limit. Any host's form will do, because all have the same limit.
+        // Advertise the file size limit. All hosts have the same limit, so take the disco form of
+        // the first host that has one.
         if let Some(form) = self.hosts.iter().find_map(|host| form(host)) {
             info.push(form.to_element());
         }

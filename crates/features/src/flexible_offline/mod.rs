@@ -39,9 +39,10 @@ struct OfflineRetrievalHandler(FlexibleOfflineFeature);
 /// Answers service discovery (§2.2, §2.3).
 struct OfflineDiscoNode;
 
-/// Turns off automatic delivery of offline messages while the requesting session lasts (XEP-0013 §2.2, §2.6).
+/// The action that turns off automatic delivery of offline messages until the requesting session
+/// ends (XEP-0013 §2.2, §2.6). Every retrieval request performs it first.
 ///
-/// Every retrieval request performs this action first. It is implemented as a subscription to a push topic.
+/// No pushes are involved: the push subscription only serves as a per-session flag.
 const SUSPEND_DELIVERY: FeatureAction = FeatureAction::SubscribeToPushes(ns::FLEXIBLE_OFFLINE);
 
 // === impl FlexibleOfflineFeature ===

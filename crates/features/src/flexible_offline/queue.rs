@@ -41,7 +41,7 @@ impl OfflineMessageQueue {
         Ok(())
     }
 
-    /// Marks these messages as delivered.
+    /// Removes these messages from the offline queue, by marking them as delivered.
     pub(super) async fn remove(&self, ids: Vec<StoredMessageId>) -> Result<(), StanzaError> {
         let removed = self.log.confirm(&self.account, ids).await;
         removed.map_err(|error| to_stanza_error(&error))

@@ -48,7 +48,8 @@ pub struct InvitationsFeature {
     records: QuotaLimitedRecordStore,
 }
 
-/// Approves subscription requests that have a token, and subscribes new accounts to their inviters.
+/// Approves subscription requests that carry an invitation token, and sends a newly registered
+/// account's subscription request to its inviter.
 struct InvitationEventHandler(QuotaLimitedRecordStore);
 
 // === impl InvitationsConfig ===
@@ -134,7 +135,8 @@ impl InvitationEventHandler {
 }
 
 impl SessionEventHandler for InvitationEventHandler {
-    /// Redeems a token, which is valid for one contact (XEP-0379 §3.5).
+    /// Approves a subscription request that carries a valid invitation token. Deletes the
+    /// invitation, because a token is valid for only one contact (XEP-0379 §3.5).
     fn on_subscription_request(
         &self,
         request: &Stanza,

@@ -19,7 +19,8 @@ use super::{NAMESPACE, PREAUTH};
 const INVITATION: &str = "invitation";
 const INVITED_BY: &str = "invited_by";
 
-/// The search field for finding an invitation across all accounts of a host.
+/// The name of the store's search index field that holds invitation tokens. It finds an invitation
+/// among all accounts of a host.
 const TOKEN: &str = "token";
 
 /// An invitation that a user has created for a future contact (XEP-0401).
@@ -43,7 +44,7 @@ pub(super) struct PendingInviterSubscription {
     pub(super) token: Element,
 }
 
-/// The valid invitation of a user who is about to register.
+/// A valid invitation that an unauthenticated client has presented in order to register an account.
 #[derive(Clone, Debug)]
 pub(crate) struct RegistrationInvitation {
     inviter: BareJid,
@@ -58,7 +59,7 @@ struct InvitationProto {
     has_registered: bool,
 }
 
-/// An invitation without its token, which is the name of the record.
+/// The stored form of an invitation. It omits the token, because the record's key is the token.
 struct InvitationRecord(InvitationProto);
 
 // === impl ContactInvitation ===

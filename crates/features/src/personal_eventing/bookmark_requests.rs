@@ -25,11 +25,13 @@ struct BookmarkRequest {
     session: Jid,
     now: u64,
     state: PepState,
-    /// The actions that the node changes have produced so far.
+    /// The actions, such as PEP notifications, that this request's changes to PEP nodes have
+    /// produced so far.
     outcome: IqAnswerWithActions,
 }
 
-/// An empty contact list, because only the account itself is notified of bookmarks.
+/// A roster that contains only the account itself, so that no contact is notified of bookmark
+/// changes.
 struct OwnerOnlyPubsubRoster<'a>(&'a BareJid);
 
 impl OwnerRoster for OwnerOnlyPubsubRoster<'_> {
@@ -155,7 +157,8 @@ impl BookmarkRequest {
         current.children().for_each(|it| storage.push(it.clone()));
         let delete = ParsedPubsubOwnerRequest::Delete(LEGACY.into(), None);
         let deletion = match self.decide(|service, asker| service.handle_owner(delete, asker))? {
-            // Send no deletion notification: clients would conclude that all bookmarks were removed.
+            // Delete the legacy bookmarks node without a notification, or clients would conclude
+            // that all bookmarks were removed.
             PubsubAction::Change(change) => Some(change.silently()),
             PubsubAction::Answer(_) | PubsubAction::Read(_) => None,
         };

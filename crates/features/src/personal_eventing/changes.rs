@@ -20,7 +20,8 @@ pub(crate) struct PepSideEffects {
     /// Actions that the account's actor performs after the write, before any PEP notification is
     /// sent.
     pub(crate) actions: Vec<FeatureAction>,
-    /// Skips updating the legacy copies (vcard-temp, XEP-0048 bookmarks), because the change came from one of them.
+    /// Whether to skip updating the legacy copies of PEP data (vcard-temp, XEP-0048 bookmarks). Set
+    /// when the change originated in such a copy.
     pub(crate) skip_legacy_sync: bool,
 }
 
@@ -55,8 +56,8 @@ impl PepState {
     }
 }
 
-/// Stores PEP node changes atomically with the matching vCard and legacy bookmark updates. Then updates the in-memory
-/// state `kept`.
+/// Stores PEP node changes in one transaction with the matching vCard and legacy bookmark updates.
+/// Also applies them to `kept`, the account's in-memory PEP state.
 pub(super) async fn apply_changes(
     account: &BareJid,
     changes: Vec<PubsubNodeChange>,

@@ -1,8 +1,9 @@
 //! XEP-0163: Personal Eventing Protocol.
 //!
-//! Each account has its own nodes, run by the `rookery_pubsub` engine. A published item goes once to the home of
-//! each presence subscriber, which delivers it to the interested sessions (`notifications.rs`). A session that
-//! comes online asks the homes of its contacts for their last published items.
+//! Each account has its own pubsub nodes, which the `rookery_pubsub` engine manages. A published
+//! item is sent once to each presence subscriber's account actor, which delivers it to the
+//! interested sessions (`notifications.rs`). When a session comes online, its contacts' actors are
+//! asked for their last published items.
 
 mod bookmark_requests;
 mod changes;
@@ -175,7 +176,7 @@ impl PepFeature {
         }
     }
 
-    /// Calls the closure with a view of the account's PEP service.
+    /// Calls `look` with a pubsub request processor for the account's PEP nodes.
     pub(crate) fn with_service<T>(
         &self,
         account: AccountView<'_>,
@@ -208,8 +209,9 @@ impl PepFeature {
             Ok(PubsubAction::Read(reading)) => {
                 let records = self.records.clone();
                 let read = async move { reading.perform(&records).await };
-                // For the owner, pause the account's stanza processing during the read. Otherwise the reply could
-                // include changes that the same client sent after this request (RFC 6120 §10.1).
+                // When the owner reads items, hold the account's later stanzas until the read is
+                // done. Otherwise the reply could include changes that the client sent after this
+                // request (RFC 6120 §10.1).
                 if context.is_own() {
                     IqAnswer::Ordered(read.map(IqAnswerWithActions::from).boxed())
                 } else {
@@ -233,9 +235,9 @@ impl PepFeature {
         self.with_service(context.account, |service| service.may_read(node, &asker))
     }
 
-    /// Whether the sender may read the legacy-format copy of a PEP node, such as the vcard-temp
-    /// copy of a vCard4. If the node's items expire, only the owner may, because the copy would
-    /// outlive them.
+    /// Whether the sender may read a PEP node's data in its legacy format, such as a vCard4 as
+    /// vcard-temp. If the node's items are not permanent, only the owner may, because the legacy
+    /// copy does not expire with them.
     pub(crate) fn may_read_legacy_copy(&self, node: &str, context: &IqContext<'_>) -> bool {
         nodes(context.account).get(node).is_none_or(|it| {
             context.is_own() || (it.configuration.is_permanent() && self.may_read(node, context))
@@ -287,7 +289,8 @@ fn requester<'a>(context: &IqContext<'a>) -> PubsubRequester<'a> {
 /// Generates a random id.
 fn random_id() -> String {
     let mut bytes = [0; 12];
-    // If no random bytes are available, ids repeat. That affects only publishers that supply no item id.
+    // If the system has no random bytes, the id may repeat. That only affects items that are
+    // published without an id of their own.
     getrandom::fill(&mut bytes).unwrap_or_default();
     data_encoding::HEXLOWER.encode(&bytes)
 }

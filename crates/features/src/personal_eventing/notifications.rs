@@ -1,8 +1,8 @@
 //! XEP-0163 §4.3: delivery of PEP notifications.
 //!
-//! A notification goes to a contact's bare JID. The contact's home delivers it to the sessions that announce
-//! `+notify` (XEP-0060 §9.2). The publisher's home thus sends one message for all contacts and need not track their
-//! clients.
+//! A notification is sent to a contact's bare JID. The actor of the contact's account delivers it
+//! to the sessions that announce `+notify` (XEP-0060 §9.2). The publisher's actor thus sends one
+//! message for all contacts and need not track their clients.
 
 use rookery_extension::{
     AccountView, FeatureAction, FeatureStateUpdate, SessionEventHandler, SessionView, StanzaFilter,
@@ -78,8 +78,8 @@ impl SessionEventHandler for PepLastItemSender {
         let ask = probe.child("last", LAST_ITEMS_NAMESPACE).ok()??;
         let from = probe.from.as_ref()?;
         if caps::knows_contact(account, from) {
-            // This remote client has already sent us its presence, which triggers the last PEP items. Do not send them
-            // a second time.
+            // Ignore the probe: this remote client's presence has already triggered the last PEP
+            // items, so it would get them twice.
             return Some(Vec::new());
         }
         Some(self.last_items(ask.children().map(Element::text), from, account))
@@ -140,8 +140,9 @@ impl StanzaFilter for PepNotifyFilter {
     }
 }
 
-/// Whether a PEP notification was sent because of a presence subscription, not an explicit pubsub subscription. If so,
-/// only clients that announce `+notify` get it; otherwise all clients do.
+/// Whether the stanza is a PEP notification that a contact gets because of a presence subscription,
+/// not an explicit pubsub subscription. Only clients that announce `+notify` receive such a
+/// notification.
 fn is_implicit(stanza: &Stanza) -> bool {
     stanza.kind == StanzaType::Message(MessageType::Headline)
         && stanza.has(IMPLICIT, PERSONAL_EVENTING)

@@ -71,8 +71,9 @@ impl StanzaFilter for PrivacyListFilter {
         decide(incoming(stanza.kind), from, session, account) == PrivacyAction::Allow
     }
 
-    /// Whether presence probes may be exchanged with an address. False if the default privacy list denies it all
-    /// traffic, unless some session uses its own (active) list, which might allow the address.
+    /// Whether the account may exchange presence probes with a JID. False only if the default
+    /// privacy list blocks all traffic with the JID and no session has an active list, which might
+    /// allow it.
     fn shares_presence(&self, with: &Jid, account: AccountView<'_>) -> bool {
         decide(PrivacyTrafficKind::Other, with, None, account) == PrivacyAction::Allow
             || is_any_active(account)
@@ -90,7 +91,7 @@ impl StanzaFilter for PrivacyListFilter {
     }
 }
 
-/// Classifies an inbound stanza.
+/// Maps the type of an inbound stanza to the kind of traffic that privacy list items match.
 fn incoming(kind: StanzaType) -> PrivacyTrafficKind {
     match kind {
         StanzaType::Message(_) => PrivacyTrafficKind::Message,

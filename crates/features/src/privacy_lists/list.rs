@@ -56,7 +56,8 @@ pub(super) enum PrivacyTrafficKind {
     PresenceIn,
     /// Outbound presence, except subscription management.
     PresenceOut,
-    /// All other stanzas. Only an item without child elements matches them.
+    /// All other stanzas. Only an `<item/>` that names no stanza kinds, and so applies to all,
+    /// matches them.
     Other,
 }
 
@@ -128,10 +129,11 @@ impl PrivacyList {
         first.map_or(PrivacyAction::Allow, |item| item.action)
     }
 
-    /// Removes and returns the addresses that this privacy list blocks completely, whatever its other items say. These
-    /// are the entries that a XEP-0191 block list can express (§5).
+    /// Removes and returns the JIDs whose traffic this privacy list denies entirely, regardless of
+    /// its other items. These JIDs can be kept in a XEP-0191 block list (§5) instead.
     ///
-    /// The block list followed by the remaining items is equivalent to the original list.
+    /// Checking that block list first and then the remaining items has the same effect as the
+    /// original list.
     pub(super) fn take_blocked(&mut self) -> Vec<Jid> {
         let mut blocked = Vec::new();
         let mut left: Vec<PrivacyListItem> = Vec::with_capacity(self.items.len());
@@ -227,8 +229,8 @@ impl PrivacyListItem {
         self.action == PrivacyAction::Deny && self.traffic.is_empty()
     }
 
-    /// Whether a later item that blocks `denied` completely can be moved ahead of this item without changing what the
-    /// privacy list allows.
+    /// Whether a later item that denies all traffic with the JID `denied` can be moved ahead of
+    /// this item without changing what the privacy list allows.
     fn allows_reordering(&self, denied: &Jid) -> bool {
         self.action == PrivacyAction::Deny
             || matches!(&self.matcher, PrivacyItemMatcher::Jid(jid) if !covers(jid, denied) && !covers(denied, jid))

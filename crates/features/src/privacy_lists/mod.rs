@@ -98,7 +98,8 @@ impl PrivacyListsFeature {
 // === impl PrivacyListHandler ===
 
 impl PrivacyListHandler {
-    /// Validates a change, and returns the new rules and the requesting session's active list.
+    /// Validates a privacy list request. Returns the account's rules and the name of the requesting
+    /// session's active list, as they will be after the request.
     fn rules_after(
         &self,
         request: PrivacyListRequest,
@@ -293,8 +294,8 @@ pub(crate) fn changed_push(name: String) -> FeatureAction {
     FeatureAction::PushToAll(Element::new("query", NAMESPACE).with_child(list))
 }
 
-/// Returns the name of the default privacy list. The block list is part of that list, so clients
-/// get a push for it when the block list changes. `blocked` is the new block list.
+/// Returns the name of the privacy list to announce in a push when the block list changes to
+/// `blocked`. That is the default list, because it includes the block list (XEP-0191 §5).
 pub(crate) fn default_list(context: &IqContext<'_>, blocked: &BlockList) -> Option<String> {
     if !context.host.privacy_lists {
         return None;

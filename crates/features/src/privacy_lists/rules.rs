@@ -30,7 +30,8 @@ const LIST: &str = "list/";
 /// Name of the implicit default list of an account that has only a block list.
 const BLOCKED: &str = "blocked";
 
-/// An account's privacy lists as stored: the default list excludes the block list's entries.
+/// An account's privacy lists as they are stored. The JIDs that the default list blocks entirely
+/// are left out, because they are stored in the XEP-0191 block list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredPrivacyLists {
     lists: BTreeMap<String, PrivacyList>,
@@ -188,9 +189,10 @@ impl PrivacyRules {
         self.lists.lists.remove(name);
     }
 
-    /// Makes an existing privacy list the default, or clears the default. The block list is a view
-    /// of the default list. So the old default list takes back the blocked addresses as its own
-    /// items, and the block list is rebuilt from the new default list.
+    /// Makes an existing privacy list the default, or clears the default.
+    ///
+    /// The block list always mirrors the default list. So the blocked JIDs become ordinary items of
+    /// the old default list, and a new block list is extracted from the new one.
     pub(super) fn set_default(&mut self, name: Option<&str>) {
         if let Some(before) = self.default_name()
             && let Some(list) = self.list(&before)
@@ -204,8 +206,8 @@ impl PrivacyRules {
         }
     }
 
-    /// Whether the rules allow inbound or outbound presence between a contact and a session whose active privacy list
-    /// is given.
+    /// Whether the privacy lists and the block list allow presence, in the direction given by
+    /// `presence`, between `contact` and a session whose active list is `active`.
     pub(super) fn passes(
         &self,
         presence: PrivacyTrafficKind,
@@ -292,8 +294,8 @@ pub(crate) fn replaces_block_list(account: AccountView<'_>, session: &Jid) -> bo
             .is_some_and(|session| active(&session).is_some())
 }
 
-/// Applies the privacy lists to traffic of a session, or of the account as a whole. The block list is applied
-/// separately.
+/// Decides whether the privacy lists allow this traffic with the JID `with`. Uses the session's
+/// active list, or else the default list. Does not check the block list.
 pub(super) fn decide(
     traffic: PrivacyTrafficKind,
     with: &Jid,

@@ -98,7 +98,7 @@ struct PushNotifier {
     notified: CounterFamily<PushOutcome>,
 }
 
-/// `<enable/>`.
+/// An `<enable/>` request, which registers a push service for the account.
 struct EnablePushRequest {
     target: PushServiceAddress,
     options: PushPublishOptions,
@@ -243,7 +243,8 @@ impl IqHandler for DisablePushHandler {
     }
 }
 
-/// Stores a change, then applies it in memory.
+/// Stores a change to the account's push services, then replaces the in-memory list with
+/// `services`.
 fn change(
     records: &QuotaLimitedRecordStore,
     context: IqContext<'_>,
@@ -326,7 +327,8 @@ fn submitted(form: DataForm) -> Result<Element, StanzaError> {
     is_submitted.then(|| form.to_element()).ok_or_else(error)
 }
 
-/// Generates the id prefix for a batch of notifications. It is random so that replies cannot be forged.
+/// Generates the random prefix for the IQ ids of a batch of push notifications, so that nobody can
+/// guess an id and forge the reply.
 fn random_id() -> Result<String, getrandom::Error> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)?;
@@ -336,7 +338,8 @@ fn random_id() -> Result<String, getrandom::Error> {
 // === impl PushNotifier ===
 
 impl PushNotifier {
-    /// Sends a push notification to each offline device for which `summarize` returns a summary (§7).
+    /// Sends a push notification (XEP-0357 §7) to each of the account's offline devices.
+    /// `summarize` builds the content for a device, or returns `None` to skip it.
     fn notify(
         &self,
         account: AccountView<'_>,
@@ -380,8 +383,8 @@ impl PushNotifier {
 }
 
 impl UndeliveredMessageHandler for PushNotifier {
-    /// Sends each offline device one push notification, for the newest message that concerns it. A
-    /// groupchat message concerns only the device whose session has joined that room.
+    /// Sends each offline device one push notification, about the newest message for that device. A
+    /// groupchat message is pushed only to a device whose session has joined the room.
     fn on_messages_waiting(
         &self,
         messages: &[UndeliveredMessage<'_>],

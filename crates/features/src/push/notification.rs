@@ -20,7 +20,8 @@ const MAX_BODY_CHARS: usize = 200;
 /// Maximum number of notifications that await a reply. Beyond it, the oldest is dropped.
 const MAX_PENDING: usize = 64;
 
-/// A service is disabled after this many consecutive failures that span at least `MAX_FAILING_MS` milliseconds.
+/// A push service is disabled once it has failed this many times in a row, and has been failing for
+/// at least `MAX_FAILING_MS`.
 const MAX_FAILURES: u32 = 10;
 const MAX_FAILING_MS: u64 = 7 * 24 * 3_600_000;
 
@@ -172,7 +173,8 @@ pub(super) fn publish(
         .with_payload(pubsub)
 }
 
-/// Builds the summary: the message count and the details that the operator allows (§9).
+/// Builds a push notification's summary form: the message count, plus the sender and body if the
+/// configuration allows them (XEP-0357 §9).
 pub(super) fn summary(message: UndeliveredMessage<'_>, config: &PushConfig) -> Element {
     let count = FormField::new("message-count").with_value(message.count.to_string());
     let mut form = DataForm::of_kind(FormType::Submit, SUMMARY).with_field(count);

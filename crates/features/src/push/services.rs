@@ -49,7 +49,8 @@ struct PushDeviceProto {
 // === impl PushServiceAddress ===
 
 impl PushServiceAddress {
-    /// The record name. A newline is a safe separator because a JID cannot contain one.
+    /// The key of this service's stored record: its JID and node, separated by a newline, which a
+    /// JID cannot contain.
     fn name(&self) -> String {
         format!("{}\n{}", self.jid, self.node)
     }
@@ -138,7 +139,7 @@ impl AccountData for PushServices {
 // === impl PushDevice ===
 
 impl PushDevice {
-    /// Whether this JID is the device's session.
+    /// Whether `session` has the same resource as the session from which this device enabled push.
     pub(super) fn has_session(&self, session: &Jid) -> bool {
         session.resource() == Some(&self.resource)
     }

@@ -40,7 +40,7 @@ impl IqRequest for RegistrationRequest {
                 _ => Err(Condition::BadRequest.into()),
             };
         }
-        // §4, rule 5: a form takes precedence.
+        // XEP-0077 §4, rule 5: a data form takes precedence over the legacy fields.
         match DataForm::child_of(payload)? {
             Some(form) => RegistrationFields::of_form(&form).map(Self::Submit),
             None => Ok(Self::Submit(RegistrationFields::of_fields(payload))),
@@ -69,7 +69,8 @@ impl RegistrationFields {
         }
     }
 
-    /// Parses a registration or password change form. They differ in type but have the same fields (§13.4).
+    /// Parses a registration form or a password change form. The two have different `FORM_TYPE`s
+    /// but the same fields (XEP-0077 §13.4).
     fn of_form(form: &DataForm) -> Result<Self, StanzaError> {
         let known = [
             None,

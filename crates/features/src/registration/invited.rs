@@ -22,8 +22,8 @@ use crate::invitations::{NAMESPACE, PREAUTH, RegistrationInvitation};
 /// The stream feature that advertises registration with an invitation token (§3).
 const STREAM_FEATURE: &str = "urn:xmpp:ibr-token:0";
 
-/// How long a presented token stays usable. This is the longest that an unauthenticated connection can last: ten
-/// registration requests, three minutes apart.
+/// How long a connection may register after presenting an invitation token. It equals the longest
+/// life of an unauthenticated connection: ten registration requests, three minutes apart.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Accepts invitation tokens before login.
@@ -54,7 +54,8 @@ impl InvitedConnections {
         }
     }
 
-    /// Records a connection that presented a token. Returns `false` if the list is full.
+    /// Remembers that the connection from `peer` presented a valid invitation token. Returns
+    /// `false` if too many connections are already remembered.
     pub(super) fn add(
         &self,
         peer: SocketAddr,

@@ -233,7 +233,7 @@ impl PasswordAndRemovalHandler {
             if let (Ok(()), Some(client), Some(clients)) = (&changed, client, accounts.clients())
                 && let Err(error) = clients.changed_password(&account, client).await
             {
-                tracing::warn!(%account, %error, "password changed, but cannot record which client knows the new one");
+                tracing::warn!(%account, %error, "password changed, but cannot record that the requesting client has the new password");
             }
             counted
                 .of(
@@ -381,7 +381,8 @@ impl Feature for RegistrationFeature {
 
 impl IqHandler for PasswordAndRemovalHandler {
     type Request = RegistrationRequest;
-    // §3.2: addressed to the host, or without `to`, which means the account.
+    // XEP-0077 §3.2: a client sends the request either to the host, or without `to` and so to its
+    // own account.
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
         account: Some(SenderRelation::Own),

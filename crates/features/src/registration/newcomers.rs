@@ -23,7 +23,7 @@ use crate::FeatureDependencies;
 /// The stream feature that advertises in-band registration (§8).
 const STREAM_FEATURE: &str = "http://jabber.org/features/iq-register";
 
-/// Usernames that an IP address may try for each account that it may register.
+/// An IP address may try this many usernames per account that it is allowed to register.
 const NAME_ATTEMPTS_PER_ACCOUNT: u32 = 10;
 
 /// Error text when an IP address exceeds its limit of username attempts.
@@ -61,7 +61,8 @@ impl SignupHandler {
     ) -> Self {
         let kept = settings.snapshot();
         let config = &kept.registration;
-        // The limit of 1 is a placeholder: the configured limits are set on each use, so that reloads apply.
+        // The rate limit of 1 is a placeholder. Each check first sets the configured limit, so that
+        // configuration reloads apply.
         let limiter = || Mutex::new(IpRateLimiter::new(1, config.window(), config.addresses));
         Self {
             inner: Arc::new(SignupState {
@@ -159,7 +160,7 @@ impl SignupState {
             Ok(account) => {
                 let noted = contact.record_registration(account, &self.records, &self.store);
                 if let Err(error) = noted.await {
-                    tracing::warn!(%account, %error, "account registered by invitation, but cannot add the inviter as a contact; the user must do so");
+                    tracing::warn!(%account, %error, "account registered by invitation, but cannot add the inviter as a contact; the user must add them manually");
                 }
             }
             // Registration failed, so keep the invitation for this connection's next attempt
@@ -236,8 +237,9 @@ impl SignupState {
         )
     }
 
-    /// Counts a registration attempt from the peer's IP address. Fails if the address has used up its allowance, which
-    /// is `times` × the `accounts_per_address` setting.
+    /// Counts an attempt against the rate limit of the peer's IP address, which is `times` times
+    /// the `accounts_per_address` setting. Over the limit, fails with `otherwise` as the error
+    /// text.
     fn check_rate_limit(
         &self,
         limiter: &Mutex<IpRateLimiter>,

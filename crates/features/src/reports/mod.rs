@@ -27,13 +27,16 @@ use crate::{FeatureDependencies, FeaturesConfigError};
 /// The XEP-0377 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "urn:xmpp:reporting:1";
 
-/// Namespace of the `<block/>` that wraps a forwarded report, as it wrapped the original.
+/// Namespace of the `<block/>` element that wraps a forwarded report, just as in the client's
+/// original block request.
 const BLOCKING: &str = "urn:xmpp:blocking";
 
-/// Reports from other servers that a node forwards per minute. The rest are only counted and logged.
+/// Maximum number of abuse reports from other servers that this node forwards to the operator per
+/// minute. The rest are only counted and logged.
 const FORWARDED_PER_MINUTE: u32 = 20;
 
-/// COMPAT: Prosody names the reported address inside of the report, in this namespace.
+/// COMPAT: the namespace of the `<jid/>` element in which Prosody puts the reported address, inside
+/// `<report/>`.
 const ADDRESS: &str = "urn:xmpp:jid:0";
 
 /// `[features.reports]`: handling of the spam and abuse reports that clients send when they block an address
@@ -191,9 +194,8 @@ impl AbuseReportsFeature {
 impl HostStanzaHandler for AbuseReportsFeature {
     /// Handles another server's report about an account of this host (§5).
     fn receive(&self, message: &Stanza, host: &Arc<VirtualHost>) -> Option<Vec<Stanza>> {
-        // Accept reports only from servers, not from their users. Reports are forwarded with the
-        // host as sender, so a user could otherwise use one to reach an operator who has blocked
-        // them.
+        // Accept reports only from server JIDs. A report is forwarded with our host as the sender,
+        // so a remote user could otherwise use one to reach an operator who has blocked them.
         let reporter = message
             .from
             .as_ref()

@@ -20,7 +20,8 @@ use crate::room::{
     RoomArchiveEntry, RoomEffect, RoomInputOutcome,
 };
 
-/// How far the timestamps that a room assigns to stanzas may run ahead of the clock, in milliseconds.
+/// The most that a room's stanza timestamps may run ahead of the clock, in milliseconds. They can
+/// run ahead because each must be greater than the last.
 const MAX_CLOCK_LEAD_MS: u64 = 10_000;
 
 /// A busy room stores its delivery progress after this many messages, so that few need resending after a crash.
@@ -32,8 +33,8 @@ pub(crate) struct LoadedRoom {
     pub(crate) room: Room,
     /// The room is not in the store yet.
     is_new: bool,
-    /// Timestamp of the last stanza that the room handled. Timestamps are unique, so comparing a
-    /// join's with a message's shows whether the client had joined before the message.
+    /// Timestamp of the last stanza that the room handled. Each stanza gets a unique timestamp, so
+    /// the room can tell whether a client joined before or after a given message.
     room_time: u64,
     /// Archive id up to which all of the room's messages have been sent to the occupants.
     newest_sent: Option<StoredMessageId>,
@@ -51,8 +52,8 @@ pub(crate) struct LoadedRoom {
 #[derive(Debug, Default)]
 pub(crate) struct RoomWritesAndActions {
     write: RoomStoreWrite,
-    /// Timestamp of the incoming stanza that caused these actions. The room uses it to track how
-    /// far delivery has progressed.
+    /// Timestamp of the incoming stanza that caused these actions. Once their stanzas are
+    /// delivered, the room can record delivery as complete up to this time.
     time: Option<u64>,
     /// Whether these writes include a groupchat message to which the store has yet to assign an archive id.
     awaits_row: bool,
@@ -67,7 +68,8 @@ pub(crate) struct RoomWritesAndActions {
 #[derive(Debug)]
 pub(crate) struct StoredRoomState {
     pub(crate) room: Room,
-    /// Timestamp up to which delivery is known to be complete. Occupants may have missed the room's later stanzas.
+    /// All stanzas that the room sent up to this timestamp were delivered. Occupants may have
+    /// missed later ones.
     pub(crate) unsettled_after: u64,
     /// Archived messages whose delivery was not confirmed before the room was unloaded. They are resent to occupants.
     pub(crate) messages_to_resend: Vec<HistoryMessage>,
@@ -102,7 +104,7 @@ pub(crate) struct PendingArchiveMessage {
 pub(crate) enum RoomActionAfterWrite {
     One(Stanza),
     Many(Stanza, Vec<Jid>),
-    /// An archive request, and whether the requester may see real JIDs.
+    /// An archive (MAM) query to answer. The flag is whether the requester may see real JIDs.
     Archive(Stanza, bool),
     Moderate(MessageRetraction, Box<ModerationRequest>),
     Erase(Box<MessageErasureRequest>),
@@ -112,7 +114,8 @@ pub(crate) enum RoomActionAfterWrite {
 // === impl RoomWritesAndActions ===
 
 impl RoomWritesAndActions {
-    /// Creates a result that sends this stanza, if there is one, and writes nothing to the store.
+    /// Creates an outcome that only sends `stanza`, if there is one, and writes nothing to the
+    /// store.
     pub(crate) fn reply(stanza: Option<Stanza>) -> Self {
         Self {
             effects: stanza.map(RoomEffect::Send).into_iter().collect(),
@@ -150,8 +153,8 @@ impl rookery_homes::ScheduledStep for RoomWritesAndActions {
 // === impl LoadedRoom ===
 
 impl LoadedRoom {
-    /// Wraps a room. `holder` is the non-zero id of this node process, which is stored with the room to show which
-    /// node hosts it.
+    /// Creates the actor's state for a room. `holder` is the non-zero id of this server process; it
+    /// is stored with the room to show which node hosts it.
     pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {
         Self {
             progress: RoomDeliveryProgress::new(room.checkpoint.settled_until),
@@ -188,8 +191,8 @@ impl LoadedRoom {
             ..Self::new(room, false, holder)
         };
         // Before handling any stanza, record in the store that this node hosts the room. If the
-        // room moves again, the new node then waits for this node to unload it, instead of
-        // resending stanzas that are still on their way.
+        // room moves again, the next node then waits for this one to unload it, and does not resend
+        // stanzas that this node is still delivering.
         let mut claim = RoomWritesAndActions::default();
         if home.room.occupants() > 0 && !home.holds_checkpoint() {
             home.write_checkpoint(holder, &mut claim);
@@ -212,8 +215,8 @@ impl LoadedRoom {
         self.holds_checkpoint() && self.room.checkpoint.settled_until != self.progress.sent_until()
     }
 
-    /// Whether the room has occupants and its checkpoint (delivery progress record) names this node
-    /// as the room's host.
+    /// Whether the room has occupants, and its delivery progress record names this node as the one
+    /// that hosts it.
     pub(crate) fn holds_checkpoint(&self) -> bool {
         self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
     }
@@ -282,7 +285,8 @@ impl LoadedRoom {
         step
     }
 
-    /// Returns the timestamp for the next stanza. Timestamps increase strictly, unless the clock was set back.
+    /// Returns the timestamp for the next stanza: the current time, but at least 1 ms after the
+    /// previous timestamp. Falls back to the current time if the clock was set far back.
     fn advance_room_time(&mut self, now: u64) -> u64 {
         let next = self.room_time + 1;
         self.room_time = if next > now + MAX_CLOCK_LEAD_MS {
@@ -293,7 +297,8 @@ impl LoadedRoom {
         self.room_time
     }
 
-    /// Converts the state machine's result into store writes and actions. Also stores the delivery progress, if due.
+    /// Converts the outcome of one input to the room into store writes and actions. Adds a write of
+    /// the room's delivery progress if one is due.
     pub(crate) fn wrap_step(&mut self, decided: RoomInputOutcome) -> RoomWritesAndActions {
         let message = decided.append.map(|append| PendingArchiveMessage {
             append,
@@ -352,8 +357,8 @@ impl LoadedRoom {
         steps: Vec<&mut RoomWritesAndActions>,
         rows: &[StoredMessageId],
     ) {
-        // A store write starts only after the messages of the previous write have been broadcast,
-        // so those messages now count as sent.
+        // Mark the messages of the previous store write as sent: a write starts only after the
+        // previous write's messages have been broadcast.
         self.newest_sent = self.newest_sent.max(self.newest_written);
         self.newest_written = rows.iter().max().copied();
         for (step, row) in steps.into_iter().filter(|step| step.awaits_row).zip(rows) {
@@ -361,10 +366,11 @@ impl LoadedRoom {
         }
     }
 
-    /// Returns the actions to perform now that the writes of `step` are durable, and a delivery tracker.
+    /// Returns the actions to perform now that the writes of `step` are durable, and a counter of
+    /// undelivered stanzas.
     ///
-    /// The caller must attach the tracker to every stanza that it sends. Otherwise the room could record a stanza as
-    /// delivered too early.
+    /// The caller must attach the counter to every stanza that it sends. Otherwise the room could
+    /// record a stanza as delivered too early.
     pub(crate) fn perform(
         &mut self,
         step: RoomWritesAndActions,
@@ -409,9 +415,9 @@ impl LoadedRoom {
                 mut is_history,
             } => {
                 if let Some(row) = row.filter(|row| Some(*row) <= self.newest_sent) {
-                    // The sender resent this message after a node crash, and the occupants already
-                    // got it when the room was reloaded. Send it only to the sender, whose node
-                    // then keeps resending it until the reflection has arrived.
+                    // This message is a duplicate that the sender's node resent after a crash; the
+                    // occupants already got it when the room was reloaded. Reflect it only to the
+                    // sender, whose node resends it until the reflection arrives.
                     (to, is_history) = (
                         self.room.senders_awaiting_reflection(&stanza, row.time()),
                         false,

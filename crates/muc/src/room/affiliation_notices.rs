@@ -34,8 +34,8 @@ impl Room {
         step.fan_out(notice, clients.map(|(_, it)| it.jid.clone()).collect());
     }
 
-    /// Tells an absent user of the new affiliation (XEP-0045 §18.1.1, rule 2), or invites a new
-    /// member of a members-only room (§9.5).
+    /// Sends a user who is not in the room a message about their new affiliation (XEP-0045 §18.1.1,
+    /// rule 2). A new member of a members-only room gets an invitation instead (§9.5).
     pub(super) fn notify_absent(
         &self,
         account: &BareJid,

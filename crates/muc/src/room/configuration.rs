@@ -171,7 +171,7 @@ impl Room {
                 };
                 self.expel(&nick, &note, split);
             } else if before.messaging.is_moderated && !is_moderated && role == Role::Visitor {
-                // Everybody has voice in a room that is not moderated.
+                // The room is no longer moderated, so give this visitor voice.
                 let mut rest = RoomInputOutcome::default();
                 self.set_role(&nick, Role::Participant, None, &mut rest);
                 split.main.records.append(&mut rest.records);

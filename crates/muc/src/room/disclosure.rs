@@ -8,8 +8,9 @@ use crate::affiliation::Affiliation;
 // === impl Room ===
 
 impl Room {
-    /// Whether the user may see everything that an occupant sees. Members may even without joining,
-    /// but in a password-protected room only admins and owners may (XEP-0045 §7.2.5).
+    /// Whether the user may see everything that an occupant sees. True for occupants, and for
+    /// members who have not joined. In a password-protected room, a user who has not joined must be
+    /// an admin or owner (XEP-0045 §7.2.5).
     pub(super) fn has_occupant_access(&self, user: &Jid) -> bool {
         let required = match self.settings.access.password {
             Some(_) => Affiliation::Admin,

@@ -15,15 +15,15 @@ use crate::affiliation::Affiliation;
 pub(crate) const NODE: &str = "urn:rookery:muc:erase-messages";
 /// The form field for the author of the messages.
 const AUTHOR_FIELD: &str = "jid";
-/// An erasure removes all of a user's messages from the archive, but sends clients retractions only for this many of
-/// the newest.
+/// Maximum number of retractions that are broadcast when a user's messages are erased. Only the
+/// newest are announced, but all are removed from the archive.
 const MAX_ANNOUNCED_RETRACTIONS: usize = 100;
 
 /// A submitted command to erase a user's messages.
 pub(super) struct EraseUserMessagesCommand<'a> {
     pub(super) form: &'a DataForm,
     pub(super) request: &'a Stanza,
-    /// The payload with which `request` is answered on completion.
+    /// The payload of the IQ result that answers `request` once the messages are erased.
     pub(super) response_payload: Element,
 }
 
@@ -53,9 +53,8 @@ impl Room {
             .and_then(|jid| self.account_of(jid));
         let account = match account {
             Some(account) => account,
-            // The user whose messages are to be erased is unknown. Answer an outsider with
-            // `forbidden`, as for a known user, so that the error does not reveal who is in the
-            // room.
+            // The form names no known author. A requester outside the room gets `forbidden`, just
+            // as for a known author, so that the error does not reveal who is in the room.
             None if !self.has_occupant_access(from) => return refuse(Condition::Forbidden),
             None => return bad_payload(),
         };

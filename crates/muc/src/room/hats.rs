@@ -236,7 +236,8 @@ impl Room {
         self.hats.put(uri, hat);
     }
 
-    /// Broadcasts the presence of these accounts with their current hats.
+    /// Broadcasts the presence of the occupants with these accounts, so that everyone sees their
+    /// current hats (XEP-0317).
     fn broadcast_hats(&self, accounts: &BTreeSet<BareJid>, after: &mut RoomInputOutcome) {
         let there = self.occupants.iter();
         for occupant in there.filter(|it| accounts.contains(&it.account)) {
@@ -247,8 +248,8 @@ impl Room {
     }
 }
 
-/// Validates a submitted form and builds the hat that it describes. The hat stays assigned to the same accounts as
-/// `known`, its previous version.
+/// Validates a submitted form and builds the hat (XEP-0317) that it describes. `known` is the hat's
+/// previous version, whose assignments to accounts are kept.
 fn new_hat(uri: &str, form: &DataForm, known: Hat) -> Result<Hat, Box<StanzaError>> {
     let title = form.value(TITLE).map(str::trim).unwrap_or_default();
     let hue = form.value(HUE).map(str::trim).filter(|hue| !hue.is_empty());

@@ -93,7 +93,7 @@ impl DiscussionHistory {
 // === impl Room ===
 
 impl Room {
-    /// When the most recently joined of the room's current clients joined, in unix milliseconds.
+    /// The time of the latest join among the clients now in the room, in unix milliseconds.
     pub(crate) fn latest_join_time(&self) -> u64 {
         let entered = self.occupants.clients().map(|(_, client)| client.joined_at);
         entered.max().unwrap_or_default()
@@ -114,10 +114,12 @@ impl Room {
         step
     }
 
-    /// Returns the clients of a resent message's sender that may still await its reflection.
+    /// Returns the sender's clients that may still be waiting for the room to reflect `message`,
+    /// which was resent after a crash.
     ///
-    /// These are the clients that joined after the room had received the message, because the room's replay after a
-    /// crash skips them; and all local sessions, because the replay may not reach them and they drop duplicates.
+    /// A reloaded room rebroadcasts recent messages, but not to clients that joined after
+    /// `received`, so those are included. So are all sessions of this server: the rebroadcast may
+    /// have missed them, and they drop duplicates.
     pub(crate) fn senders_awaiting_reflection(&self, message: &Stanza, received: u64) -> Vec<Jid> {
         let nick = message.from.as_ref().and_then(Jid::resource);
         let clients = self.occupants.clients();

@@ -94,8 +94,9 @@ impl Room {
                 self.forward_bare_jid_response(incoming, step);
                 return Ok(());
             }
-            // A non-occupant gets `bad-request` for disco (§6.6), and otherwise `not-acceptable`, which tells a
-            // self-pinging client that it is not joined (XEP-0410).
+            // The sender is not in the room. Reply `bad-request` to a disco query (XEP-0045 §6.6).
+            // Reply `not-acceptable` to anything else, which tells a self-pinging client that it is
+            // not joined (XEP-0410).
             let is_disco = stanza
                 .names()
                 .iter()
@@ -120,7 +121,8 @@ impl Room {
         let Some(client) = asked.displayed_client() else {
             return refuse(Condition::ItemNotFound);
         };
-        // vCard and PEP requests go to the account rather than to a client.
+        // Forward vCard and PEP requests to the occupant's real bare JID, and all others to one of
+        // its clients.
         let of_account = stanza
             .names()
             .iter()
@@ -140,7 +142,8 @@ impl Room {
         Ok(())
     }
 
-    /// Forwards a response that came from an occupant's bare JID.
+    /// Forwards an IQ response that an occupant's server sent from the occupant's real bare JID,
+    /// such as a vCard result.
     fn forward_bare_jid_response(
         &self,
         incoming: IncomingRoomStanza<'_>,

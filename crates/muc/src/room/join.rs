@@ -15,12 +15,12 @@ use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
-/// When a room is reloaded, it broadcasts the presence of recent joins again, in case a crash lost
-/// it. This is the maximum number of such joins.
+/// Maximum number of recent joins whose presence a reloaded room broadcasts again, in case a crash
+/// lost the first broadcast.
 const MAX_REPEATED_JOINS: usize = 100;
 
-/// How long after a join the user's cluster node may still resend the join presence, in
-/// milliseconds.
+/// How long after a join a duplicate of the join presence may still arrive, in milliseconds. The
+/// user's cluster node resends it after a crash.
 pub(super) const RESENT_JOIN_WINDOW_MS: u64 = 60_000;
 
 /// How many admins may join beyond the occupant limit (§7.2.9).
@@ -66,7 +66,8 @@ impl Room {
             return Ok(());
         }
         let Some(x) = x else {
-            // §7.2.17: presence without `<x/>` from a non-occupant is not a join, so answer it with a kick.
+            // XEP-0045 §7.2.17: presence without the MUC `<x/>` is not a join. Reply with a kick
+            // presence, which tells the client that it is not in the room.
             step.effects
                 .extend(presence::not_in_the_room(stanza).map(RoomEffect::Send));
             return Ok(());
@@ -124,8 +125,8 @@ impl Room {
         };
         write_occupant(&occupant, &client, step);
         if self.occupants.is_empty() {
-            // This is the first occupant, so no earlier stanza awaits delivery. Mark everything
-            // before now as delivered; the room's actor stores this checkpoint.
+            // The room was empty, so no earlier stanza awaits delivery. Record delivery as complete
+            // up to this join; the room's actor writes that to the store.
             self.checkpoint = RoomDeliveryProgressRecord {
                 settled_until: now.saturating_sub(1),
                 ..RoomDeliveryProgressRecord::default()
@@ -198,8 +199,8 @@ impl Room {
         step.send(self.subject_message().with_to(to.clone()));
     }
 
-    /// Broadcasts again the presence of clients that joined after this timestamp. The node that hosted the room before
-    /// may have crashed before it announced these joins.
+    /// Repeats the presence broadcast for each client that joined after the timestamp `after`. The
+    /// node that hosted the room before may have crashed before it announced those joins.
     pub(crate) fn replay_joins(&mut self, after: u64) -> RoomInputOutcome {
         let mut step = RoomInputOutcome::default();
         let mut recent: Vec<_> = self.occupants.clients().collect();
@@ -222,8 +223,8 @@ impl Room {
         step
     }
 
-    /// If `join` is a duplicate that the client's node resent after a crash, returns the time of
-    /// the original join and forgets that join.
+    /// Checks whether `join` is a duplicate that the client's node resent after a crash. If so,
+    /// removes the client from `replayed_joins` and returns the time of its original join.
     fn take_replayed_join(&mut self, join: IncomingRoomStanza<'_>) -> Option<u64> {
         let replayed = &mut self.replayed_joins;
         replayed.retain(|it| join.now < it.joined_at + RESENT_JOIN_WINDOW_MS);

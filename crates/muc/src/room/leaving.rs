@@ -38,15 +38,18 @@ impl Room {
         } = incoming;
         let error = stanza.child("error", names::CLIENT).ok().flatten();
         match error.map(|error| StanzaError::parse(&error).condition) {
-            // `service-unavailable` may only mean that the user blocks private messages (XEP-0191 §3.3). Probe with a
-            // message from the room itself, which bounces only if the client is really gone.
+            // This `service-unavailable` may only mean that the user blocks private messages
+            // (XEP-0191 §3.3). To find out, send an empty groupchat message from the room, which
+            // bounces only if the client is offline.
             Some(Condition::ServiceUnavailable)
                 if self.may_answer_private_message(from, stanza) =>
             {
                 let probe = Stanza::message(MessageType::Groupchat).with_from(self.jid.to_jid());
                 step.send(probe.with_to(from.clone()));
             }
-            // The bounce may be for the earlier session with this JID, so remove the client only if its session is gone.
+            // An earlier session with the same full JID has just left, and the bounce may be for
+            // that one. Remove the client only if a lookup shows that its current session has
+            // ended.
             Some(Condition::ServiceUnavailable) if self.has_late_departure(from, now) => {
                 step.effects.push(RoomEffect::CheckSession(from.clone()));
             }

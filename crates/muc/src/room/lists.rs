@@ -186,7 +186,8 @@ impl Room {
         Ok(())
     }
 
-    /// Sets an account's affiliation, and applies the consequences to its occupants.
+    /// Sets an account's affiliation. If the account is in the room, also updates its role or
+    /// removes it from the room.
     pub(super) fn affiliate(
         &mut self,
         account: &BareJid,
@@ -254,8 +255,8 @@ impl Room {
         let role = if is_demoted {
             usual
         } else if now == before {
-            // The affiliation is unchanged, as when a nickname is reserved. Keep the role, so that a muted user does
-            // not regain voice.
+            // The affiliation is unchanged, for example because the user only reserved a nickname.
+            // Keep the role, so that a muted user does not regain voice.
             occupant.role
         } else {
             occupant.role.max(usual)
@@ -350,7 +351,8 @@ impl ActorAndReason {
         }
     }
 
-    /// Reads the reason from an `<item/>` sent by another user.
+    /// Reads the `<reason/>` from the `muc#admin` `<item/>` with which `actor` changes another
+    /// user's role or affiliation.
     fn of(item: &Element, actor: Option<String>) -> Self {
         let reason = item.child("reason", ns::ADMIN);
         Self {

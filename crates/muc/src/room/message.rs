@@ -18,8 +18,8 @@ use crate::affiliation::Role;
 /// An occupant may send a burst of this many seconds' worth of `muc.messages_per_second`.
 const BURST_SECONDS: u64 = 10;
 
-/// Limits each occupant's message rate. Maps an occupant id to the time, in unix milliseconds, at which the occupant's
-/// burst allowance is full again.
+/// Limits each occupant's message rate. Maps each occupant id to the time, in unix milliseconds,
+/// from which that occupant may send a full burst again.
 #[derive(Debug, Default)]
 pub(super) struct MessageRateLimiter(HashMap<Box<str>, u64>);
 
@@ -112,8 +112,8 @@ impl Room {
         }
     }
 
-    /// The form of a message that is broadcast to the occupants. It is from the sender's occupant JID, keeps its `id`,
-    /// and lacks any elements that only the room may add.
+    /// Builds the copy of a message that is broadcast to the occupants. Sets `from` to the sender's
+    /// occupant JID, keeps the `id`, and strips elements that only the room may add.
     pub(super) fn reflected(&self, stanza: &Stanza, sender: &Occupant) -> Stanza {
         let mut message = stanza.clone().with_from(sender.address.clone());
         message.to = None;
@@ -155,7 +155,8 @@ impl Room {
     }
 }
 
-/// Parses a request by the sender to retract one of their own messages, if the message is one (XEP-0424 §5.1).
+/// If the message is a XEP-0424 retraction (§5.1), returns it in a form that can only retract a
+/// message of the same sender.
 fn own_retraction(message: &Stanza, sender: &Occupant, now: u64) -> Option<MessageRetraction> {
     let retract = message
         .child(RetractionRequest::NAME, names::RETRACTION)

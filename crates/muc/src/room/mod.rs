@@ -92,7 +92,8 @@ pub struct Room {
     subject: Option<RoomSubject>,
     occupants: Occupants,
     history: DiscussionHistory,
-    /// The clients whose joins were in flight when the room's previous node crashed, and may therefore arrive again.
+    /// The clients that joined just before the room's previous node crashed. Their join presence
+    /// may be resent, and must then be recognised as a duplicate.
     replayed_joins: Vec<occupants::OccupantClient>,
     replaced_sessions: Vec<sessions::ReplacedSession>,
     late_departures: Vec<sessions::LateDeparture>,
@@ -313,7 +314,8 @@ impl Room {
         step.send(reply);
     }
 
-    /// The affiliation of a JID. The MUC domain's own JID, from which only the server can send, owns every room.
+    /// The affiliation of a JID with this room. The JID of the MUC domain itself counts as an
+    /// owner; only the server can send from it.
     fn affiliation(&self, jid: &Jid) -> Affiliation {
         if jid.as_str() == self.jid.domain() {
             return Affiliation::Owner;

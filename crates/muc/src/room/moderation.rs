@@ -110,7 +110,8 @@ pub(super) fn moderated_by(by: &Jid, id: &str) -> Element {
         .with_child(occupant_id(id))
 }
 
-/// Builds the retraction notice for the occupants.
+/// Builds the groupchat message that tells the occupants that a moderator has retracted a message
+/// (XEP-0425).
 pub(super) fn notice(
     room: &BareJid,
     row: StoredMessageId,

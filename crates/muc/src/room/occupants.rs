@@ -38,9 +38,8 @@ pub(crate) struct OccupantClient {
     pub(crate) joined_at: u64,
     /// The id of the client's session; 0 if unknown.
     pub(crate) session: u64,
-    /// Whether the room has forwarded a private message to this client. If so, an error from the
-    /// client may only mean that it blocks private messages, not that it is offline. This flag is
-    /// kept in memory only.
+    /// Whether the room has forwarded a private message to this client. If so, a bounce may mean
+    /// that the client blocks private messages rather than that it is offline. Not stored.
     pub(crate) has_private_messages: bool,
 }
 
@@ -100,7 +99,7 @@ impl Occupants {
         }
     }
 
-    /// Notes that an occupant's clients were sent a private message.
+    /// Sets `has_private_messages` on all clients of the occupant with this nickname.
     pub(crate) fn note_private_message(&mut self, nick: &str) {
         let occupant = self.by_nick.get_mut(nick);
         for client in occupant.into_iter().flat_map(|it| &mut it.clients) {

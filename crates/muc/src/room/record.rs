@@ -87,7 +87,7 @@ pub(crate) struct OccupantRecord {
 /// fails, other nodes find the room by this record and load it.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RoomDeliveryProgressRecord {
-    /// Always 1, despite the name: the field only marks the room as occupied.
+    /// Always 1. Despite its name, this field is not a count; it only marks the room as occupied.
     #[prost(uint32, tag = "1")]
     pub(crate) occupants: u32,
     /// Timestamp up to which all of the room's stanzas were delivered. 0 if written by a version without this field.
@@ -239,7 +239,7 @@ impl AffiliationRecord {
 
     fn into_entry(self) -> AffiliationEntry {
         AffiliationEntry {
-            // An unknown affiliation must not grant access.
+            // Treat an unrecognised stored affiliation as a ban, so that it cannot grant access.
             affiliation: Affiliation::from_name(&self.affiliation).unwrap_or(Affiliation::Outcast),
             nick: self.nick,
             reason: self.reason,
@@ -272,7 +272,7 @@ impl OccupantRecord {
 impl RoomDeliveryProgressRecord {
     pub(crate) const KIND: &'static str = "muc.occupied";
 
-    /// The search term by which occupied rooms are found.
+    /// The search index entry for this record, through which the store finds all occupied rooms.
     pub(crate) fn term() -> SearchTerm {
         SearchTerm {
             field: "occupied",

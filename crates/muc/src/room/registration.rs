@@ -16,7 +16,8 @@ const NICK: &str = "muc#register_roomnick";
 const NOTIFY_FIELD: &str = "muc#register_notify";
 const ALL: &str = "all";
 const ALLOW: &str = "muc#register_allow";
-/// Extra field of the registration approval form. It holds the requester's JID, so the room need not store requests.
+/// An extra field in the form with which an admin approves a registration. It holds the applicant's
+/// JID, so the room need not store pending registrations.
 const REQUESTER_FIELD: &str = "muc#jid";
 
 /// The choices that a user submits in the registration form.

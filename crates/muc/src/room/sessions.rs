@@ -23,8 +23,9 @@ pub(super) struct ReplacedSession {
     since: u64,
 }
 
-/// A session whose unavailable presence arrived after its successor had joined with the same full JID. Bounces of the
-/// room's messages to that session may follow, and they do not name it.
+/// A session whose unavailable presence arrived after a newer session had joined with the same full
+/// JID. The room's messages to the old session may still bounce, and a bounce does not say which
+/// session it is for.
 #[derive(Debug)]
 pub(super) struct LateDeparture {
     jid: Jid,
@@ -33,7 +34,8 @@ pub(super) struct LateDeparture {
 }
 
 impl Room {
-    /// Whether the session with which a client joined has ended or been replaced.
+    /// Whether the session with which `client` joined has ended or been replaced. `now` tells which
+    /// session, if any, is currently bound to that JID.
     pub(crate) fn is_stale_session(&self, client: &Jid, now: BindStatus) -> bool {
         match now {
             BindStatus::Unbound => true,
@@ -42,8 +44,8 @@ impl Room {
         }
     }
 
-    /// If this presence comes from a different session than the one that joined with the same full
-    /// JID, remembers the session that it replaces.
+    /// Records that the session that sent this presence replaces another one, if a different
+    /// session had joined with the same full JID.
     pub(super) fn remember_replaced_session(&mut self, presence: IncomingRoomStanza<'_>) {
         let IncomingRoomStanza { from, now, .. } = presence;
         let Some(session) = self.other_session(from, presence.session) else {
@@ -93,8 +95,9 @@ impl Room {
         departures.any(|it| it.jid == *client && now < it.since + RESENT_JOIN_WINDOW_MS)
     }
 
-    /// Makes a previously replaced session the client's session in the room again, and schedules a
-    /// check that it is still alive. Returns false if the JID is not in the room.
+    /// Switches the room's entry for `jid` back to `session`, which another session had replaced,
+    /// and schedules a check that `session` still exists. Returns false if the JID is not in the
+    /// room.
     fn restore_session(&mut self, jid: &Jid, session: u64, step: &mut RoomInputOutcome) -> bool {
         let Some((occupant, client)) = self.occupants.of(jid).zip(self.client(jid)) else {
             return false;
@@ -143,8 +146,9 @@ mod tests {
         Jid::parse("romeo@example.com/phone").unwrap()
     }
 
-    /// Plays presence from these sessions, `interval` milliseconds apart. Returns the session that is then in the room,
-    /// and whether the room asked to check it.
+    /// Sends a room one presence for each (type, session id) pair, `interval` milliseconds apart.
+    /// Returns the session that ends up in the room, and whether the room requested a check that it
+    /// still exists.
     fn play(presences: &[(PresenceType, u64)], interval: u64) -> (Option<SessionId>, bool) {
         let config = SharedRoomConfig {
             config: rookery_lifecycle::ReloadableSettings::new(MucConfig::default()),

@@ -79,9 +79,9 @@ pub struct MessageRetraction {
 /// The request and notice of a retraction by a moderator.
 #[derive(Debug)]
 pub struct ModerationRequest {
-    /// The moderator's request, if it needs a response.
+    /// The moderator's IQ request, if it still needs a response.
     pub request: Option<Stanza>,
-    /// The notice for the occupants.
+    /// The message that announces the retraction to the occupants.
     pub notice: Stanza,
     /// The moderator's occupant JID.
     pub by: Jid,
@@ -94,7 +94,7 @@ pub struct MessageErasureRequest {
     pub occupant: Box<str>,
     /// The tombstone that replaces each message.
     pub tombstone: rookery_xml::Element,
-    /// The `<moderated/>` element that names the requester to the occupants.
+    /// The `<moderated/>` element (XEP-0425) that tells the occupants who erased the messages.
     pub moderated: rookery_xml::Element,
     /// The requester's occupant JID.
     pub by: Jid,
@@ -104,13 +104,13 @@ pub struct MessageErasureRequest {
     pub response_payload: rookery_xml::Element,
 }
 
-/// A [`RoomInputOutcome`] whose effects are collected in two lists, so that the caller can send an IQ result
-/// between them (XEP-0045 §8.2).
+/// Two [`RoomInputOutcome`]s: one for the stanzas to send before an IQ result, and one for those to
+/// send after it. A kick needs this order (XEP-0045 §8.2).
 #[derive(Debug)]
 pub(crate) struct EffectsAroundIqResult<'a> {
-    /// Receives all writes, and the effects that are performed first.
+    /// Collects all store writes, and the stanzas to send before the IQ result.
     pub(crate) main: &'a mut RoomInputOutcome,
-    /// Receives the effects that the caller appends to `main` afterwards.
+    /// Collects the stanzas to send after the IQ result. The caller appends them to `main`.
     pub(crate) deferred: &'a mut RoomInputOutcome,
 }
 

@@ -37,14 +37,14 @@ pub enum RoomAdminError {
     #[error("{0} is not a MUC domain; see muc.domains for the domains that serve rooms")]
     NoDomain(String),
     /// The node is starting or stopping.
-    #[error("the node does not serve rooms at the moment: it is starting or stopping")]
+    #[error("the MUC service is unavailable because this node is starting or stopping")]
     Closed,
     /// The store failed.
     #[error("{0}")]
     Store(#[from] StoreError),
     /// The room did not carry out the request in time.
     #[error(
-        "timed out waiting for the room to apply the change; it may still do so, so check again or see the nodes' logs"
+        "timed out waiting for the room to apply the change; it may still be applied, so check the room again or see the server logs"
     )]
     TimedOut,
 }
@@ -156,7 +156,8 @@ impl MucService {
         }
         let query = Element::new("query", ns::OWNER).with_child(destroy);
         self.send_request(room, query)?;
-        // Compare creation times, because a former occupant may recreate the room immediately after it is destroyed.
+        // The room also counts as destroyed if its creation time has changed, because a former
+        // occupant may recreate it immediately.
         let is_gone = async || match self.read(room).await {
             Ok(now) => now.created != created,
             Err(error) => matches!(error, RoomAdminError::NoRoom(_)),

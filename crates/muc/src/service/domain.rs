@@ -51,7 +51,7 @@ impl RunningMucService {
                 let found = match found.await {
                     Ok(found) => found,
                     Err(error) => {
-                        tracing::warn!(%domain, %error, "cannot list the rooms that have occupants; disconnected users stay listed in a room until its next stanza");
+                        tracing::warn!(%domain, %error, "cannot read the list of occupied rooms; disconnected users remain occupants until their room receives a stanza");
                         continue;
                     }
                 };
@@ -68,7 +68,8 @@ impl RunningMucService {
 }
 
 impl RoomContext {
-    /// Sends a presence probe to a room, so that the responsible node loads it. Rooms otherwise ignore probes (§17.2).
+    /// Makes the node that is responsible for a room load it, by sending the room a presence probe.
+    /// The room itself ignores the probe (XEP-0045 §17.2).
     pub(super) fn wake(&self, room: &BareJid) {
         let wake = Stanza::presence(PresenceType::Probe).with_to(room.to_jid());
         let domain = Jid::from_parts(None, room.domain(), None).ok();

@@ -1,5 +1,6 @@
-//! Implements [`ServiceStateMachine`] for a room. The actor type that rooms and pubsub domains share then queues the
-//! room's inputs, stores its writes and sends its stanzas.
+//! Implements [`ServiceStateMachine`] for a room, so that the generic service actor can run it.
+//! That actor, which pubsub also uses, queues the room's inputs, stores its writes and sends its
+//! stanzas.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -25,8 +26,8 @@ use crate::metrics::RoomGaugeContribution;
 use crate::ns;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
 
-/// Delay between a broadcast and storing the room's delivery progress. After a crash, the room
-/// resends about this much of its most recent traffic.
+/// How long after a broadcast a room records in the store which stanzas were delivered. After a
+/// crash, the room resends the stanzas of roughly this last interval.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a room that is being unloaded waits for its stanzas to be delivered. It must be shorter than
@@ -81,7 +82,8 @@ impl RoomActorState {
         Ok(Box::new(LoadedRoom::new(room, true, self.context.holder())))
     }
 
-    /// Starts an action of the room. Returns the stanzas to send, or spawns a task if the action needs the archive.
+    /// Starts one of the actions that follow a room's store write. Returns the stanzas to send, or
+    /// spawns a task if the action needs the archive.
     fn start(
         &self,
         out: RoomActionAfterWrite,
@@ -203,8 +205,8 @@ impl ServiceStateMachine for RoomActorState {
         }
     }
 
-    /// Looks up the occupants' sessions after a cluster membership change, because some may have ended with their
-    /// nodes.
+    /// Checks after a cluster membership change that the occupants' sessions still exist, because
+    /// sessions on a lost node have ended.
     fn nodes_changed(&mut self, output: &mut ServiceOutput<Self>) {
         self.closing_since = None;
         if let Some(home) = &self.home {
@@ -274,11 +276,11 @@ impl ServiceStateMachine for RoomActorState {
         output.stanzas.append(&mut batch);
     }
 
-    /// Bounces a stanza that the room could not handle because the store failed.
+    /// Bounces a stanza that the room could not handle because the store failed. Returns a stanza
+    /// to retry, if any.
     ///
-    /// Unavailable presence and error stanzas cannot be bounced, so this method returns them to be
-    /// retried. If the retry fails too, the user who left stays in the room until a stanza to them
-    /// bounces.
+    /// Unavailable presence and errors cannot be bounced, so they are retried. If the retry fails
+    /// too, the user who left stays in the room until a stanza to them bounces.
     fn refuse(
         _: &RoomContext,
         mut arrived: ServiceStanza,

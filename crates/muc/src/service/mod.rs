@@ -64,8 +64,8 @@ struct MucSharedState {
     hosts: BTreeSet<String>,
     clock: Clock,
     metrics: MucMetrics,
-    /// Flow control for stanzas that rooms send on their own initiative. No client caused these
-    /// stanzas, so they cannot count against a client's in-flight limit.
+    /// Limits the in-flight stanzas that the MUC service originates itself. No client caused them,
+    /// so they cannot count against a client's limit.
     credit: Arc<SenderCredit>,
 }
 
@@ -154,7 +154,8 @@ impl MucSharedState {
         }
     }
 
-    /// Creates the backpressure token for a stanza that a room sends on its own initiative, not in reply to a client.
+    /// Creates the flow control permit for a stanza that the MUC service originates itself, not in
+    /// reply to a client.
     fn permit(&self) -> FlowControlPermit {
         self.credit.take(NO_LOAD, self.clock.now().into_std())
     }
@@ -163,7 +164,8 @@ impl MucSharedState {
 // === impl RoomContext ===
 
 impl RoomContext {
-    /// The id of this node process, which is stored with each occupied room that it hosts.
+    /// The id of this server process. Each occupied room stores it, to show which node hosts the
+    /// room.
     fn holder(&self) -> u64 {
         self.nodes
             .as_ref()

@@ -64,7 +64,8 @@ pub(super) async fn reopen(
     Ok(Some(LoadedRoom::reopened(stored, &lost, context.holder())))
 }
 
-/// The room's clients whose sessions have ended. `bound` tells which session, if any, now has each client's JID.
+/// Returns the `clients` whose sessions have ended or been replaced. For each client, `bound` tells
+/// which session, if any, is now bound to its JID.
 pub(super) fn lost_clients(room: &Room, clients: Vec<Jid>, bound: Vec<BindStatus>) -> Vec<Jid> {
     let clients = clients.into_iter().zip(bound);
     let lost = clients.filter(|(client, now)| room.is_stale_session(client, *now));

@@ -22,9 +22,9 @@ const MAX_RECORD_BYTES: u64 = 64 << 20;
 /// Maximum number of possibly undelivered messages that a room resends to its occupants when it is reloaded.
 const MAX_REPLAY: usize = 1000;
 
-/// Maximum number of messages that a reloaded room resends if the store does not say which node last hosted it.
-///
-/// That node may have run an older release, which did not record how far delivery had progressed.
+/// Maximum number of messages that a reloaded room resends if the store has no record of its
+/// delivery progress. The room may last have run on an older release, which did not write that
+/// record.
 const MAX_REPLAY_WITHOUT_CHECKPOINT: usize = 50;
 /// Maximum age of the messages that are resent when a room is loaded without a record of its delivery progress.
 const REPLAY_WINDOW_WITHOUT_CHECKPOINT_MS: u64 = 60_000;
@@ -117,8 +117,8 @@ impl RoomStore {
         })
     }
 
-    /// Performs a write, and returns the archive ids of its messages. Records are written last, so they do not change
-    /// if an earlier part fails.
+    /// Writes a room's changes to the store, and returns the archive ids of the appended messages.
+    /// The room's records are written last, so they stay unchanged if an earlier part fails.
     ///
     /// Messages without a deduplication id get consecutive ids, starting at `ingress`.
     pub(super) async fn write(
@@ -133,8 +133,8 @@ impl RoomStore {
         if write.creates {
             handle.create().await?;
         }
-        // Apply retractions before archiving the messages that request them: if the write is retried, repeating a
-        // retraction is harmless.
+        // Apply retractions before archiving the messages that request them. If the write fails in
+        // between and is retried, applying a retraction twice is harmless.
         for retraction in write.retractions {
             self.retract(handle.entity(), retraction).await?;
         }
@@ -167,9 +167,9 @@ async fn append(
     let messages: Vec<MessageToStore> = messages
         .map(|(said, own)| new_message(said.ingress.unwrap_or(own), said))
         .collect();
-    // Federated messages are deduplicated by content, but a user may really send the same text
-    // twice. If the store's earlier copy is too old for this to be a retransmission, append the
-    // message again under a new deduplication id.
+    // The store detects duplicates of messages from other servers by their content, but a user may
+    // really send the same text twice. If the stored copy is too old for this to be a
+    // retransmission, append the message under a new deduplication id.
     let by_content = messages.iter();
     let by_content = by_content.map(|it| it.ingress.is_of_content().then(|| it.clone()));
     let by_content: Vec<_> = by_content.zip(own_ids).collect();

@@ -136,7 +136,8 @@ impl PubsubNodeChange {
         &self.name
     }
 
-    /// The published items and the ids of the removed ones. A purge lists none: see [`Self::empties`].
+    /// Returns the items that this change publishes, and the ids of those that it removes. Both are
+    /// empty for a purge; check for that with [`Self::empties`].
     pub fn items(&self) -> (Vec<&PubsubItem>, Vec<&str>) {
         match &self.items {
             ItemsChange::Publish(item) => (item.iter().collect(), Vec::new()),
@@ -165,7 +166,8 @@ impl PubsubNodeChange {
         self.node.as_ref().map(|node| &node.configuration)
     }
 
-    /// Applies the change to the items and to the node's last item.
+    /// Applies the change to the node's items and to its cached last published item. Returns the
+    /// resulting store writes and events.
     async fn change_items(
         &mut self,
         records: &QuotaLimitedRecordStore,

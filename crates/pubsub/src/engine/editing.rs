@@ -96,8 +96,8 @@ impl PubsubItemEditor<'_> {
         self.outcome.delete_items(self.name, gone, notify);
     }
 
-    /// Drops the cached last item if it is not the newest stored item. Returns the id of the item to load into the
-    /// cache, if one is needed.
+    /// Drops the node's cached last published item if it is no longer the newest stored item.
+    /// Returns the id of the item that the caller must load to refill the cache, if any.
     pub(super) fn drop_outdated_last_item(&mut self) -> Option<Box<str>> {
         let configuration = &self.node.configuration;
         if !configuration.is_enabled("persist_items")

@@ -108,8 +108,9 @@ impl PubsubRequestProcessor<'_> {
         self.owner_request(request, requester)
     }
 
-    /// The last published item, for a user who comes online or has been granted access. `None` if the user may not
-    /// see it or the node does not resend it.
+    /// Builds the notification with a node's last published item, for a user who comes online or
+    /// has been granted access. `None` if the user may not see it, or the node is not configured to
+    /// send it.
     pub fn last_item_notification(&self, name: &str, to: &Jid) -> Option<PubsubNotification> {
         let node = self.nodes.get(name)?;
         let sends = node.configuration.send_last() == SendLastItemPolicy::OnPresence
@@ -157,8 +158,8 @@ impl PubsubRequestProcessor<'_> {
         let may_read = |jid: &Jid| is_own(jid) || node.may_notify(jid, self.contacts);
         let subscribers = node.subscriptions.iter().filter(|it| !it.pending);
         let subscribers: BTreeSet<&Jid> = subscribers.map(|it| &it.jid).collect();
-        // Treat a PEP contact who also has an explicit subscription as a subscriber. Subscribers
-        // are notified on all their clients, but contacts only on clients that announce `+notify`.
+        // A contact who also has an explicit subscription is notified only as a subscriber. That
+        // reaches all their clients, not just those that announce `+notify`.
         contacts.retain(|jid| may_read(jid) && !subscribers.contains(jid));
         NotificationRecipients {
             subscribers: subscribers

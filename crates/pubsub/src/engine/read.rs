@@ -36,7 +36,8 @@ pub struct PubsubItemQuery {
 enum ItemSelection {
     /// The items with these ids.
     Ids(Vec<Box<str>>),
-    /// One result page (XEP-0059). The number, if given, restricts the result to that many of the newest items.
+    /// One page of items (XEP-0059). The number is the request's `max_items`: only that many of the
+    /// newest items are considered.
     Page(ResultSetRequest, Option<u32>),
     /// Only the ids, for service discovery (§5.5).
     Names,

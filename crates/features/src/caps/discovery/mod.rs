@@ -74,7 +74,8 @@ impl CapsDiscovery {
         Arc::clone(&self.cache)
     }
 
-    /// Handles a session's new announcement: uses the cached capabilities, or queries the client.
+    /// Handles a new caps hash in a session's presence: takes the capabilities from the cache, or
+    /// sends the client a disco#info query.
     fn on_session_announcement(
         &self,
         announcement: CapsAnnouncement,
@@ -96,7 +97,8 @@ impl CapsDiscovery {
         [keep].into_iter().chain(question).chain(learned).collect()
     }
 
-    /// Handles a new announcement from a remote contact's client: uses the cached capabilities, or queries the client.
+    /// Handles a new caps hash in a remote contact's presence: takes the capabilities from the
+    /// cache, or sends that client a disco#info query.
     fn on_contact_announcement(
         &self,
         announcement: CapsAnnouncement,
@@ -148,7 +150,8 @@ impl CapsDiscovery {
     }
 }
 
-/// Builds the action that tells other server modules, such as PEP, which disco features a session's client has gained.
+/// Builds the action that reports a client's newly supported disco features to other modules, such
+/// as PEP. `None` if the client supports nothing new.
 fn learned(
     session: &Jid,
     sessions: &CapsBySession,
