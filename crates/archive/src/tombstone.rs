@@ -29,9 +29,13 @@ pub fn retracts(message: &Stanza) -> Option<RetractionRequest> {
 
 /// Builds the tombstone for `original`, retracted by `retraction` at `received` (unix milliseconds).
 ///
-/// The tombstone keeps the type, addresses and id, and none of the payload. Corrections of the retracted message
-/// (XEP-0308) get one too. Returns `None` if `original` is a different message, has a different sender (§5), is
-/// already a tombstone, or is itself a retraction, which stays for clients that have not seen it yet (§5).
+/// The tombstone keeps the message's type, addresses and id, but no payload. A correction
+/// (XEP-0308) of the retracted message also gets a tombstone. Returns `None` if `original`:
+///
+/// * is neither the retracted message nor a correction of it;
+/// * has a different sender (XEP-0424 §5);
+/// * is already a tombstone;
+/// * is itself a retraction, which is kept for clients that have not seen it yet (XEP-0424 §5).
 pub fn tombstone(original: &Stanza, retraction: &Stanza, received: i64) -> Option<Stanza> {
     let retract = retracts(retraction)?;
     let is_it = original.id.as_deref() == Some(&*retract.id);
@@ -44,7 +48,8 @@ pub fn tombstone(original: &Stanza, retraction: &Stanza, received: i64) -> Optio
         return None;
     };
     let retracted = RetractionTombstone {
-        // Clients find the retraction by this id (§4), so there is no tombstone without it.
+        // A tombstone must cite the id of the retraction message (XEP-0424 §4), so return `None` if
+        // the retraction has no id.
         id: retraction.id.as_deref()?.into(),
         by: None,
         stamp: Some(received),

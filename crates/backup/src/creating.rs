@@ -18,8 +18,8 @@ use crate::summary::{BackupHostTotals, BackupSummary};
 
 /// Number of accounts listed per page.
 const ACCOUNTS_PER_PAGE: usize = 512;
-/// Maximum attempts to back up one account. An attempt is repeated if the password changed meanwhile, because that
-/// could also mean that the account was deleted and recreated.
+/// Maximum attempts to back up one account. The backup of an account starts over if its password
+/// changes during the attempt, because the account may have been deleted and recreated.
 const MAX_ATTEMPTS: usize = 8;
 
 /// The stores from which a backup is created.
@@ -100,8 +100,9 @@ impl<W: Write, P: FnMut(&BackupSummary)> BackupWriter<'_, W, P> {
 
     /// Writes an account, unless it has been deleted.
     ///
-    /// Reads the account twice: before and after its messages and files. An unchanged password salt shows that the
-    /// account was not deleted and recreated in between. A new owner of the name must not get the old messages.
+    /// The account is read twice: before and after its messages and files. If its password salt has
+    /// changed, the account may have been deleted and its name registered again, so this starts
+    /// over. Otherwise the new user could get the previous user's messages.
     async fn account(&mut self, account: &BareJid) -> Result<(), BackupError> {
         for _ in 0..MAX_ATTEMPTS {
             let Some(before) = self.from.accounts.account(account).await? else {

@@ -5,9 +5,9 @@
 //! * [`restore`] imports accounts into any store;
 //! * [`AtomicFile`] creates a file atomically.
 //!
-//! A backup starts with a text line that names the format and its version. Compressed, checksummed blocks follow
-//! (`block.rs`), which contain records (`record.rs`). An account's log and uploads precede the account itself, so a
-//! restored account is always complete.
+//! A backup starts with a text line that names the format and its version. Compressed, checksummed
+//! blocks follow (`block.rs`), which contain records (`record/mod.rs`). An account's messages and
+//! uploads come before the account itself, so a restored account is always complete.
 //!
 //! This crate depends only on the traits of `rookery_storage`, not on a specific store.
 

@@ -154,8 +154,8 @@ impl<R: Read> BackupReader<R> {
         Ok(())
     }
 
-    /// Checks that the messages and files read so far belong to this account. Called on reading the
-    /// account's own record, which comes after its messages and files in a backup.
+    /// Called on reading an account's own record, which follows its messages and files in a backup.
+    /// Fails if the messages and files just read belong to a different account.
     fn close(&mut self, account: &BareJid) -> Result<(), BackupError> {
         let reading = self.current_account.take();
         if reading.is_some_and(|(reading, _)| reading != *account) {

@@ -19,9 +19,9 @@ use crate::summary::BackupSummary;
 /// The store that a backup is restored into.
 #[derive(Clone, Copy)]
 pub struct RestoreTarget<'a> {
-    /// Used to check which accounts exist.
+    /// Checks which accounts already exist in the store, so that the restore skips them.
     pub accounts: &'a dyn AccountStore,
-    /// Used to find and erase message logs left by earlier accounts of the same name.
+    /// Finds and erases a message log that a deleted account of the same name has left behind.
     pub logs: &'a dyn MessageLog,
     /// Imports accounts.
     pub put_accounts: &'a dyn AccountImportStore,
@@ -61,7 +61,7 @@ pub struct RestoreSummary {
 struct AccountRestoreProgress {
     account: BareJid,
     messages: u64,
-    /// The names of the uploads that were stored.
+    /// Names of the uploaded files that have been restored for this account so far.
     files: Vec<String>,
     skipped_files: u64,
     /// Whether the account is skipped, because it already exists or is not selected.

@@ -52,7 +52,7 @@ impl BackupSummary {
         self.pending_missing += missing;
     }
 
-    /// Counts an account, together with the messages and files that preceded its record.
+    /// Adds a completed account, with its message and file counts, to the totals of its host.
     pub(crate) fn count_account(&mut self, account: &BareJid) {
         let host = self.hosts.entry(account.domain().to_owned()).or_default();
         host.accounts += 1;

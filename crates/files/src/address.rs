@@ -20,7 +20,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// Length of the encoded expiry time, in bytes.
+/// Number of bytes in which an uploaded file's expiry time is encoded.
 const EXPIRY_BYTES: usize = 5;
 
 /// The largest expiry time that can be encoded. A file with this expiry time never expires.
@@ -63,7 +63,8 @@ impl UploadUrlSecret {
         Self(secret.into())
     }
 
-    /// HMAC of these parts. Each is length-prefixed, so their boundaries are unambiguous.
+    /// Computes the HMAC of `parts` with this secret. Each part is prefixed with its length, so
+    /// that the boundaries between the parts are unambiguous.
     fn hash(&self, parts: &[&[u8]]) -> Option<Hmac<Sha256>> {
         let mut hash = Hmac::<Sha256>::new_from_slice(&self.0).ok()?;
         for part in parts {

@@ -38,7 +38,8 @@ impl FileDeletionQueue {
         fs::create_dir_all(&self.directory).await?;
         let path = self.path(deletion);
         fs::write(&path, b"").await?;
-        // Sync the new file and its parent directories up to the data directory, which may just have been created.
+        // Sync the new file and its parent directories up to the data directory, because those
+        // directories may have just been created.
         for path in path.ancestors().take(4).filter(|path| path.exists()) {
             fs::File::open(path).await?.sync_all().await?;
         }

@@ -119,7 +119,8 @@ mod tests {
 
     use super::*;
 
-    /// Downloads bytes 2 to 7 of a file, with a first response that breaks off after `received`.
+    /// Test helper: downloads bytes 2 to 7 of a file. The first response delivers only `received`,
+    /// and then fails with a connection reset.
     async fn interrupted_after(received: &'static str) -> Result<Vec<Bytes>, Error> {
         let (store, path) = (InMemory::new(), Path::from("file"));
         store.put(&path, "0123456789".into()).await?;

@@ -24,7 +24,7 @@ use crate::download;
 /// Bytes buffered before a write: the minimum part size of an S3 multipart upload.
 const MULTIPART_BYTES: usize = 5 << 20;
 
-/// Parts of one file that are written concurrently.
+/// Number of parts of one multipart upload that are written concurrently.
 const CONCURRENT_PARTS: usize = 2;
 
 /// Timeout, including retries, for storage requests that a user waits for. It does not apply to the transfer of a
@@ -59,7 +59,7 @@ pub enum FileStoreOpenError {
     /// The bucket settings are invalid.
     #[error("uploads.bucket: {0}")]
     Bucket(object_store::Error),
-    /// The bucket has no access key, and the process has no identity.
+    /// No access key is configured for the bucket, and the environment provides no AWS credentials.
     #[error(
         "uploads.bucket.key is not set, and the environment has no workload identity: set key and secret, or provide \
          AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN, or AWS_CONTAINER_CREDENTIALS_FULL_URI and \
@@ -133,8 +133,9 @@ pub(crate) struct UploadQuotaUsage {
     pub(crate) bytes_last_day: u64,
     /// Time of the oldest upload in the last 24 hours, in seconds since the Unix epoch.
     pub(crate) oldest_upload_last_day: Option<u64>,
-    /// If an earlier account with this JID was deleted: when its last upload slot expires, in
-    /// seconds since the Unix epoch. Uploads to slots that expire no later than that are refused.
+    /// Set if an earlier account with this JID was deleted: the time at which that account's last
+    /// upload slot expires, in seconds since the Unix epoch. Slots that expire by then belong to
+    /// the deleted account, so uploads to them are refused.
     pub(crate) deleted: Option<u64>,
 }
 

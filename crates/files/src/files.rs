@@ -58,7 +58,8 @@ pub struct UploadManager {
 /// Dependencies of [`UploadManager`].
 #[derive(Debug)]
 pub struct UploadDependencies<'a> {
-    /// The default upload directory. The queue of pending file deletions is kept in it, even if uploads go elsewhere.
+    /// The default upload directory. It also holds the queue of pending file deletions, even if
+    /// uploads are stored in a bucket or another directory.
     pub default_directory: PathBuf,
     /// The cluster-wide key that signs upload URLs.
     pub secret: &'a [u8],
@@ -289,8 +290,8 @@ impl UploadManager {
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
             Arc::clone(turns.entry(owner).or_default())
         };
-        // Each running or waiting upload holds one `Arc` of the account's lock, and the lock map
-        // holds one more.
+        // Count the account's running and waiting uploads by the references to its lock. The lock
+        // map holds one extra reference.
         if Arc::strong_count(&turn) > MAX_UPLOADS_PER_ACCOUNT + 1 {
             return Err(FileTransferError::Busy);
         }

@@ -151,7 +151,7 @@ impl AccountExportStore for EmbeddedBackupSource {
             let names = statement.query_map(params![host, after, count(limit)], name)?;
             let mut accounts = Vec::new();
             for name in names {
-                // A pubsub service is stored under its domain, without a localpart.
+                // An empty name stands for a JID without a localpart, such as a pubsub service.
                 let name = name?;
                 let account = BareJid::from_parts(Some(&*name).filter(|it| !it.is_empty()), host);
                 accounts.push(account.map_err(|error| corrupt(&error))?);

@@ -250,7 +250,7 @@ fn find(
             at + 2,
             at + 3
         ));
-        // Exclusive upper bound of all strings with this prefix.
+        // Search by range: strings that start with `text` sort before `end`.
         let end = format!("{text}{}", char::MAX);
         values.extend([
             Value::from((*field).to_owned()),

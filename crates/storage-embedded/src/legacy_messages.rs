@@ -304,7 +304,7 @@ mod tests {
         let log = MemoryMessageLog::new();
         let page = store.read(read).await;
         let page = page.unwrap().unwrap().into_iter();
-        // A crash may leave only part of a group on disk.
+        // Simulate a migration that crashed after it had appended only part of a batch.
         let appended = page.take(200).collect();
         append(appended, &log).await.unwrap();
         store.migrate_legacy_messages(&log).await.unwrap();

@@ -94,7 +94,7 @@ pub enum EmbeddedOpenError {
     Sqlite {
         /// Path of the store's file.
         path: PathBuf,
-        /// The step that failed.
+        /// What the server was doing when SQLite failed, such as "checking it".
         doing: String,
         /// The SQLite error.
         source: rusqlite::Error,

@@ -269,7 +269,7 @@ mod tests {
             &MetricRegistry::new(),
         )
         .unwrap();
-        // One job fails after it has written. Its write must be rolled back.
+        // Job 5 fails after it has inserted its row, so that row must be rolled back.
         let outcome = |number| match number {
             5 => Err(rusqlite::Error::InvalidQuery),
             _ => Ok(number),

@@ -91,7 +91,7 @@ impl Drop for BenchRedis {
     }
 }
 
-/// One writer serves all logs, so ids increase within each log.
+/// All accounts share one id generator, so the message ids of each account increase.
 static WRITER: LazyLock<Mutex<MessageIdAssigner>> = LazyLock::new(Mutex::default);
 
 fn message(account: &BareJid, number: u64) -> UnnumberedMessageRow {

@@ -170,7 +170,7 @@ impl RedisStore {
         Ok(existed)
     }
 
-    /// Deletes all keys with the account's hash tag, except those of its message log.
+    /// Deletes all Redis keys of an account, except those of its message log.
     async fn delete_keys(&self, account: &BareJid) -> Result<(), StoreError> {
         for _ in 0..MAX_ATTEMPTS {
             let kinds = self.kinds(account).await?;

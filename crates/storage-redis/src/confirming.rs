@@ -1,10 +1,10 @@
 //! Decides when a Redis write is acknowledged. Each batch ends with a dummy write (the *mark*), and then waits until
 //! the configured number of replicas have that write.
 //!
-//! The dummy write is needed because `WAIT` and `WAITAOF` wait only for the last write of their own connection and
-//! everything before it. A batch may change nothing, for example on a retry that finds its data already written by
-//! another connection. Without the dummy write, the wait would not cover that data, and would return at once on a
-//! connection that has never written.
+//! The dummy write is needed because `WAIT` and `WAITAOF` cover only the writes up to the last one
+//! on their own connection. A batch may write nothing, for example a retry whose data was already
+//! written over another connection. Without the dummy write, the batch could then be acknowledged
+//! before that data is replicated.
 
 use redis::{Pipeline, Value};
 
@@ -31,8 +31,9 @@ impl WriteAckRequirement {
 
     /// Appends `WAIT` and `WAITAOF`, as configured, which block until this connection's last write is replicated.
     ///
-    /// `WAIT` comes first, so that the replica has synced the write to disk before `WAITAOF` asks about it. Otherwise
-    /// the replica reports an older offset, and `WAITAOF` blocks until the replica's next report a second later.
+    /// `WAIT` is sent first for speed: by the time it returns, the replica has synced the write to
+    /// disk, so `WAITAOF` returns at once. `WAITAOF` alone could ask the replica too early, and
+    /// would then block until the replica's next status report, a second later.
     pub(crate) fn add_wait_commands(self, pipe: &mut Pipeline) {
         let Self {
             durability,

@@ -154,7 +154,8 @@ impl RedisStore {
                 Ok(RecordUpdateOutcome::Done)
             }
         };
-        // Remove stale search index entries: the new ones if the write failed, the previous ones if it succeeded.
+        // Clean up the search index. If the update succeeded, the records' previous search terms
+        // are now stale; if it failed, the new ones are.
         if !entries.is_empty() {
             Box::pin(terms::reconcile_entries(
                 &self.dispatcher,

@@ -157,7 +157,8 @@ impl RedisConnector {
         })
     }
 
-    /// Builds `AUTH` and `SELECT`. The `redis` crate could send them itself, but would hide why a server rejects them.
+    /// Builds the `AUTH` and `SELECT` commands for a new connection. The `redis` crate could send
+    /// them itself, but its error would not say why the server rejected them.
     fn login(&self, key: &str, password: Option<&str>) -> Pipeline {
         // A Sentinel has no databases and has its own users, so it gets neither `SELECT` nor the configured user name.
         let is_sentinel = key == SENTINEL_PASSWORD;

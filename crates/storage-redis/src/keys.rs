@@ -31,7 +31,7 @@ impl RedisKeyBuilder {
 
     /// The Redis keys of one partition of a host's lists (accounts, message logs, search index).
     pub(crate) fn of_partition(prefix: &str, host: &str, part: u8) -> Self {
-        // A bare JID has no slash, so these cannot collide with an account's keys.
+        // The hash tag contains a slash, so it cannot equal an account's hash tag (a bare JID).
         Self::tagged(prefix, &format!("{}/{part}", slot::tag(host)))
     }
 

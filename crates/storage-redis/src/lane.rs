@@ -70,8 +70,8 @@ pub(crate) struct WriteConnection {
 pub(crate) struct DummyWriteKeyForWait {
     /// The Redis key for the dummy write that ends each batch; `None` while the server owns no hash slot.
     key: Option<String>,
-    /// How often Redis has rejected the key of the dummy write because its hash slot had moved.
-    /// Used as the index of the next candidate key.
+    /// How often Redis has rejected the dummy write because the key's hash slot had moved to
+    /// another server. After n rejections, the nth alternative key is used.
     refused: usize,
 }
 
@@ -209,12 +209,13 @@ impl WriteConnection {
             return batch;
         };
         let mark = self.mark.key.clone().unwrap_or_else(|| {
-            // This server owns no hash slot yet and is importing one, so it accepts a write only after `ASKING`.
+            // This Redis Cluster server owns no hash slot yet, but is importing one. It accepts the
+            // dummy write only after `ASKING`.
             batch.pipe.cmd("ASKING");
             format!("{}mark", first.key_prefix)
         });
-        // Add the dummy write even if no `WAIT` follows. Replicas reject writes, so the dummy write reveals a primary
-        // that was demoted to a replica.
+        // Add the dummy write even if no `WAIT` follows: if the server has been demoted to a
+        // replica, it rejects the write, and so the demotion is noticed.
         batch
             .pipe
             .add_command(self.dialer.scripts().mark.call(&[mark]));
@@ -237,8 +238,9 @@ impl WriteConnection {
         for asked in batch.requests {
             let answers: Vec<Value> = values.by_ref().take(asked.commands.len()).collect();
             let own = failure::first_error(&answers);
-            // In Redis Cluster a temporary error can last for a whole slot migration. Retrying here would hold up the
-            // other requests, so return the error to the caller instead.
+            // Do not resend a request that got a temporary error from Redis Cluster. The error can
+            // last for a whole slot migration, and retries would block this connection's other
+            // requests. Return the error to the caller instead.
             let is_stuck =
                 self.dialer.is_cluster() && matches!(own, Some(RedisFailure::Temporary(_)));
             match own.or_else(|| confirmed.clone().err()) {
@@ -303,7 +305,8 @@ impl WritePipelineBatch {
         batch
     }
 
-    /// Adds a request from the pipeline `sent` to this batch, so that it is resent.
+    /// Adds a failed request to this batch to resend it. Copies its commands from `sent`, the
+    /// pipeline of the previous attempt.
     fn add_for_resend(&mut self, mut asked: SentWriteRequest, sent: &Pipeline) {
         let begin = self.pipe.len();
         let own = sent.cmd_iter().skip(asked.commands.start);
@@ -314,7 +317,8 @@ impl WritePipelineBatch {
         self.requests.push(asked);
     }
 
-    /// Handles a failure of the whole batch, and returns the requests to resend.
+    /// Handles a failure of the whole batch. Returns the requests to resend, and sends the error to
+    /// the callers of those that cannot be retried.
     fn fail(self, failure: &RedisFailure) -> Self {
         let now = Instant::now();
         let mut left = Self::default();

@@ -64,7 +64,8 @@ pub(crate) fn check_info(info: &str, config: &RedisConfig) -> RedisHealthReport 
     }
     if field("rdb_last_bgsave_status") == "err" {
         let text = "Redis could not save its last snapshot; check its disk, memory and log";
-        // With an append-only file, snapshots are not needed for durability.
+        // This is only a warning if Redis has an append-only file, because the data is then durable
+        // without snapshots.
         if appends {
             findings.warnings.push(text.to_owned());
         } else {
@@ -146,8 +147,9 @@ impl RedisHealthReport {
         ));
     }
 
-    /// Checks the memory in use against Redis's `maxmemory` (`most`; 0 is unlimited). Replication and append-only file
-    /// buffers do not count.
+    /// Checks Redis's memory use against its `maxmemory` (`most`; 0 means unlimited). `not_counted`
+    /// is the size of the replication and append-only file buffers, which do not count towards the
+    /// limit.
     fn check_memory(&mut self, most: u64, not_counted: u64) {
         let taken = self.bytes.saturating_sub(not_counted);
         if most > 0 && taken > most {

@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 
 use crate::lane::RedisWriteJob;
 
-/// Writes with `FullQueuePolicy::Overfill` may fill the queue to this multiple of its limit. Their senders are slowed
-/// down by backpressure instead of being rejected.
+/// Writes with `FullQueuePolicy::Overfill` are accepted until the queue reaches this multiple of
+/// its normal limit. Backpressure slows down their senders instead.
 const BACKPRESSURE_FACTOR: usize = 16;
 
 /// What to do with a write when the queue is at its limit.
@@ -124,8 +124,8 @@ impl FairWriteQueue {
         }
     }
 
-    /// Lets any write connection send these accounts' requests again. Called when one connection has finished its
-    /// batch for them.
+    /// Called when a write connection has finished a batch: releases the accounts in that batch, so
+    /// that any connection may send their next requests.
     pub(crate) fn release_accounts(&self, accounts: &[Arc<str>]) {
         let mut waiting = self.state.lock();
         for account in accounts {
@@ -252,7 +252,8 @@ mod tests {
         assert_eq!(names(&queue.take(2, 100).await), ["a2", "a3"]);
         queue.push(job("a", 4), FullQueuePolicy::Reject).unwrap();
         queue.close();
-        // The lane that holds the account picks up its remaining jobs.
+        // Connection 1 gets no job: the remaining one belongs to an account whose writes another
+        // connection is sending.
         assert!(queue.take(1, 100).await.is_empty());
         queue.release_accounts(&["a".into(), "b".into()]);
         assert_eq!(names(&queue.take(2, 100).await), ["a4"]);

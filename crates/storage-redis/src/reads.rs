@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use crate::dial::{RedisConnectTarget, RedisConnector};
 use crate::failure::RedisFailure;
 
-/// After a failed connect, reads get the same error for this long before a new attempt is made.
+/// After a failed attempt to connect, reads fail with the same error for this long, without trying
+/// to connect again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// A read connection that is opened on first use.

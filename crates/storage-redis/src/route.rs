@@ -25,8 +25,9 @@ use crate::slot::SLOTS;
 /// Minimum interval between refreshes of the slot map.
 const SLOT_MAP_TTL: Duration = Duration::from_millis(200);
 
-/// Maximum number of hash tags tried to find a key that a given Redis server owns, for the dummy
-/// write that ends each batch. This is enough even if the server owns a single hash slot.
+/// Each batch of writes ends with a dummy write, whose key must be in a hash slot of the same Redis
+/// server. At most this many hash tags are tried to find such a key, which is enough even if the
+/// server owns only one slot.
 const MAX_MARK_TAGS: usize = 200_000;
 
 /// Routes each hash slot to its Redis server: holds the known servers and the slot map.
@@ -238,8 +239,8 @@ impl SlotRouter {
         !table.ranges.iter().any(|(_, _, other)| other == address)
     }
 
-    /// Finds a key for the dummy write that ends each batch: the `nth` candidate in a hash slot that this server owns.
-    /// `None` if the server owns no slot.
+    /// Finds a Redis key that the server `target` owns, for the dummy write that ends each batch.
+    /// Skips the first `nth` such keys. Returns `None` if the server owns no hash slot.
     pub(crate) fn mark_key(&self, target: &RedisConnectTarget, nth: usize) -> Option<String> {
         let own: Vec<(u16, u16)> = match target {
             RedisConnectTarget::At(address) if self.dialer.is_cluster() => {

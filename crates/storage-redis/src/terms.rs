@@ -1,9 +1,11 @@
-//! Search index for records. The account's keys hold the authoritative search terms; per-host lists point to the
-//! records.
+//! Search index for account records. Each record's search terms are stored with its account, and
+//! are authoritative. Lists for each XMPP host map the search terms back to the records.
 //!
-//! A list may be on another Redis server than the account, so the two cannot change atomically. An entry is therefore
-//! added before its record is written, and removed after the record. Entries can be stale, and readers verify them. A
-//! second list holds all entries by account, so that deleting an account finds them all, even after a failed write.
+//! Such a list may be on another Redis server than the account, so the two cannot change
+//! atomically. A list entry is therefore added before its record is written, and removed after the
+//! record is removed. Entries can be stale, so readers check them against the record. A second list
+//! holds the same entries sorted by account, so that deleting an account finds all of them, even
+//! after a failed write.
 
 use std::collections::BTreeSet;
 
@@ -95,7 +97,8 @@ impl SearchTermsProto {
 // === impl SearchIndexEntry ===
 
 impl SearchIndexEntry {
-    /// Encodes the entry for the per-kind search list, which is sorted by field and text.
+    /// Encodes this entry for the list that searches read, which is sorted by field and text. Each
+    /// record kind has its own list.
     fn by_text(&self, local: &str) -> String {
         let Self {
             field, text, name, ..
@@ -134,7 +137,8 @@ pub(crate) async fn add_entries(
     change(wire, account, entries, "ZADD").await
 }
 
-/// Reconciles the index with an account's records: removes stale entries and adds missing ones for these kinds.
+/// Corrects an account's search index entries to match its records: removes stale entries and adds
+/// missing ones. Covers `kinds`, and every record kind that already has an entry.
 pub(crate) async fn reconcile(
     wire: &RedisDispatcher,
     account: &BareJid,
@@ -164,8 +168,8 @@ pub(crate) async fn reconcile_entries(
     entries: &BTreeSet<SearchIndexEntry>,
 ) -> Result<(), StoreError> {
     let current = current_among(wire, account, entries).await?;
-    // Add the valid index entries once more. An entry is first added before its record is written,
-    // so a concurrent update may have removed it as stale in between.
+    // Add the valid entries to the search index again. They were added before their records were
+    // written, so a concurrent update may have taken them for stale and removed them.
     add_entries(wire, account, &current).await?;
     let stale = entries - &current;
     if stale.is_empty() {
@@ -221,8 +225,9 @@ async fn change(
     for entry in entries {
         let by_account = command(part.key("entries"), entry.by_account(local));
         let by_text = command(part.of_kind("found", &entry.kind), entry.by_text(local));
-        // Cleanup finds search index entries through the per-account list. So add to that list first and remove from it
-        // last, or an interruption could leave an entry that cleanup never finds.
+        // Each entry is in two lists, and cleanup finds it only through the one sorted by account.
+        // So add to that list first and remove from it last: an interrupted change then never
+        // leaves an entry that cleanup cannot find.
         if how == "ZADD" {
             commands.extend([by_account, by_text]);
         } else {

@@ -36,7 +36,8 @@ pub async fn creating_an_existing_account_changes_nothing(
     Ok(())
 }
 
-/// Results are in request order, and the first of two accounts with the same name wins.
+/// Creating several accounts returns the results in request order. If a name occurs twice, only the
+/// first is created.
 pub async fn account_creation_results_are_in_request_order(
     store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
@@ -186,7 +187,7 @@ pub async fn accounts_are_listed_by_host_in_pages(
     Ok(())
 }
 
-/// Wildcard characters of query languages are literal in account names.
+/// Characters such as `%` and `*` in account names do not act as SQL or Redis wildcards.
 pub async fn wildcards_in_account_names_are_literal(
     store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {

@@ -25,16 +25,16 @@ const START: u64 = 1_700_000_000_000;
 /// An hour, in milliseconds.
 const HOUR: u64 = 60 * 60 * 1000;
 
-/// References to one store, through its normal traits and its backup traits.
+/// The store under test, as trait objects: those that the server uses, and those for backups.
 #[derive(Clone, Copy)]
 pub struct BackupPorts<'a> {
     /// The account store that the server uses.
     pub store: &'a dyn AccountDataStore,
     /// The message log that the server uses.
     pub log: &'a dyn MessageLog,
-    /// The export traits.
+    /// Exports the store's accounts and message logs.
     pub export: (&'a dyn AccountExportStore, &'a dyn MessageLogExportStore),
-    /// The import traits.
+    /// Imports accounts and message logs into the store.
     pub import: (&'a dyn AccountImportStore, &'a dyn MessageLogImportStore),
 }
 
@@ -68,7 +68,7 @@ fn romeo() -> BareJid {
     jid("romeo@montague.example")
 }
 
-/// A message for Romeo from Juliet, received `mark` milliseconds after the start.
+/// A message for Romeo from Juliet, received `mark` milliseconds after `START`.
 fn message(mark: u64, purpose: MessageStoragePurpose) -> UnnumberedMessageRow {
     let from = "juliet@capulet.example/balcony";
     UnnumberedMessageRow {
@@ -111,7 +111,7 @@ async fn read_log(ports: BackupPorts<'_>) -> Result<Vec<MessageRowBackup>, Store
     }
 }
 
-/// Copies Romeo's log into another store, part by part.
+/// Copies Romeo's message log into another store, one exported page at a time.
 async fn copy_log(from: BackupPorts<'_>, into: BackupPorts<'_>) -> Result<(), StoreError> {
     let end = from.export.1.last_row_id(&romeo()).await?;
     let mut after = None;
@@ -293,7 +293,8 @@ pub async fn a_log_is_restored_unchanged(
         },
         ..everything.clone()
     };
-    // Query by receive time, which may be earlier than the time in the id.
+    // Also query by time: the filter must use a message's receive time, which can be earlier than
+    // the timestamp in its id.
     let mut early = everything.clone();
     early.filter.end = Some(START - 1);
     for query in [everything, with, early] {
@@ -312,7 +313,8 @@ pub async fn a_log_is_restored_unchanged(
     Ok(())
 }
 
-/// A restored log continues above all earlier ids, including removed ones, and any home can open it.
+/// After a restore, new messages get higher ids than all earlier ones, even removed ones. The epoch
+/// (fencing token) is not restored, so a writer with any epoch can open the log.
 pub async fn a_restored_log_continues_above_its_last_id(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
@@ -370,7 +372,7 @@ pub async fn logs_are_read_in_parts_of_bounded_size(
     Ok(())
 }
 
-/// Export lists all accounts page by page, and no host without accounts.
+/// Export lists the hosts that have accounts, and each host's accounts page by page.
 pub async fn export_lists_all_hosts_and_accounts(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
@@ -387,7 +389,8 @@ pub async fn export_lists_all_hosts_and_accounts(
     Ok(())
 }
 
-/// A room has no keys, and a pubsub service has no localpart either.
+/// Backups include rooms and pubsub services. Neither has credentials, and the JID of a pubsub
+/// service has no localpart.
 pub async fn entities_without_keys_or_localpart_are_exported_and_restored(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,

@@ -1,11 +1,12 @@
-//! Conformance tests for claims and announcements.
+//! Conformance tests for the shared keys through which nodes form a cluster: write-once keys
+//! (*claims*) and expiring keys (*announcements*).
 
 use std::time::Duration;
 
 use rookery_storage::ClusterBootstrapStore;
 use rookery_storage::StoreError;
 
-/// All callers get the first caller's value.
+/// When several callers claim the same write-once key, all of them get the first caller's value.
 pub async fn the_first_claim_wins(store: &impl ClusterBootstrapStore) -> Result<(), StoreError> {
     assert_eq!(store.claimed("cluster").await?, None);
     assert_eq!(store.claim("cluster", "verona").await?, "verona");
@@ -16,7 +17,8 @@ pub async fn the_first_claim_wins(store: &impl ClusterBootstrapStore) -> Result<
     Ok(())
 }
 
-/// Releasing a claim frees only that name. Releasing another value does nothing.
+/// A write-once key (claim) can be set again after it is released; other keys stay set. A release
+/// that names the wrong value does nothing.
 pub async fn a_released_claim_is_free(
     store: &impl ClusterBootstrapStore,
 ) -> Result<(), StoreError> {
@@ -31,7 +33,8 @@ pub async fn a_released_claim_is_free(
     Ok(())
 }
 
-/// The last writer of a name decides, an expired name can be announced again, and claims are not affected.
+/// An announcement (an expiring key) has the value that was written last, and can be set again
+/// after it expires. It does not create a claim (write-once key) of the same name.
 pub async fn an_announcement_holds_until_it_is_replaced_or_expires(
     store: &impl ClusterBootstrapStore,
 ) -> Result<(), StoreError> {

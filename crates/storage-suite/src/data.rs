@@ -147,7 +147,8 @@ pub async fn there_are_no_records_without_an_account(
     Ok(())
 }
 
-/// The quota applies to the resulting size, including names. An update that exceeds it changes nothing.
+/// An update changes nothing if the account's records, including their names, would then exceed the
+/// quota.
 pub async fn an_update_over_the_quota_changes_nothing(
     store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
@@ -183,7 +184,7 @@ pub async fn a_shrinking_update_is_allowed_over_the_quota(
     Ok(())
 }
 
-/// Later writes of one update win.
+/// The writes of one update are applied in order, so a later write overrides an earlier one.
 pub async fn writes_to_records_are_made_in_order(
     store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {

@@ -1,4 +1,5 @@
-//! Helpers that append messages in tests, where no home generates the row ids.
+//! Test helpers that assign ids to messages and append them. In the server, the account's actor
+//! assigns the ids.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ pub struct UnnumberedMessageRow {
 }
 
 impl UnnumberedMessageRow {
-    /// Converts the draft into a row with an id from `writer`.
+    /// Gives the message an id from `writer`, so that it can be appended to a message log.
     pub fn into_row(self, writer: &mut MessageIdAssigner) -> NewMessageRow {
         let message = MessageToStore {
             ingress: self.ingress,
@@ -45,10 +46,11 @@ impl UnnumberedMessageRow {
     }
 }
 
-/// Lets a test append to any log.
+/// Extension trait that lets a test append messages to any message log without assigning ids.
 #[async_trait]
 pub trait AppendDrafts: MessageLog {
-    /// Appends drafts without reading the log first. Retries with a higher id if a draft's id is too low.
+    /// Assigns ids to the messages and appends them. If the log rejects an id as too low, retries
+    /// that message with a higher id.
     async fn append_drafts(
         &self,
         drafts: Vec<UnnumberedMessageRow>,

@@ -86,7 +86,7 @@ async fn roster(
     Ok(state.map(|state| state.roster))
 }
 
-/// Credentials that differ for each `mark`.
+/// Builds dummy SCRAM credentials. Different values of `mark` give different credentials.
 fn credentials(mark: u8) -> ScramCredentials {
     let keys = |length| ScramKeys {
         salt: vec![mark; 16],

@@ -34,7 +34,7 @@ fn tombstone(contact: &str, removed: u64) -> RosterTombstone {
     }
 }
 
-/// Applies an update with a floor of zero and returns the resulting roster.
+/// Applies roster changes without dropping any tombstones, and returns the resulting roster.
 async fn update(
     store: &impl AccountDataStore,
     account: &BareJid,
@@ -139,7 +139,8 @@ pub async fn writing_a_roster_item_replaces_the_previous_one(
     Ok(())
 }
 
-/// Removed contacts leave tombstones, in the order of removal.
+/// Removing a contact leaves a tombstone (a marker of the removal). Tombstones are read back in the
+/// order of removal.
 pub async fn a_removed_item_leaves_a_tombstone(
     store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
@@ -165,7 +166,8 @@ pub async fn a_removed_item_leaves_a_tombstone(
     Ok(())
 }
 
-/// Forgetting an item leaves no tombstone, and succeeds if the item is missing.
+/// `RemoveUnlisted` removes a roster item without leaving a tombstone (a marker of the removal),
+/// and succeeds if the item does not exist.
 pub async fn a_forgotten_item_leaves_no_tombstone(
     store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
@@ -193,7 +195,8 @@ pub async fn adding_a_contact_again_removes_its_tombstone(
     Ok(())
 }
 
-/// Tombstones below the floor are dropped, even new ones. Those at the floor stay.
+/// An update drops the tombstones (markers of removed contacts) whose roster version is below its
+/// `floor`, even those that it adds itself. Tombstones with exactly that version stay.
 pub async fn tombstones_below_the_floor_are_dropped(
     store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
@@ -227,7 +230,7 @@ pub async fn tombstones_below_the_floor_are_dropped(
     Ok(())
 }
 
-/// The last write for a JID wins.
+/// If one roster update has several writes for the same JID, the last one wins.
 pub async fn writes_of_one_update_are_made_in_order(
     store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {

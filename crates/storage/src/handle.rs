@@ -59,9 +59,9 @@ struct FencedStoreWriterState {
     entity: BareJid,
     kind: StoredEntityKind,
     fence: WriteFencingToken,
-    /// Assigns an id and the epoch (fencing token) to each appended message. A standalone server
-    /// has no epoch, so it uses the one stored in the message log, which a cluster may have written
-    /// earlier.
+    /// Assigns an id and the epoch (fencing token) to each appended message. A server without a
+    /// cluster has no epoch of its own. It adopts the epoch that is stored in the message log,
+    /// which may date from a time when a cluster used this store.
     writer: Mutex<MessageIdAssigner>,
 }
 
@@ -110,8 +110,8 @@ impl StoreAndMessageLog {
         fence: WriteFencingToken,
         kinds: &[&'static str],
     ) -> Result<EntityOpenOutcome, StoreError> {
-        // Read the message log even if the account turns out not to exist, so that existing and missing accounts cause
-        // the same store calls.
+        // Do not skip this read for an account that does not exist: existing and missing accounts
+        // should cause the same store calls.
         let tail = match fence.epoch() {
             None => self.log.tail(entity).await?,
             Some(epoch) => match self.log.open(entity, epoch).await? {
@@ -241,9 +241,9 @@ impl FencedStoreWriter {
             }
             match fenced {
                 None => return Ok(appended),
-                // The log's epoch (fencing token) is not higher than this writer's, so no other
-                // actor has taken over: the store lost the epoch in a failover. Reopening the log
-                // restores it.
+                // The write was rejected, but the log's epoch (fencing token) is not higher than
+                // ours, so no other actor has taken over. The store must have lost the epoch in a
+                // failover; reopening the log restores it.
                 Some(epoch) if epoch <= own => {
                     return Err(unavailable("the message log has lost its fencing token"));
                 }

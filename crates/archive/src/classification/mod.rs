@@ -12,12 +12,12 @@ use rookery_stanza::payload::carbon::PRIVATE;
 use rookery_stanza::payload::hint::ProcessingHint;
 use rookery_stanza::{Jid, MessageType, PayloadName, Stanza, StanzaType, ns};
 
-/// Whose copy of a message is classified.
+/// Whether a message is classified for its sender's account or for its recipient's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConversationSide {
-    /// The copy of the account that sends the message.
+    /// Classify the message for the account that sends it.
     Sender,
-    /// The copy of the account that receives the message.
+    /// Classify the message for the account that receives it.
     Recipient,
 }
 
@@ -93,7 +93,8 @@ pub enum MessageContentKind {
     Retraction,
 }
 
-/// The handling of one kind of content in a `normal` or `chat` message.
+/// Whether a `normal` or `chat` message with a given kind of content is archived, stored offline,
+/// carbon-copied and pushed.
 struct ContentHandlingRule {
     archived: bool,
     stored_until_delivered: bool,
@@ -102,7 +103,7 @@ struct ContentHandlingRule {
     push: PushUrgency,
 }
 
-/// The properties of a message that follow from its payload names.
+/// The properties of a message that are derived from the names of its child elements (payloads).
 struct MessagePayloadFlags {
     content: MessageContentKind,
     /// The message has a payload that is typical of chat, such as a receipt or chat state, or an invitation. It is
@@ -166,8 +167,9 @@ impl ContentHandlingRule {
 // === impl MessageContentKind ===
 
 impl MessageContentKind {
-    /// Classifies a message by its payload names. A MUC `<x/>` (XEP-0045) counts as an invitation if there is no
-    /// other known content, and otherwise marks a private message.
+    /// Classifies a message by the names of its child elements. A MUC `<x/>` (XEP-0045) counts as
+    /// an invitation only if there is no other known content; otherwise it marks a private MUC
+    /// message.
     pub fn of(names: &[PayloadName]) -> Self {
         MessagePayloadFlags::of(names).content
     }
@@ -345,7 +347,8 @@ impl MessageClassification {
         }
     }
 
-    /// Applies the rule for the message's content. Headlines are never stored (XEP-0160 §3, XEP-0313 §6.1.1).
+    /// Classifies a message by its content alone, without hints. Headlines are never stored
+    /// (XEP-0160 §3, XEP-0313 §6.1.1).
     fn of_content(kind: MessageType, marks: &MessagePayloadFlags) -> Self {
         let row = ContentHandlingRule::of(marks.content);
         let copied = match kind {
@@ -395,7 +398,7 @@ impl MessageClassification {
             self.copies = CarbonEligibility::No;
         }
         if marks.no_store {
-            // No push notification either: the woken client would find no stored message.
+            // Also send no push notification: the client would wake up and find no stored message.
             return Self {
                 archived: false,
                 stored_until_delivered: false,

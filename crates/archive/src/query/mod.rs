@@ -61,22 +61,21 @@ enum ArchiveQueryState {
     Fetching(Vec<StoredMessageId>, bool),
     /// Reading a page of the messages that match the query's filter.
     Paging,
-    /// For a count-only query: reading one message to learn whether any match. The next state
-    /// counts the messages that match this filter.
+    /// The client wants only the number of messages that match this filter. Before counting them,
+    /// the query reads one message to learn whether any match.
     Probing(ArchiveFilter),
     /// Counting the matching messages. The flag is true if none match; the reply then says `complete='true'`.
     Counting(bool),
 }
 
-/// A read of the account's message log. Each variant corresponds to a method of
-/// [`MessageLog`](rookery_storage::message_log::MessageLog).
+/// A read of the account's message log that the caller must perform for an archive query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArchiveStoreRead {
-    /// Read the stored messages with these ids, with `rows`.
+    /// Read the stored messages with these ids (`MessageLogPaging::rows`).
     Rows(Vec<StoredMessageId>),
-    /// Read a page of stored messages, with `page`.
+    /// Read a page of stored messages (`MessageLogPaging::page`).
     Page(ArchivePageQuery),
-    /// Count the matching messages up to a limit, with `count`.
+    /// Count the matching messages up to a limit (`MessageLog::count`).
     Count(ArchiveFilter, usize),
 }
 
@@ -105,16 +104,18 @@ pub enum ArchiveQueryStep {
 struct ArchiveIdLookup {
     /// The ids still to look up.
     ids: Vec<StoredMessageId>,
-    /// The messages found so far. If the lookup takes several reads, their XML is dropped to bound memory, and is
-    /// fetched again for the page that is sent.
+    /// The messages found so far. If the lookup needs several store reads, the messages' XML is
+    /// dropped to save memory, and is read again later for those on the requested page.
     found: Vec<MessageRow>,
-    /// Number of leading `ids` that the client asked to retrieve. The rest are `before`/`after` paging anchors, which
-    /// only have to exist. If 0, an ordinary page is read after the lookup.
+    /// How many of `ids`, from the start, name messages that the client wants to retrieve. The rest
+    /// are `before` and `after` cursors, which are only checked for existence. If this is 0, the
+    /// query reads an ordinary page after the lookup.
     requested_count: usize,
     page: ArchivePageQuery,
 }
 
-/// The message ids that bound a query. Each pair has the id from the query form, then the one from the RSM request.
+/// The message ids that a query's results must lie between. Each array holds the id from the
+/// query's data form, then the id from its paging request (RSM, XEP-0059).
 #[derive(Clone, Copy, Debug, Default)]
 struct ArchiveIdBounds {
     /// Results must come after each of these message ids.
@@ -245,8 +246,9 @@ impl ArchiveQuery {
                 return Ok(ArchiveQueryStep::Send(results.with_page(rows, complete)));
             }
             let mut ids: Vec<StoredMessageId> = rows.into_iter().map(|row| row.id).collect();
-            // The store may return only the first of these ids, to limit the size of a read. When paging backwards,
-            // ask for the newest first, so that the older ones are left for the next page.
+            // The store limits the size of a read, and may drop ids from the end of the list. So
+            // when paging backwards, list the newest id first: the dropped messages are then the
+            // older ones, which the next page covers.
             if named.page.end == ArchivePageDirection::Newest {
                 ids.reverse();
             }
@@ -299,7 +301,8 @@ fn page_query(
     })
 }
 
-/// Requests a page. If the client wants only the count (XEP-0059 §2.7), requests one message to see if any match.
+/// Returns the store read for a page. If the client wants only the count (XEP-0059 §2.7), the read
+/// is for a single message, to see whether any match.
 fn page_or_probe(page: ArchivePageQuery) -> (ArchiveQueryState, ArchiveStoreRead) {
     if page.limit == 0 {
         let filter = page.filter.clone();
@@ -365,8 +368,8 @@ impl ArchiveIdLookup {
         (ArchiveQueryState::Checking(self), question)
     }
 
-    /// Records the result of a store read, which may cover only a prefix of the remaining ids. Returns whether this
-    /// one read covered the whole lookup.
+    /// Records the messages that the store returned, which may be only the first few of those
+    /// requested. Returns whether the whole lookup took just this one read.
     fn add_rows(&mut self, rows: Vec<Option<MessageRow>>) -> Result<bool, StanzaError> {
         let rows = require_all_rows(rows)?;
         if rows.is_empty() {
@@ -406,8 +409,9 @@ impl ArchiveIdBounds {
         self.after.into_iter().chain(self.before).flatten()
     }
 
-    /// Approximates the query's `after-id` and `before-id` by timestamps, for counting. This misses messages in the
-    /// same millisecond as either id, but a count may be approximate (XEP-0059 §2.7).
+    /// Narrows the filter's time range to the timestamps in the query's `after-id` and `before-id`,
+    /// for counting messages. Messages in the same millisecond as either id are missed, but a count
+    /// may be approximate (XEP-0059 §2.7).
     fn narrow(self, filter: &mut ArchiveFilter) {
         let ([after, _], [before, _]) = (self.after, self.before);
         let start = after.map(|id| id.time().saturating_add(1));
@@ -416,8 +420,9 @@ impl ArchiveIdBounds {
         filter.end = filter.end.into_iter().chain(end).min();
     }
 
-    /// Whether every `before`/`after` id of the query is also a bound of the page read `page`. If
-    /// so, the ids need no separate existence check, because that read fails on an unknown id.
+    /// Whether `page` uses all of the query's `before` and `after` message ids as its cursors. If
+    /// so, there is no need to check that those messages exist: reading the page fails if they do
+    /// not.
     fn are_covered_by(self, page: &ArchivePageQuery) -> bool {
         self.all()
             .all(|id| page.after == Some(id) || page.before == Some(id))

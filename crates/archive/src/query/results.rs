@@ -54,7 +54,8 @@ impl ArchiveResultIter {
             .zip(rows.last())
             .map(|(first, last)| PageBounds {
                 first: first.id.to_string().into(),
-                // Only a page requested by index reports its index (XEP-0059 §2.6).
+                // The reply has an `index` attribute only if the client asked for the page by index
+                // (XEP-0059 §2.6).
                 index: self.is_by_index.then_some(0),
                 last: last.id.to_string().into(),
             });

@@ -170,7 +170,8 @@ impl BackupTotalsProto {
         }
     }
 
-    /// Converts the backup's stored totals to a summary. The creation time and version come from the backup's header.
+    /// Converts the totals in a backup's last record to a summary. The creation time and version
+    /// are not in that record, but in the backup's header.
     pub(super) fn read(self) -> BackupSummary {
         let host = |host: HostTotalsProto| {
             let HostTotalsProto {

@@ -17,7 +17,8 @@ use tokio::time::Instant;
 use crate::folder;
 use crate::traffic::PAYLOAD_BYTES;
 
-/// Interval of the disk probe during a run. Long enough to add no significant load.
+/// Interval between the test writes that sample the disk's sync latency during a benchmark. It is
+/// long enough that they add no significant load.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Results of one benchmark run.
@@ -144,7 +145,8 @@ impl RunResult {
     }
 }
 
-/// Baseline for the raw disk: syncs small writes to a preallocated file.
+/// Measures the disk without the message log, as a baseline: makes small writes to a preallocated
+/// file and syncs them.
 struct RawDisk {
     _folder: TempDir,
     file: File,
@@ -202,7 +204,8 @@ impl DiskProbe {
             while !seen.load(Ordering::Acquire) {
                 let asked = Instant::now();
                 disk.sync();
-                // Corrects for coordinated omission: a probe due during a long sync would have waited too.
+                // Correct for coordinated omission: also record the samples that should have been
+                // taken during a long sync, because they would have been slow too.
                 let period = u64::try_from(PROBE_INTERVAL.as_micros()).unwrap_or(1);
                 delays.record_correct(micros(asked), period).expect("space");
                 std::thread::park_timeout(PROBE_INTERVAL);

@@ -132,7 +132,8 @@ fn syncs(registry: &MetricRegistry) -> u64 {
         .unwrap_or_default()
 }
 
-/// Measures appends at fixed rates. Each message is then confirmed, which does not count towards the latency.
+/// Measures the latency of appends at fixed rates. Each appended message is then marked as
+/// delivered, which is not included in the latency.
 async fn fixed_rates(time: Duration) {
     println!(
         "\n| messages/s | p50 ms | p99 ms | p99.9 ms | max ms | the disk meanwhile: p50 | p99 | p99.9 | alone: p50 | p99 | µs CPU/message | messages/sync |"

@@ -16,7 +16,7 @@ pub(crate) const PAYLOAD_BYTES: usize = 300;
 /// Receive time of the first message.
 pub(crate) const START: u64 = 1_700_000_000_000;
 
-/// Generates messages between accounts, with two rows per message.
+/// Generates messages between accounts. Each is stored twice: for its sender and its recipient.
 pub(crate) struct MessageGenerator {
     accounts: Vec<BareJid>,
     addresses: Vec<Jid>,
@@ -51,7 +51,8 @@ impl MessageGenerator {
         )
     }
 
-    /// The next message: an archive row for the sender and an owed row for the recipient.
+    /// Generates the next message: an archived copy for the sender, and a copy that awaits delivery
+    /// for the recipient.
     pub(crate) fn message(&self) -> (BareJid, Vec<NewMessageRow>) {
         let (number, from, to) = self.pair();
         let received = self.begun.elapsed().as_millis();
@@ -68,7 +69,7 @@ impl MessageGenerator {
                 payload: self.payload.clone(),
             };
             let account = self.accounts.get(of).expect("an account").clone();
-            // One writer serves all logs, so ids increase within each log.
+            // All accounts share one id generator, so the message ids of each account increase.
             self.writer.borrow_mut().next_row(account, message)
         };
         let rows = vec![

@@ -29,8 +29,8 @@ use crate::queue::JobSubmitError;
 
 /// Maximum messages per exported page.
 const ROWS_PER_READ: usize = 1000;
-/// The exporter buffers the log changes that are not indexed yet. When the buffer reaches this many
-/// changes, it drops those that the running server has indexed in the meantime.
+/// Size limit for the backup's buffer of log changes that are not in the index yet. At this limit,
+/// the changes that the running server has indexed in the meantime are dropped from the buffer.
 const MAX_BUFFERED_CHANGES: usize = 1 << 14;
 /// Maximum attempts of one read for a backup. A read can fail just because the running server is
 /// writing at the same time.
@@ -96,9 +96,9 @@ impl MessageLogExporter {
             };
             let end = self.buffer_records(from)?;
             self.buffered_range = Some((begin, end));
-            // The running server may be overwriting an already indexed record to erase it, and that
-            // looks like the end of the log. So repeat until the read has got at least as far as
-            // the index.
+            // Reading can stop early at a record that the running server is just erasing, because a
+            // half-overwritten record looks like the end of the log. Only indexed records are
+            // erased, so retry until reading has reached the end of the indexed records.
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
             if indexed.is_none_or(|indexed| indexed.place <= end.place) {
                 return Ok(());
@@ -108,8 +108,9 @@ impl MessageLogExporter {
 
     /// Returns the log position at which the buffered changes start, and the position at which to resume reading.
     ///
-    /// Normally reading resumes where it last stopped. In two cases the buffer is emptied, and reading restarts after
-    /// the last indexed record: the index has overtaken the reader, or the buffer is full and partly indexed by now.
+    /// Normally reading resumes where it last stopped. But the buffer is emptied, and reading
+    /// restarts after the last indexed record, if the running server has indexed more than was
+    /// read, or if the buffer is full and the server has since indexed some of it.
     fn resume_position(
         &mut self,
         indexed: Option<JournalPosition>,
@@ -127,7 +128,7 @@ impl MessageLogExporter {
         if indexed.is_some() {
             return Ok(indexed.map(|indexed| (indexed, indexed)));
         }
-        // Nothing is in the index yet.
+        // The index is empty, so start reading at the first record of the first segment.
         let first = self.segments.list().map_err(failure::of_io)?;
         let Some(first) = first.first() else {
             return Ok(None);
@@ -293,8 +294,9 @@ impl MessageLogImportStore for EmbeddedMessageLog {
         if self.tail(account).await?.last >= Some(end) {
             return Ok(());
         }
-        // The account's newest messages were deleted before the backup, but their ids must not be reused. So append
-        // an invisible placeholder (neither archived nor awaiting delivery) with the last id.
+        // The account's last message was deleted before the backup, but its id must not be reused.
+        // So append a placeholder with that id. Reads skip the placeholder, because it is neither
+        // archived nor awaiting delivery.
         let row = AccountMessageCopyProto {
             account: account.as_str().to_owned(),
             order: end.order(),

@@ -22,7 +22,8 @@ use super::write_queue::LogWriteQueue;
 /// each copied message in the index.
 const MESSAGES_PER_STEP: usize = 256;
 
-/// Receives the writer's result for an event that compaction copies to the end of the message log.
+/// Channel on which the log writer reports whether it has written an event that compaction copies
+/// to the end of the message log.
 pub(crate) type CompactionReplyReceiver = oneshot::Receiver<Result<(), StoreError>>;
 
 /// Queues a segment's next still-needed messages for copying to the end of the log. Returns the position to resume at,
@@ -54,8 +55,8 @@ pub(crate) fn queue_live_messages(
     Ok(Some(records.position()))
 }
 
-/// Decodes a message's record, and keeps only the accounts that still need it: those whose index entry points to this
-/// record. Returns `None` if no account needs the record.
+/// Decodes the record of a message that several accounts may share, and keeps only the accounts
+/// whose index entry still points to this record. Returns `None` if no account is left.
 fn live_rows(
     connection: &Connection,
     record: JournalRecord,
@@ -88,10 +89,11 @@ pub(crate) fn row_pointing_to(
     Ok(found.filter(|found| found.place == place))
 }
 
-/// Before a segment is removed, queues its "log opened" and "log erased" events for copying to the end of the log.
+/// Queues a segment's events that record the opening or erasure of an account's log, to be copied
+/// to the end of the message log before the segment is removed.
 ///
-/// A "log erased" event is skipped if no segment with the erased messages remains. Returns the writer's pending
-/// replies, or `None` if the write queue is full.
+/// An erasure event is skipped if the segments with the erased messages are all gone. Returns the
+/// channels on which the writer confirms the copies, or `None` if the write queue is full.
 pub(crate) fn carry_events_forward(
     segments: &SegmentFiles,
     write_queue: &LogWriteQueue,

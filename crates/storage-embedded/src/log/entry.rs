@@ -51,8 +51,9 @@ pub(crate) struct MessageStoredEvent {
     pub(crate) payload: Bytes,
     #[prost(message, repeated, tag = "5")]
     pub(crate) rows: Vec<AccountMessageCopyProto>,
-    /// The position of the earlier record that this one supersedes, after compaction or a payload replacement. If set,
-    /// the index updates the message's existing entries instead of adding new ones.
+    /// If this record is a new copy of a message (made by compaction, or to replace the payload):
+    /// the position of the old record. The message's index entries are then updated instead of
+    /// added.
     #[prost(message, optional, tag = "6")]
     pub(crate) supersedes: Option<RecordPositionProto>,
     /// Hash of the message's `id` attribute, by which a retraction finds the message.
@@ -78,8 +79,9 @@ pub(crate) struct AccountMessageCopyProto {
     pub(crate) routed: Vec<String>,
 }
 
-/// Protobuf form of a log record's segment and offset. A rewritten record stores the position of the original, so that
-/// only index entries that still point to the original are updated.
+/// Protobuf form of a position in the message log: a segment number and a byte offset. A copied
+/// record stores the position of its original, so that the indexer can update just those index
+/// entries that still point to the original.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct RecordPositionProto {
     #[prost(uint32, tag = "1")]
@@ -116,7 +118,8 @@ pub(crate) struct LogErasedEvent {
     pub(crate) before: Option<RecordPositionProto>,
 }
 
-/// A dummy record (filler). Its fields reproduce the length and checksum of the log record that it overwrites.
+/// A dummy record (filler) that overwrites a damaged or erased record. Its field values are chosen
+/// so that it has the same length and checksum as the overwritten record.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ErasedRecordPadding {
     #[prost(bytes = "bytes", tag = "1")]
@@ -146,7 +149,7 @@ impl MessageLogEvent {
         let entry = MessageLogEntry { event: Some(self) };
         into.reserve(entry.encoded_len());
         entry.encode_raw(into);
-        // `event` was set to `Some` above.
+        // The fallback is never used, because `event` was set to `Some` above.
         entry
             .event
             .unwrap_or(Self::Erased(LogErasedEvent::default()))

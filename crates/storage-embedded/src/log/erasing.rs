@@ -31,8 +31,8 @@ pub(crate) fn step(
     let some =
         index::erased(connection, ROWS_PER_STEP, SEGMENTS_PER_STEP).map_err(failure::of_sqlite)?;
     let Some(some) = some else { return Ok(()) };
-    // Sync the index before overwriting records. Crash recovery replays only the records that the
-    // index lacks, so it will never read a half-overwritten one.
+    // Sync the index before overwriting records. Crash recovery reads only the records that are not
+    // in the index, so it then never meets a half-overwritten record.
     if some.places.iter().max() >= durable.as_ref() {
         let position = index::position(connection).map_err(failure::of_sqlite)?;
         let moved = index::checkpoint(connection).map_err(failure::of_sqlite)?;
@@ -55,8 +55,8 @@ fn overwrite(
     for place in &some.places {
         let is_needed = match segments.read(*place) {
             Ok(record) => is_needed(connection, record, *place)?,
-            // An interrupted erasure may have left the record half overwritten and unreadable. So ask the index whether
-            // any account still needs the record.
+            // The record is unreadable, perhaps because an earlier erasure was interrupted. It
+            // cannot tell which accounts still need the message, so look that up in the index.
             Err(JournalError::Damaged(_)) => {
                 let rows = index::lost(connection, *place, place.offset.saturating_add(1));
                 !rows.map_err(failure::of_sqlite)?.is_empty()

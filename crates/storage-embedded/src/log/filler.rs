@@ -11,8 +11,9 @@ use super::journal::SegmentFiles;
 /// The CRC-32 polynomial, in reflected (least significant bit first) form.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
-/// Size in bytes of the smallest filler (dummy record), which holds only `patch`, the four bytes
-/// that set its checksum. No filler can be exactly one byte longer than this.
+/// Size in bytes of the smallest filler (dummy record). It has only the field `patch`: four bytes
+/// that are chosen to give the record the wanted checksum. A filler cannot be exactly one byte
+/// longer than this minimum.
 const MIN_EVENT_LEN: usize = 7;
 
 impl SegmentFiles {
@@ -34,7 +35,8 @@ impl SegmentFiles {
 pub(crate) fn body(header: RecordHeader, place: RecordPosition) -> Option<Vec<u8>> {
     let mut body = unpatched(header.length)?;
     let patched = body.len().checked_sub(4)?;
-    // Choose the last four bytes so that the checksum equals the one in the header.
+    // Choose the last four bytes of the dummy record so that its checksum equals that of the record
+    // that it overwrites (`header.checksum`).
     let plain = RecordHeader::of(
         &body,
         place,
@@ -54,9 +56,9 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
     if let Some(body) = event(length, Some(0)) {
         return Some(body);
     }
-    // No amount of padding gives this length: one total length is skipped whenever protobuf's
-    // length prefix grows by a byte. So concatenate two protobuf messages, which a decoder merges
-    // into one.
+    // Some total lengths cannot be reached by padding, because protobuf's length prefix grows by a
+    // byte at certain sizes. Reach them by concatenating two protobuf messages, which decode as
+    // one.
     let last = event(MIN_EVENT_LEN, Some(0))?;
     let first = event(length.checked_sub(MIN_EVENT_LEN)?, None)?;
     Some([first, last].concat())
@@ -65,8 +67,8 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
 /// Encodes a filler (dummy record) of exactly this length; `None` if no amount of padding gives that length.
 fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     let mut body = Vec::new();
-    // If padding alone cannot give exactly `length` bytes, add an integer field to make up the
-    // difference. These values encode to different sizes.
+    // Padding alone may not give exactly `length` bytes. So also try an extra integer field with
+    // each of these values, which protobuf encodes in different numbers of bytes.
     for more in [0, 1, 1 << 7, 1 << 14] {
         for padding in (0..=length).rev().take(24) {
             let padding = vec![0; padding].into();

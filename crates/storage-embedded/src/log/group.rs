@@ -113,7 +113,8 @@ impl CommitGroup {
             .map(AccountMessageCopyProto::id)
     }
 
-    /// Whether a job in this commit group changes the log of an account that has a copy of `message`.
+    /// Whether a job in this commit group changes the log of any account that `message` is stored
+    /// for.
     pub(crate) fn touches_accounts_of(&self, message: &MessageStoredEvent) -> bool {
         let mut accounts = self
             .changes
@@ -122,8 +123,8 @@ impl CommitGroup {
         accounts.any(|account| message.rows.iter().any(|row| row.account == account))
     }
 
-    /// Replies at once to a job that has failed. The reply of a successful job waits until its commit group is
-    /// written.
+    /// Handles a job's result. An error is sent to the caller at once; a success is sent only after
+    /// the commit group has been written.
     pub(crate) fn finish<T, U>(
         &mut self,
         result: Result<U, StoreError>,

@@ -130,7 +130,8 @@ impl LogWriteError {
         }
     }
 
-    /// Wraps an index write failure that has begun to block appends, because the buffer of unindexed changes is full.
+    /// Wraps a failure to write the index. Such a failure blocks appends once the buffer of
+    /// unindexed changes is full.
     pub(crate) fn of_index(error: StoreError) -> Self {
         Self {
             reason: WriteFailureReason::Index,

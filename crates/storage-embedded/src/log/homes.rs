@@ -17,9 +17,9 @@ use super::view::{self, AccountAppendState, AccountLogSnapshot};
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
-/// For deduplication, an account's cache entry lists the sessions that sent it messages. Once the
-/// list has grown by this many, the entry is reloaded, which drops the sessions that have sent
-/// nothing for an hour.
+/// Limits the growth of an account's cache entry, which tracks each sender's session to detect
+/// duplicate messages. After about this many new sessions, the entry is reloaded without those that
+/// have sent nothing for an hour.
 const MAX_NEW_SESSIONS: usize = 256;
 
 /// Caches what the writer needs to append to each account's message log. Entries are loaded from the index.
@@ -28,8 +28,8 @@ pub(crate) struct AccountLogPositionCache {
     tail: Arc<UnindexedChanges>,
     connection: Connection,
     entries: HashMap<BareJid, CachedAppendState>,
-    /// Accounts whose cache entry tracks too many sender sessions for deduplication. The next eviction pass (`sweep`)
-    /// removes these entries.
+    /// Accounts whose cache entry has grown too large, because it tracks many senders' sessions to
+    /// detect duplicate messages. The next `sweep` evicts these entries.
     stale: Vec<BareJid>,
 }
 
@@ -38,8 +38,8 @@ struct CachedAppendState {
     state: AccountAppendState,
     /// Whether this cache entry was used since the last eviction pass (`sweep`).
     used: bool,
-    /// Number of tracked sender sessions at which this cache entry is reloaded, to drop the
-    /// inactive ones.
+    /// When this cache entry tracks this many senders' sessions (to detect duplicate messages), it
+    /// is reloaded without the inactive ones.
     reload_at_sessions: usize,
 }
 
@@ -55,7 +55,8 @@ impl AccountLogPositionCache {
         }
     }
 
-    /// Returns an account's cached state, and loads it on a cache miss. `now` sets the time window for deduplication.
+    /// Returns an account's cached state. On a cache miss, loads it, with the data needed to detect
+    /// duplicates of the messages from the hour before `now`.
     pub(crate) fn get(
         &mut self,
         account: &BareJid,

@@ -43,8 +43,9 @@ pub(crate) struct MessageLogIndexer {
 pub(crate) struct SegmentCleanupState {
     /// Next position to read in the segment under compaction.
     compaction_position: Option<JournalPosition>,
-    /// Before a segment is removed, its "log opened" and "log erased" events are copied to the end of the log. This map
-    /// holds, by segment, the channels on which the writer confirms those copies.
+    /// By segment number: the channels on which the log writer confirms that it has copied the
+    /// segment's "log opened" and "log erased" events to the end of the log. The segment can be
+    /// removed only after that.
     carry_forward_replies: HashMap<u32, Vec<CompactionReplyReceiver>>,
     /// The log position up to which the index is known to survive a power loss.
     durable: Option<RecordPosition>,
@@ -83,7 +84,8 @@ impl MessageLogIndexer {
                 cleared = Instant::now();
                 self.clean_up();
             }
-            // Sync the index changes that the maintenance tasks and the cleanup have made.
+            // Sync to disk what the maintenance tasks, erasure and compaction have changed in the
+            // index.
             if let Err(error) = index::checkpoint(&self.connection) {
                 tracing::warn!(%error, "cannot sync recent changes of the message log index to disk (SQLite checkpoint); will retry");
             }
@@ -225,8 +227,9 @@ impl MessageLogIndexer {
         )?;
         self.cleanup.compaction_position = rest;
         if rest.is_none() {
-            // Queue an empty task, which makes the indexer apply all pending changes first. The
-            // next compaction step then finds this segment empty instead of copying it again.
+            // Queue an empty task, because the indexer applies all buffered changes before it runs
+            // a task. The index then knows the copied messages' new positions, so the next
+            // compaction step does not copy them again.
             self.tail.queue_task(None, Box::new(|_| ()))?;
         }
         Ok(())

@@ -110,8 +110,8 @@ fn check(
         }
     }
     if found == IndexFileOrigin::Copied {
-        // The index was copied from a running server, and so were the segment files, one at a time. Any segment may
-        // therefore be truncated, not only the last.
+        // The files were copied from a running server, one at a time, so any segment may be shorter
+        // than the index expects. Check that each segment has its last indexed record.
         for last in index::last_record_positions(connection)? {
             if segments.header(last)?.is_none() {
                 return Err(LogRecoveryError::unusable_index(

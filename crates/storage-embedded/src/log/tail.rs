@@ -58,7 +58,8 @@ struct UnindexedChangesState {
     failure: Option<StoreError>,
 }
 
-/// End of the message log after a commit.
+/// The position at which the message log ends after a commit, and the disk sync that the commit may
+/// still need.
 #[derive(Clone, Debug)]
 pub(crate) struct CommittedLogEnd {
     pub(crate) position: JournalPosition,
@@ -244,7 +245,8 @@ impl UnindexedChanges {
         }
     }
 
-    /// Marks the batch as indexed.
+    /// Drops the changes that the indexer has just applied from the buffer, and wakes waiting
+    /// threads.
     pub(crate) fn finish_batch(&self) {
         let mut state = self.state.lock();
         let taken = std::mem::take(&mut state.indexing_by_account);
@@ -255,7 +257,8 @@ impl UnindexedChanges {
         drop(taken);
     }
 
-    /// Records an index failure and sleeps. Returns whether to retry the batch.
+    /// Records that the index could not be written, and waits before the retry. Returns false if
+    /// the message log has been closed, so that the indexer should give up.
     pub(crate) fn record_failure(&self, failure: StoreError) -> bool {
         let mut state = self.state.lock();
         state.failure = Some(failure);

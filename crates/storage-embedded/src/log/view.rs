@@ -210,8 +210,8 @@ impl AccountLogSnapshot<'_> {
         self.overlay.last().max(self.indexed_account.last)
     }
 
-    /// The lowest message id sort key that duplicate detection considers. The window is one hour long, and ends at
-    /// `now` or at the newest id's timestamp, whichever is later.
+    /// Start of the one-hour window in which duplicates are detected, as a message id sort key. The
+    /// window ends at `now`, or at the timestamp in the newest message id if that is later.
     fn dedup_window_start(&self, now: u64) -> u64 {
         let now = self.last().map_or(now, |last| now.max(last.time()));
         StoredMessageId::order_at(now.saturating_sub(DEDUP_WINDOW_MS))

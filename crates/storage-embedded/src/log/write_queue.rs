@@ -12,8 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::group::LogWriteJob;
 use crate::queue::{BlockingJobQueue, JobReceiver, JobSubmitError};
 
-/// The write queue has room for delivery confirmations of this many messages, multiplied by its
-/// maximum number of jobs.
+/// Sets the write queue's capacity for delivery confirmations: together they may name this many
+/// messages for each job that the queue can hold.
 const CONFIRMED_ROWS_PER_JOB: usize = 64;
 
 /// The writer's queue, with its limits on jobs and bytes.
@@ -27,7 +27,8 @@ pub(crate) struct LogWriteQueue {
 /// Semaphores that limit queued jobs and bytes.
 #[derive(Clone, Debug)]
 struct WriteQueueCapacity {
-    /// Held by the caller that is next in line, so that callers get capacity in FIFO order.
+    /// A caller holds this semaphore while it waits for queue capacity, so that callers are served
+    /// in FIFO order.
     turn: Arc<Semaphore>,
     jobs: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
@@ -52,7 +53,7 @@ impl LogWriteQueue {
         waiting: Gauge,
     ) -> (Arc<Self>, JobReceiver<(LogWriteJob, WriteQueuePermit)>) {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        // Delivery confirmations and other jobs may each use `jobs` slots, so the shared queue needs twice that many.
+        // The queue holds up to `jobs` delivery confirmations plus up to `jobs` other jobs.
         let (queue, receiver) =
             BlockingJobQueue::new("message log", jobs.saturating_mul(2), waiting);
         let write_queue = Self {

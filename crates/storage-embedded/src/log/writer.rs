@@ -29,8 +29,9 @@ use super::write_queue::WriteQueuePermit;
 use crate::config::EmbeddedDurability;
 use crate::queue::{JobReceiver, JobWaitOutcome};
 
-/// How long a commit that holds only senders' copies of messages waits for the recipients' copies,
-/// so that one disk sync covers both. A message is always stored for its sender first.
+/// How long the writer delays a commit that has only archive copies of messages. A message is
+/// archived for its sender before it is stored for its recipient, and the delay lets both copies
+/// share one disk sync.
 const GROUP_COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 /// Minimum interval between commits under load. Without this interval, a fast disk would commit every few messages, and
@@ -197,7 +198,8 @@ impl MessageLogWriter {
         }
     }
 
-    /// Adds new messages to the commit group, except for duplicates and those with an outdated fencing token or id.
+    /// Adds new messages to the commit group. Skips duplicates, messages with the wrong epoch
+    /// (fencing token), and messages whose id is not above the account's last one.
     fn append(
         &mut self,
         group: &mut CommitGroup,
@@ -330,8 +332,9 @@ impl MessageLogWriter {
         self.stage(group, MessageLogEvent::Message(message))
     }
 
-    /// Appends an event that compaction or a restore has copied. A "log opened" event is updated to the account's
-    /// current epoch (fencing token); others are unchanged.
+    /// Appends an event that was copied from an old segment or from a backup. The event is
+    /// unchanged, except that a "log opened" event gets the account's current epoch (fencing
+    /// token).
     fn append_verbatim(
         &mut self,
         group: &mut CommitGroup,

@@ -18,8 +18,8 @@ use crate::store::RedisStore;
 /// Number of index entries read per request.
 pub(super) const INDEX_PAGE_SIZE: usize = 512;
 
-/// Inclusive range of message id sort keys. The sort key is the first half of an id, derived from the time of the
-/// append.
+/// An inclusive range of stored messages, given by their sort keys. A sort key is the first half of
+/// a message id, and is derived from the time at which the message was appended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MessageSortKeyRange {
     pub(super) from: u64,
@@ -77,8 +77,8 @@ impl MessageSortKeyRange {
         }
     }
 
-    /// Returns the part of this range that lies past the sort key `order`, in the reading direction
-    /// `end`.
+    /// Returns the part of this range that is still unread after the message with the sort key
+    /// `order`, when reading in the direction `end`.
     pub(super) fn beyond(self, order: u64, end: ArchivePageDirection) -> Self {
         match end {
             ArchivePageDirection::Oldest => Self {
@@ -118,11 +118,12 @@ impl MessageSortKeyRange {
         }
     }
 
-    /// Returns the `ZRANGEBYLEX` bounds that select, in the correspondent index, the messages in
-    /// this range that were exchanged with `with`.
+    /// Returns the `ZRANGEBYLEX` bounds that select the messages in this range that were exchanged
+    /// with the JID `with`, in the archive's per-correspondent index.
     pub(super) fn of_index(self, with: &BareJid) -> (String, String) {
         let digest = place::bare_jid_digest(with);
-        // `g` sorts after every hex digit, so a bound that ends in `g` is above all entries that share its prefix.
+        // Index entries continue with hex digits, and `g` sorts after all of those. So the upper
+        // bound includes every entry with the sort key `self.to`.
         (
             format!("[{digest}{:016x}", self.from),
             format!("({digest}{:016x}g", self.to),
@@ -250,7 +251,8 @@ impl RedisStore {
         )?)
     }
 
-    /// Calls `look` on a correspondent's index entries, oldest or newest first, until it returns false.
+    /// Calls `look` for each message in `range` that was exchanged with the JID `with`, oldest or
+    /// newest first, until `look` returns false. `look` gets the message's index entry.
     pub(super) async fn visit_index(
         &self,
         keys: &RedisKeyBuilder,
@@ -292,7 +294,7 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Brings the correspondent index up to date, then queries it.
+    /// Adds the newest messages to the archive's per-correspondent index, then queries that index.
     ///
     /// The index update does not wait for replicas. That is safe: a failover that loses new index entries also loses
     /// the record of how far indexing got, so those messages are indexed again.
@@ -462,7 +464,8 @@ impl RedisStore {
     }
 }
 
-/// Parses a script's reply: the archived messages, and a lower bound on the number that remain.
+/// Parses the reply of a Lua script that reads archived messages. Returns the messages, and a lower
+/// bound on how many more the script left unread.
 pub(super) fn parse_rows(answer: Value) -> Result<(Vec<ArchiveStreamEntry>, usize), StoreError> {
     let [rows, more] = reply::exactly(reply::list(answer)?)?;
     let more = usize::try_from(reply::int(&more)?).unwrap_or(usize::MAX);

@@ -50,8 +50,8 @@ impl MessageLogExportStore for RedisStore {
             .filter(|_| more > 0)
             .map(ArchiveStreamEntry::id);
         let mut rows = self.to_backup_rows(&keys, archived).await?;
-        // Read undelivered messages after archived ones. An undelivered message that leaves the archive between the two
-        // reads is then still found by the second.
+        // Read the undelivered messages after the archived ones. If retention removes an
+        // undelivered message from the archive in between, this second read still finds it.
         let owed = self.read_owed(account, after, ROWS_PER_READ).await?;
         let bytes: usize = owed.iter().map(|row| row.payload.len()).sum();
         let is_part = owed.len() >= ROWS_PER_READ || bytes >= PAGE_BYTES;
@@ -60,8 +60,8 @@ impl MessageLogExportStore for RedisStore {
         rows.extend(waiting.map(|row| MessageRowBackup { row, origin: None }));
         rows.sort_by_key(|copy| copy.row.id);
         rows.dedup_by_key(|copy| copy.row.id);
-        // The page of archived and the page of undelivered messages may end at different ids. Cut both at the lower id,
-        // or the next page would skip messages.
+        // The two reads (archived and undelivered messages) may have stopped at different ids. Keep
+        // only the messages up to the lower id, or the next page would skip messages.
         let ends = [archived_to, owed_to].into_iter().flatten();
         if let Some(end) = ends.min() {
             rows.retain(|copy| copy.row.id <= end);
@@ -96,8 +96,8 @@ impl MessageLogImportStore for RedisStore {
         command.arg(include_str!("../scripts/backup_rows.lua"));
         command.arg(names.len()).arg(&names);
         command.arg(end.map(|end| end.to_string()).unwrap_or_default());
-        // Store how far, at most, the timestamp in a message's id is ahead of its receive time. Queries by time widen
-        // their id range by that amount.
+        // Pass the script the largest amount by which the timestamp in a message's id is later than
+        // the message's receive time. Queries by time must widen their id range by that amount.
         let ahead = rows.iter().map(|MessageRowBackup { row, .. }| row);
         let ahead = ahead.map(|row| row.id.time().saturating_sub(row.received));
         command.arg(ahead.max().unwrap_or_default());

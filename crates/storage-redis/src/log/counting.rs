@@ -25,9 +25,9 @@ impl RedisStore {
         if ahead == 0 {
             return self.count_in(&keys, filter, range, limit).await;
         }
-        // The timestamp in an id can be up to `ahead` ms after the message's receive time, so ids
-        // near the ends of the time range may not match. Check those messages one by one, and count
-        // the rest by id alone.
+        // The timestamp in a message's id can be up to `ahead` ms later than its receive time. So
+        // messages near either end of the time range must be read to see whether they match. Those
+        // in the middle (`sure`) can be counted by id alone.
         let start = filter.start.map(|start| start.saturating_add(ahead));
         let sure = MessageSortKeyRange::of(&ArchiveFilter {
             start,

@@ -67,8 +67,8 @@ impl RedisStore {
     ) -> Result<(Vec<MessageRow>, usize), StoreError> {
         let keys = self.dispatcher.keys(account);
         let mut command = self.owed_command(&keys);
-        // Start after all ids that have the sort key (first half) of `after`. The bound ends in
-        // `g`, which sorts after every hex digit.
+        // Start after the message `after`. Its id is a sort key followed by more hex digits, and
+        // `g` sorts after every hex digit, so the bound skips all ids with that sort key.
         let from = after.map_or_else(
             || "-".to_owned(),
             |after| format!("({:016x}g", after.order()),

@@ -11,8 +11,8 @@ const SEQUENCE_BITS: u32 = 20;
 /// Mask for the bits of a message id's sort key that count the messages within one millisecond.
 const SEQUENCE_MASK: u64 = (1 << SEQUENCE_BITS) - 1;
 
-/// Converts a message id's sort key to a Redis stream id. The sequence part is offset by one, because Redis does not
-/// allow the id 0-0.
+/// Converts a message id's sort key to a Redis stream id (`<milliseconds>-<sequence>`). Adds one to
+/// the sequence, because Redis does not allow the id `0-0`.
 pub(crate) fn stream_id(order: u64) -> String {
     format!("{}-{}", order >> SEQUENCE_BITS, (order & SEQUENCE_MASK) + 1)
 }

@@ -19,7 +19,8 @@ use crate::store::RedisStore;
 /// What retention does to one stored message.
 #[derive(Debug, Default)]
 struct RetentionAction {
-    /// The message's entry in the correspondent index, if the message is to be removed from the archive.
+    /// Set if the message is to be removed from the archive. Holds the message's entry in the
+    /// per-correspondent index.
     unarchive: Option<String>,
     /// Whether to stop trying to deliver the message, because no client has received it within the maximum age.
     stop_delivery: bool,
@@ -101,7 +102,8 @@ impl RedisStore {
         })
     }
 
-    /// Plans what retention does to the oldest messages. Also returns whether more than `limit` messages are affected.
+    /// Decides which of an account's oldest messages retention removes from the archive or stops
+    /// delivering. Also returns whether more than `limit` messages are due.
     async fn plan_retention(
         &self,
         account: &BareJid,
@@ -114,8 +116,8 @@ impl RedisStore {
         let until = format!("({:016x}", retention.oldest_owed());
         owed.arg(keys.key("owed")).arg("-").arg(until);
         owed.arg("LIMIT").arg(0).arg(some);
-        // Archived messages with a sort key below `oldest` have expired. If `oldest` is 0, none
-        // have, so build the empty range from 1 to 0.
+        // Build the range of expired messages: the sort keys from 0 to `oldest - 1`. If `oldest` is
+        // 0, nothing has expired, and the range is made empty (from 1 to 0).
         let oldest = retention.oldest_archived();
         let old = MessageSortKeyRange {
             from: u64::from(oldest == 0),

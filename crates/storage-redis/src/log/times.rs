@@ -1,8 +1,9 @@
 //! Queries by receive time, which is the timestamp that clients see.
 //!
-//! Messages are ordered by id, and ids never decrease. The clock can be behind the last id, if it was set back or the
-//! account moved to a node with a slow clock. The time in a new id is then later than the receive time. The account's
-//! Redis hash named `home` holds the largest difference in milliseconds, and time queries extend their range by it.
+//! Messages are ordered by id, and each id contains a timestamp that never decreases. If the clock
+//! is set back, or the account moves to a node with a slow clock, that timestamp is later than the
+//! message's receive time. The largest such difference is stored in milliseconds in the account's
+//! Redis hash `home`, and queries by time extend their id range by it.
 
 use redis::cmd;
 use rookery_stanza::BareJid;
@@ -148,7 +149,8 @@ impl RedisStore {
     }
 }
 
-/// Messages received at or before the returned time are older than `age` at time `now`.
+/// Computes the expiry cutoff for the maximum age `age`: messages received at or before the
+/// returned time have expired at time `now`.
 fn expiry_cutoff(now: u64, age: u64) -> Option<u64> {
     now.saturating_sub(age).checked_sub(1)
 }

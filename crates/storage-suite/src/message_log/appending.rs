@@ -41,7 +41,7 @@ pub async fn appended_rows_are_read_back_unchanged(
     Ok(())
 }
 
-/// Ids increase within a log even if the clock goes back.
+/// Message ids keep increasing within a log, even if the clock is set back.
 pub async fn row_ids_increase_when_the_clock_goes_back(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -57,7 +57,7 @@ pub async fn row_ids_increase_when_the_clock_goes_back(
     Ok(())
 }
 
-/// A duplicate within an hour returns the id of the first row.
+/// Appending a message again within an hour returns the id of the copy that is already stored.
 pub async fn a_duplicate_append_returns_the_first_row_id(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -69,7 +69,8 @@ pub async fn a_duplicate_append_returns_the_first_row_id(
         assert_eq!(answer, [AppendOutcome::Duplicate(*id)], "message {mark}");
     }
     assert_eq!(archive(log).await?, ids);
-    // Also within one batch. A message that fills a gap in the counts is not a duplicate.
+    // Duplicates are also detected within one batch. A message that arrives out of sequence (number
+    // 3 after number 4) is not a duplicate.
     let (new, gap) = (message(4), message(3));
     let answers = log.append_drafts(vec![new.clone(), new, gap]).await?;
     let [
@@ -84,7 +85,8 @@ pub async fn a_duplicate_append_returns_the_first_row_id(
     Ok(())
 }
 
-/// A duplicate is detected even if the first row was delivered and not archived.
+/// A duplicate is detected even if the original message was delivered and not archived, and so can
+/// no longer be read.
 pub async fn a_duplicate_is_detected_after_its_row_is_removed(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -100,7 +102,7 @@ pub async fn a_duplicate_is_detected_after_its_row_is_removed(
     Ok(())
 }
 
-/// After an hour, a reused ingress id counts as a new message.
+/// A message is not a duplicate if its deduplication id was last used more than an hour ago.
 pub async fn an_ingress_id_is_forgotten_after_an_hour(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -112,7 +114,8 @@ pub async fn an_ingress_id_is_forgotten_after_an_hour(
     Ok(())
 }
 
-/// Sender and recipient each get a row for the same message, in either order.
+/// Duplicates are detected per account, so the same message can be stored for both its sender and
+/// its recipient.
 pub async fn deduplication_is_per_log(log: &impl MessageLog) -> Result<(), StoreError> {
     add(log, message(0)).await?;
     let mut other = message(0);
@@ -122,7 +125,7 @@ pub async fn deduplication_is_per_log(log: &impl MessageLog) -> Result<(), Store
     Ok(())
 }
 
-/// One request may have rows for several logs.
+/// One `append` call can store messages for several accounts.
 pub async fn rows_of_one_request_go_to_several_logs(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -149,7 +152,7 @@ pub async fn rows_of_one_request_go_to_several_logs(
     Ok(())
 }
 
-/// Results are in the order of the rows.
+/// `append` returns its results in the same order as the messages that it was given.
 pub async fn append_results_are_in_row_order(log: &impl MessageLog) -> Result<(), StoreError> {
     let id = add(log, message(1)).await?;
     let mut fenced = message(3);
@@ -172,7 +175,8 @@ pub async fn append_results_are_in_row_order(log: &impl MessageLog) -> Result<()
     Ok(())
 }
 
-/// A superseded home cannot append.
+/// An append is rejected unless it carries the epoch (fencing token) with which the message log was
+/// last opened.
 pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Result<(), StoreError> {
     let first = add(log, message(0)).await?;
     open(log, 5).await?;
@@ -194,7 +198,7 @@ pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Resu
     Ok(())
 }
 
-/// The epoch of a log never decreases.
+/// A message log cannot be opened with a lower epoch (fencing token) than before.
 pub async fn an_older_home_cannot_open_a_log(log: &impl MessageLog) -> Result<(), StoreError> {
     let home = MessageLogOpenOutcome::Home(LastIdAndUndeliveredCount::default());
     assert_eq!(open(log, 5).await?, home);
@@ -207,7 +211,7 @@ pub async fn an_older_home_cannot_open_a_log(log: &impl MessageLog) -> Result<()
     Ok(())
 }
 
-/// Opening a log returns the last id and the number of owed rows.
+/// Opening a message log returns its last message id and the number of undelivered messages.
 pub async fn opening_a_log_returns_its_tail(log: &impl MessageLog) -> Result<(), StoreError> {
     let mut last = None;
     for mark in 0..4 {
@@ -225,7 +229,8 @@ pub async fn opening_a_log_returns_its_tail(log: &impl MessageLog) -> Result<(),
     Ok(())
 }
 
-/// The tail is available for an unwritten log, and after the last row was removed.
+/// `tail` returns the last message id and the number of undelivered messages without opening the
+/// log. It also works for a log that was never written, or whose messages were all removed.
 pub async fn the_tail_is_readable_without_opening_the_log(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -260,7 +265,8 @@ pub async fn the_tail_is_readable_without_opening_the_log(
     Ok(())
 }
 
-/// A duplicate's purpose is ignored.
+/// Appending a duplicate leaves the stored message unchanged, even if only the duplicate is marked
+/// as awaiting delivery.
 pub async fn a_duplicate_changes_nothing(log: &impl MessageLog) -> Result<(), StoreError> {
     let first = add(log, message(1)).await?;
     let answer = log
@@ -271,7 +277,8 @@ pub async fn a_duplicate_changes_nothing(log: &impl MessageLog) -> Result<(), St
     Ok(())
 }
 
-/// A row has the id that its home gave it, or is refused. A duplicate is recognised whatever its id.
+/// A message is stored under the id that the caller gave it, or rejected if that id is not above
+/// the log's last one. A duplicate is recognised whatever its id.
 pub async fn a_row_is_refused_unless_its_id_is_above_the_last(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {

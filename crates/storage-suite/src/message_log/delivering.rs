@@ -1,4 +1,4 @@
-//! Conformance tests for owed (undelivered) rows.
+//! Conformance tests for stored messages that await delivery (called *owed* in the code).
 
 use super::{
     add, all_owed, archive, fill, ids, message, owed, romeo, row, with_correspondent, with_purpose,
@@ -9,7 +9,7 @@ use rookery_storage::message_log::{
     StoredMessageId,
 };
 
-/// Owed rows are read oldest first, in pages.
+/// Undelivered messages are read oldest first, in pages.
 pub async fn owed_rows_are_read_in_order_and_in_pages(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -32,8 +32,8 @@ pub async fn owed_rows_are_read_in_order_and_in_pages(
     Ok(())
 }
 
-/// A page below both the row and the byte limit is the last. Only current payloads count towards the byte limit, not
-/// metadata or replaced payloads.
+/// A page of undelivered messages ends early only at its limit on messages or bytes. Only the
+/// current payloads count towards the byte limit, not metadata or payloads that were replaced.
 pub async fn an_owed_page_below_its_limits_is_the_last(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -53,7 +53,8 @@ pub async fn an_owed_page_below_its_limits_is_the_last(
     Ok(())
 }
 
-/// Confirmations take effect at once, in any order.
+/// A message stops awaiting delivery as soon as it is confirmed. Messages can be confirmed in any
+/// order.
 pub async fn a_confirmed_row_is_not_owed(log: &impl MessageLog) -> Result<(), StoreError> {
     let mut waiting: Vec<StoredMessageId> = Vec::new();
     for mark in 0..10 {
@@ -71,7 +72,8 @@ pub async fn a_confirmed_row_is_not_owed(log: &impl MessageLog) -> Result<(), St
     Ok(())
 }
 
-/// A confirmed row stays in the archive, with its new purpose.
+/// When the delivery of an archived message is confirmed, the message stays in the archive and no
+/// longer awaits delivery.
 pub async fn a_confirmed_row_stays_in_the_archive(log: &impl MessageLog) -> Result<(), StoreError> {
     let purpose = MessageStoragePurpose::Both(vec!["orchard".to_owned()]);
     let id = add(log, with_purpose(message(0), &purpose)).await?;
@@ -81,7 +83,7 @@ pub async fn a_confirmed_row_stays_in_the_archive(log: &impl MessageLog) -> Resu
     Ok(())
 }
 
-/// With archiving off, an owed row does not appear in the archive.
+/// A message that is stored only for delivery, as when archiving is off, is not in the archive.
 pub async fn a_row_that_is_only_owed_is_not_in_the_archive(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -103,7 +105,7 @@ async fn fill_after(log: &impl MessageLog) -> Result<Vec<StoredMessageId>, Store
     ])
 }
 
-/// The size of the owed rows is available, so that a quota can be enforced.
+/// The log reports the total size of the undelivered messages, so that a quota can be enforced.
 pub async fn the_size_of_owed_rows_is_reported(log: &impl MessageLog) -> Result<(), StoreError> {
     assert_eq!(log.owed_bytes(&romeo()).await?, 0);
     let mut large = with_purpose(message(0), &owed());
@@ -150,7 +152,7 @@ pub async fn owed_rows_are_listed_without_their_payloads(
     Ok(())
 }
 
-/// Owed rows are found by id, whether or not they are archived (XEP-0013 §2.4).
+/// Undelivered messages are found by id, whether or not they are archived (XEP-0013 §2.4).
 pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), StoreError> {
     let (waiting, both) = (
         with_purpose(message(0), &owed()),
@@ -168,7 +170,8 @@ pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(
     Ok(())
 }
 
-/// Confirming an unknown, unowed or already confirmed id changes nothing.
+/// Confirming delivery changes nothing if the message is unknown, was never awaiting delivery, or
+/// is already confirmed.
 pub async fn confirming_an_unowed_id_changes_nothing(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {

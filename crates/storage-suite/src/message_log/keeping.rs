@@ -12,7 +12,8 @@ use rookery_storage::message_log::{
     StoredMessageId,
 };
 
-/// A retraction (XEP-0424 §5) replaces only the payload, and only in one log.
+/// A retraction (XEP-0424 §5) replaces the message's payload but not its metadata, and does not
+/// affect the other account's copy of the message.
 pub async fn a_tombstone_replaces_only_the_payload(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -43,7 +44,7 @@ pub async fn a_tombstone_replaces_only_the_payload(
     Ok(())
 }
 
-/// Rows older than the age limit leave the archive.
+/// Retention removes messages from the archive when they exceed the maximum age.
 pub async fn retention_removes_rows_over_the_age_limit(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -65,7 +66,7 @@ pub async fn retention_removes_rows_over_the_age_limit(
     Ok(())
 }
 
-/// Above the row limit, the oldest rows leave the archive.
+/// Retention removes the oldest messages when the archive exceeds its maximum number of messages.
 pub async fn retention_removes_rows_over_the_row_limit(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -113,7 +114,7 @@ pub async fn a_row_trimmed_from_the_archive_stays_owed(
     Ok(())
 }
 
-/// Expired owed rows are dropped and counted as lost.
+/// Retention drops expired undelivered messages, and counts those that are not archived as lost.
 pub async fn an_expired_owed_row_is_counted_as_lost(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -138,8 +139,8 @@ pub async fn an_expired_owed_row_is_counted_as_lost(
     Ok(())
 }
 
-/// An expired owed row that is still archived does not count as lost, then or later. One that leaves both sets at
-/// once does.
+/// An undelivered message that expires while it stays in the archive is never counted as lost. It
+/// is counted as lost if the same retention step also removes it from the archive.
 pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -167,7 +168,7 @@ pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
     Ok(())
 }
 
-/// Each step respects its limit and reports whether more remains.
+/// Each retention step removes at most `limit` messages, and reports whether more are due.
 pub async fn retention_trims_in_bounded_steps(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 10).await?;
     let retention = MessageRetention {
@@ -187,7 +188,7 @@ pub async fn retention_trims_in_bounded_steps(log: &impl MessageLog) -> Result<(
     Ok(())
 }
 
-/// An id is never reused, even if the log is empty and the clock goes back.
+/// A message id is never reused, even if retention has emptied the log and the clock is set back.
 pub async fn row_ids_increase_after_all_rows_are_trimmed(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -204,7 +205,8 @@ pub async fn row_ids_increase_after_all_rows_are_trimmed(
     Ok(())
 }
 
-/// Erasing removes archived and owed rows, the epoch and the deduplication state.
+/// Erasing a message log removes its archived and undelivered messages, its epoch (fencing token)
+/// and its deduplication ids.
 pub async fn an_erased_log_is_gone(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 3).await?;
     add(log, with_purpose(message(3), &owed())).await?;
@@ -228,7 +230,7 @@ pub async fn an_erased_log_is_gone(log: &impl MessageLog) -> Result<(), StoreErr
     Ok(())
 }
 
-/// Logs are listed in the order of their localparts.
+/// The accounts of a host that have a message log are listed in pages, sorted by localpart.
 pub async fn logs_are_listed_by_host_in_pages(log: &impl MessageLog) -> Result<(), StoreError> {
     let names = ["b@a.example", "a@a.example", "a@b.example", "c@a.example"];
     for (mark, name) in (0..).zip(names) {

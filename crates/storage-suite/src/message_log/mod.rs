@@ -105,7 +105,7 @@ fn juliet() -> BareJid {
     jid("juliet@capulet.example").bare()
 }
 
-/// A message for Romeo's archive, received `mark` milliseconds after the start.
+/// A message for Romeo's archive, received `mark` milliseconds after `START`.
 fn message(mark: u64) -> UnnumberedMessageRow {
     UnnumberedMessageRow {
         ingress: StanzaDedupId {
@@ -126,7 +126,7 @@ fn payload(mark: u64) -> Bytes {
     format!("<message><body>{mark}</body></message>").into()
 }
 
-/// Sets the purpose of a draft.
+/// Sets whether a test message is stored for the archive, for delivery, or both.
 fn with_purpose(
     mut message: UnnumberedMessageRow,
     purpose: &MessageStoragePurpose,
@@ -135,18 +135,19 @@ fn with_purpose(
     message
 }
 
-/// Sets the correspondent of a draft.
+/// Sets the JID with which a test message was exchanged.
 fn with_correspondent(mut message: UnnumberedMessageRow, with: &str) -> UnnumberedMessageRow {
     message.with = jid(with);
     message
 }
 
-/// Owed, but not routed to any resource.
+/// The storage purpose of an offline message: it awaits delivery, is not archived, and was not
+/// routed to any resource.
 fn owed() -> MessageStoragePurpose {
     MessageStoragePurpose::Delivery(Vec::new())
 }
 
-/// The row that a message becomes, as a lookup by id returns it.
+/// The result that a lookup by id should return for `message`, once it is stored under `id`.
 #[expect(clippy::unnecessary_wraps, reason = "it is compared with lookups")]
 fn row(message: &UnnumberedMessageRow, id: StoredMessageId) -> Option<MessageRow> {
     Some(MessageRow {
@@ -208,7 +209,7 @@ async fn archive(log: &impl MessageLog) -> Result<Vec<StoredMessageId>, StoreErr
     matching(log, ArchiveFilter::default()).await
 }
 
-/// The ids of all rows that are owed to Romeo.
+/// The ids of all messages that await delivery to Romeo.
 async fn all_owed(log: &impl MessageLog) -> Result<Vec<StoredMessageId>, StoreError> {
     Ok(ids(&log.read_owed(&romeo(), None, 1000).await?))
 }

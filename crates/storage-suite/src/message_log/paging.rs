@@ -14,7 +14,7 @@ use rookery_storage::message_log::{
     StoredMessageId,
 };
 
-/// Paging from either end returns every row exactly once.
+/// Paging forwards or backwards through the archive returns every message exactly once.
 pub async fn paging_covers_the_archive_in_both_directions(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -48,7 +48,8 @@ pub async fn paging_covers_the_archive_in_both_directions(
     Ok(())
 }
 
-/// A page stops near the byte limit, whatever the row limit, and is then marked incomplete.
+/// A page ends at about the byte limit, even if more messages were requested, and is then marked as
+/// incomplete.
 pub async fn a_page_of_large_messages_has_fewer_rows(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -96,7 +97,8 @@ pub async fn a_page_of_large_messages_has_fewer_rows(
     Ok(())
 }
 
-/// A page stays between its cursors, and an empty page reports whether rows exist (RSM, XEP-0059 §2.7).
+/// A page holds only messages between its `after` and `before` ids. A request for zero messages
+/// still reports whether any match (RSM, XEP-0059 §2.7).
 pub async fn a_page_stays_between_its_cursors(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
     let [first, second, third, fourth, .., last] = all.as_slice() else {
@@ -123,7 +125,8 @@ pub async fn a_page_stays_between_its_cursors(log: &impl MessageLog) -> Result<(
     Ok(())
 }
 
-/// An unknown cursor is rejected, which the client sees as `item-not-found` (XEP-0313 §4.1.3, §4.4).
+/// A page request whose `after` or `before` id is not in the archive is rejected. The client gets
+/// `item-not-found` (XEP-0313 §4.1.3, §4.4).
 pub async fn an_unknown_page_cursor_is_rejected(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 3).await?;
     let waiting = add(log, with_purpose(message(3), &owed())).await?;
@@ -149,7 +152,8 @@ pub async fn an_unknown_page_cursor_is_rejected(log: &impl MessageLog) -> Result
     Ok(())
 }
 
-/// Guessing a row's timestamp is not enough to guess its id.
+/// A message is not found by an id that has the right timestamp but the wrong random half (salt),
+/// so ids cannot be guessed.
 pub async fn a_row_id_with_the_wrong_salt_is_not_found(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -168,7 +172,8 @@ pub async fn a_row_id_with_the_wrong_salt_is_not_found(
     Ok(())
 }
 
-/// A bare JID matches all of its resources, a full JID only itself (XEP-0313 §4.1.1).
+/// Filtering the archive by a bare JID matches all of its resources; a full JID matches only itself
+/// (XEP-0313 §4.1.1).
 pub async fn rows_are_found_by_correspondent(log: &impl MessageLog) -> Result<(), StoreError> {
     let correspondents = [
         "juliet@capulet.example/balcony",
@@ -223,7 +228,7 @@ fn by(with: Option<Jid>, start: Option<u64>, end: Option<u64>) -> ArchiveFilter 
     ArchiveFilter { with, start, end }
 }
 
-/// Both time bounds are inclusive (XEP-0313 §4.1.2).
+/// The `start` and `end` times of an archive filter are both inclusive (XEP-0313 §4.1.2).
 pub async fn rows_are_found_by_time(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 10).await?;
     let between =
@@ -243,8 +248,8 @@ pub async fn rows_are_found_by_time(log: &impl MessageLog) -> Result<(), StoreEr
     Ok(())
 }
 
-/// Time filters use the receive time that results show (XEP-0313 §4.1.2), not the time in the id, which is later if
-/// the clock was set back.
+/// Time filters compare a message's receive time, which clients see (XEP-0313 §4.1.2). They do not
+/// use the timestamp in its id, which is later if the clock was set back.
 pub async fn time_filters_use_the_receive_time(log: &impl MessageLog) -> Result<(), StoreError> {
     let times = [
         0,
@@ -305,7 +310,7 @@ pub async fn time_filters_use_the_receive_time(log: &impl MessageLog) -> Result<
     Ok(())
 }
 
-/// Counts are exact up to the limit.
+/// The count of archived messages is exact, but stops at the given limit.
 pub async fn rows_are_counted_up_to_a_limit(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 10).await?;
     add(log, with_purpose(message(10), &owed())).await?;
@@ -321,7 +326,7 @@ pub async fn rows_are_counted_up_to_a_limit(log: &impl MessageLog) -> Result<(),
     Ok(())
 }
 
-/// Rows are returned in the order of the requested ids (XEP-0313 §4.1.3).
+/// Messages that are read by id are returned in the order of the requested ids (XEP-0313 §4.1.3).
 pub async fn rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 3).await?;
     let nobody = StoredMessageId::next(None, 0, 0);
@@ -335,7 +340,8 @@ pub async fn rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), St
     Ok(())
 }
 
-/// The archive's span excludes rows that are only owed.
+/// `span` returns the ids of the oldest and the newest archived message, and ignores messages that
+/// are stored only for delivery.
 pub async fn the_span_has_the_first_and_last_archived_ids(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -356,8 +362,8 @@ pub async fn the_span_has_the_first_and_last_archived_ids(
     Ok(())
 }
 
-/// A retraction names its target by the sender's `id` (XEP-0424 §4). Results are newest first, because a sender may
-/// reuse an id.
+/// Messages are found by the `id` attribute that their sender gave them, as a retraction requires
+/// (XEP-0424 §4). Results are newest first, because a sender may reuse an id.
 pub async fn rows_are_found_by_origin_id(log: &impl MessageLog) -> Result<(), StoreError> {
     let (juliet, nurse) = (super::juliet(), jid("nurse@capulet.example").bare());
     let origin = MessageIdDigest::of("message 1");

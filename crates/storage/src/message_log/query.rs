@@ -192,8 +192,8 @@ impl ArchiveFilter {
 
     /// Converts the filter's end time to an exclusive upper bound for message id sort keys, at most 2^63 - 1.
     ///
-    /// A sort key ([`StoredMessageId::order`]) contains a timestamp. The bound is exact only if those timestamps equal
-    /// the messages' receive times.
+    /// The bound is exact only if the timestamp in each message's sort key
+    /// ([`StoredMessageId::order`]) equals the message's receive time.
     pub fn end_order(&self) -> u64 {
         let above = |end: u64| StoredMessageId::order_at(end.saturating_add(1));
         self.end.map_or(i64::MAX.unsigned_abs(), above)

@@ -28,8 +28,8 @@ struct CredentialsProto {
     sha256: Option<ScramKeysProto>,
     #[prost(message, optional, tag = "3")]
     sha512: Option<ScramKeysProto>,
-    /// Whether the JID is an account, a room or a pubsub service. Written only if there are no SCRAM keys, so that an
-    /// account's record keeps exactly the bytes that earlier server versions wrote.
+    /// Whether the JID is an account, a room or a pubsub service. The field is omitted if the
+    /// record has SCRAM keys, so that an account is encoded exactly as by earlier server versions.
     #[prost(enumeration = "EntityKindProto", tag = "4")]
     kind: i32,
 }
@@ -126,7 +126,8 @@ impl StoredEntityKind {
     pub fn from_record(address: &BareJid, record: &[u8]) -> Result<Self, StoreError> {
         let message = CredentialsProto::from_record(record)?;
         let entity = match EntityKindProto::try_from(message.kind) {
-            // Earlier versions stored no kind. An entry without SCRAM keys is then a room or a pubsub service.
+            // Earlier server versions did not store the kind. In their records, missing SCRAM keys
+            // mean a room, or a pubsub service if the JID has no localpart.
             Ok(EntityKindProto::Unspecified) if !message.has_keys() => Ok(match address.local() {
                 Some(_) => Self::Room,
                 None => Self::PubSub,

@@ -35,7 +35,8 @@ pub trait VersionedRecord: Sized {
         .encode_to_vec()
     }
 
-    /// Reads a whole record; [`StoreError::Corrupt`] when it is damaged or newer than this server.
+    /// Decodes a record with its envelope. Fails with [`StoreError::Corrupt`] if the record is
+    /// damaged, or its version is too new for this server.
     fn from_record(record: &[u8]) -> Result<Self, StoreError> {
         read(record).map_err(|error| StoreError::Corrupt(format!("{}: {error}", Self::NAME)))
     }

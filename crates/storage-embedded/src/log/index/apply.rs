@@ -63,8 +63,8 @@ struct CachedAccountRow {
 #[derive(Debug, Default)]
 struct IndexRowChangeBatch {
     steps: Vec<IndexRowChange>,
-    /// For each row that this batch inserts, the position of the insert in `steps`. The key is
-    /// (account, message sort key).
+    /// Maps each index row that this batch inserts to the position of that insert in `steps`. A row
+    /// is identified by the account's SQL id and the sort key of the message id.
     fresh: HashMap<(i64, u64), usize>,
 }
 
@@ -93,8 +93,9 @@ impl IndexUpdater {
         done
     }
 
-    /// Applies account-wide changes (a new fencing token, an erased log) to the index at once. Collects the changes to
-    /// single messages in a batch.
+    /// Sorts log changes into two kinds. Those that affect a whole account (a new fencing token, an
+    /// erased log) are applied to the index at once. Those that affect single messages are returned
+    /// as a batch.
     fn collect_changes(
         &mut self,
         connection: &mut Connection,
@@ -193,9 +194,9 @@ impl IndexUpdater {
             let mut account = self.find_or_create_account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);
             if account.lead < signed(lead) {
-                // The timestamp in this message's id is later than its receive time. Store the
-                // account's largest such difference (`lead`), because time queries must widen their
-                // id range by it. Round up, so that it rarely needs an update.
+                // A message id contains a timestamp, and here it is later than the message's
+                // receive time. Queries by time must allow for that, so store the account's largest
+                // such difference (`lead`). Round it up, so that it rarely needs an update.
                 account.lead = signed(lead.checked_next_power_of_two().unwrap_or(lead));
                 let sql = "UPDATE accounts SET lead = ?2 WHERE number = ?1";
                 let mut update = connection.prepare_cached(sql)?;
@@ -290,8 +291,8 @@ pub(super) fn save_position(
     Ok(())
 }
 
-/// Saves how far a batch of changes has been indexed: accounts whose SQL id is less than `below` are indexed up to the
-/// log position `place`.
+/// Saves the progress of a partly indexed batch, which is applied in account order: all accounts
+/// with a SQL id less than `below` are indexed up to the log position `place`.
 fn save_partial_position(
     connection: &Connection,
     place: RecordPosition,
@@ -316,7 +317,8 @@ impl IndexThrottle {
         }
     }
 
-    /// How many changes the next index transaction may apply; unlimited when the index is far behind the log.
+    /// Maximum number of changes for the next index transaction. There is no limit while the index
+    /// is far behind the log.
     fn changes(&self) -> usize {
         if self.pacer.has_large_backlog() {
             usize::MAX
@@ -335,8 +337,8 @@ impl IndexThrottle {
         if changes == 0 {
             return Ok(());
         }
-        // Work out how many pages this transaction wrote. If the write-ahead log did not grow, SQLite has restarted
-        // that log from the beginning, so all pages in it come from this transaction.
+        // Compute how many pages this transaction wrote, from the growth of SQLite's write-ahead
+        // log. If the log did not grow, SQLite has reset it, and all of its pages are new.
         let new = if pages > self.wal_pages {
             pages - self.wal_pages
         } else {
@@ -381,8 +383,8 @@ impl IndexRowChangeBatch {
         }
     }
 
-    /// Marks an erased account's messages as neither archived nor awaiting delivery. Otherwise those messages would
-    /// become readable again when the index is rebuilt.
+    /// Marks the messages of an erased account that were stored before the log position `before` as
+    /// neither archived nor awaiting delivery. Otherwise an index rebuild would bring them back.
     fn clear_erased_rows(
         &mut self,
         connection: &Connection,

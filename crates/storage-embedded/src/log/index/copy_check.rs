@@ -44,9 +44,9 @@ impl IndexFileOrigin {
         })
     }
 
-    /// Marks the index as in use by storing the file's inode and creation time in it, and syncs
-    /// that before any other change. A copy taken while the server runs is then recognised, because
-    /// its inode and creation time differ.
+    /// Marks the index as in use: stores the file's inode and creation time in the index, and syncs
+    /// it. A copy of the file that is taken while the server runs can then be detected, because the
+    /// copy has a different inode and creation time.
     pub(crate) fn mark_in_use(connection: &Connection, path: &Path) -> rusqlite::Result<()> {
         let file = identity(path).unwrap_or_default();
         connection.execute("UPDATE state SET file = ?1", [file])?;
@@ -61,8 +61,8 @@ impl IndexFileOrigin {
     }
 }
 
-/// Checks the index for corruption. A file that is too large to check is trusted, unless it was copied from a running
-/// server.
+/// Checks the index for corruption. If the file is too large to check, it passes, unless it is a
+/// copy taken from a running server: then it counts as corrupt.
 pub(crate) fn check(path: &Path, found: IndexFileOrigin) -> Result<(), EmbeddedOpenError> {
     let reader = open::open_reader(path)?;
     if found == IndexFileOrigin::Original {

@@ -33,8 +33,8 @@ pub(crate) fn lost(
     Ok(rows)
 }
 
-/// Deletes the index rows that point into a byte range of a segment. If indexing had stopped inside that range, it is
-/// set to resume at the start of the range.
+/// Deletes the index rows that point into a byte range of a segment. If the position up to which
+/// the log is indexed lies inside that range, moves it back to the start of the range.
 pub(crate) fn delete_rows_in_range(
     connection: &mut Connection,
     from: JournalPosition,
@@ -76,8 +76,8 @@ pub(crate) fn delete_rows_in_segment(
     super::delete_segment_counts(connection, number)
 }
 
-/// Moves the index's log position to the end of the message log, if that position is in a segment that no longer
-/// exists. `there` lists the existing segments.
+/// If the position up to which the log is indexed lies in a segment that no longer exists, moves it
+/// to `end`, the end of the message log. `there` lists the existing segments.
 pub(crate) fn reset_position(
     connection: &Connection,
     there: &[u32],

@@ -33,8 +33,8 @@ pub(crate) struct IndexedAccount {
     pub(crate) epoch: u64,
     /// The id of the last message that was ever appended for the account.
     pub(crate) last: Option<StoredMessageId>,
-    /// Largest difference between a message id's timestamp and the message's receive time, in milliseconds. Ids run
-    /// ahead when the clock is set back.
+    /// How far, at most, the timestamp in a message's id is later than the message's receive time,
+    /// in milliseconds. The two differ when the clock is set back, because ids must keep rising.
     max_id_lead: u64,
 }
 
@@ -135,8 +135,9 @@ impl IndexedAccount {
         Ok(count.cast_unsigned())
     }
 
-    /// For duplicate detection: maps each sender's session to the highest stanza sequence number stored from it.
-    /// Covers only messages whose id sort key is at least `since`.
+    /// Returns the highest stanza sequence number stored from each sender's session, which is used
+    /// to detect duplicates. Considers only recent messages, whose id has a sort key of at least
+    /// `since`.
     pub(crate) fn highest_counts(
         &self,
         connection: &Connection,
@@ -249,7 +250,8 @@ impl IndexedAccount {
         origin: MessageIdDigest,
         limit: usize,
     ) -> rusqlite::Result<Vec<StoredMessageLocation>> {
-        // The SQL index `rows_by_bare` has all columns of the inner scan, so that scan does not read the table.
+        // The innermost `SELECT` does not read the table, because the SQL index `rows_by_bare`
+        // contains all the columns that it needs.
         let sql = format!(
             "SELECT {COLUMNS} FROM rows WHERE account = ?1 AND ord IN (
                 SELECT ord FROM (

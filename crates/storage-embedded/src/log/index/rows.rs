@@ -40,7 +40,8 @@ pub(super) struct NewIndexRow {
 pub(super) struct IndexRowWriter<'a> {
     connection: &'a Connection,
     insert: CachedStatement<'a>,
-    /// Pending changes to each segment's two message counters: all its messages, and those that the index refers to.
+    /// By segment number: how much this transaction changes the segment's total number of messages,
+    /// and its number of messages that the index still refers to.
     segments: HashMap<u32, (i64, i64)>,
 }
 
@@ -51,8 +52,8 @@ impl IndexRowChange {
         self.row().0
     }
 
-    /// Sort key of this change: the account, then the message id. Use a stable sort, so that several changes to one
-    /// message stay in sequence.
+    /// The index row that this change affects, as (account, message id sort key). Changes are
+    /// sorted by this key; the sort must be stable to keep the changes to one row in order.
     pub(super) fn row(&self) -> (i64, u64) {
         match self {
             Self::Add(row) | Self::Move(_, row) => (row.account, row.id.order()),
@@ -77,8 +78,9 @@ impl<'a> IndexRowWriter<'a> {
 
     /// Applies one change to the index.
     ///
-    /// The index may lack the message whose record has moved. Normally retention has removed the message, so the move
-    /// is ignored. During a rebuild the message is inserted, because compaction may have removed its original record.
+    /// A `Move` may refer to a message that is not in the index. Normally that means that retention
+    /// has removed the message, and the move is ignored. During an index rebuild the message is
+    /// inserted instead, because compaction may have removed its original record.
     pub(super) fn change(
         &mut self,
         step: &IndexRowChange,

@@ -16,7 +16,8 @@ const COMPACTION_RATIO: i64 = 4;
 /// A batch of index rows that belong to erased message logs and are still to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IndexRowsToErase {
-    /// Pairs of an account's SQL id and a message id sort key. The account's index rows below that key are deleted.
+    /// The index rows to delete, as (account's SQL id, upper bound): all rows of the account whose
+    /// message id has a sort key below the bound.
     ends: Vec<(i64, i64)>,
     /// Positions of the erased messages' records.
     pub(crate) places: Vec<RecordPosition>,
@@ -98,8 +99,8 @@ pub(crate) fn trim(
     Ok(trimmed)
 }
 
-/// The archive's retention cutoff, as a message id sort key. Messages below the cutoff are too old, or exceed the
-/// maximum number of archived messages.
+/// Computes which archived messages retention must remove, because they are too old or the archive
+/// has too many: those whose id has a sort key below the returned value.
 fn archive_end(
     connection: &Connection,
     account: i64,
@@ -118,8 +119,8 @@ fn archive_end(
     Ok(surplus.map_or(by_age, |newest| by_age.max(newest.saturating_add(1))))
 }
 
-/// Marks the account's oldest messages as no longer archived, no longer awaiting delivery, or both, as `which`
-/// selects.
+/// Clears the flag that `which` selects ("archived", "awaiting delivery", or both) on up to `limit`
+/// of the oldest messages in `range`.
 fn clear_flags(
     connection: &Connection,
     which: RetentionRowFilter,
@@ -210,8 +211,8 @@ fn delete_rows(
     Ok(())
 }
 
-/// Finds index rows of erased message logs: up to `limit` rows in up to `segments` segments. `None` if no erasure is
-/// pending.
+/// Finds the next index rows to delete, among those of erased message logs: at most `limit` rows,
+/// spread over at most `segments` segments. Returns `None` if there are none.
 pub(crate) fn erased(
     connection: &Connection,
     limit: usize,
@@ -249,7 +250,8 @@ pub(crate) fn erased(
     Ok(Some(erased).filter(|erased| !erased.ends.is_empty()))
 }
 
-/// Deletes these index rows, and each erased account that then has no rows left.
+/// Deletes a batch of index rows of erased message logs. Also deletes an erased account's entry
+/// once its last row is gone.
 pub(crate) fn delete_erased_rows(
     connection: &mut Connection,
     erased: &IndexRowsToErase,

@@ -11,13 +11,14 @@ use std::io;
 use super::{JournalError, JournalPosition, SegmentFiles, ZEROS};
 use crate::log::frame::{HEADER_LEN, RecordHeader, RecordPosition};
 
-/// Bytes that are scanned for intact records after the apparent end of the message log, in each segment.
+/// How many bytes past the first unreadable record are searched for intact records, in each
+/// segment. The search tells corruption from the true end of the message log.
 const SCAN_WINDOW: usize = 8 << 20;
-/// Maximum number of zero bytes at the start of a record header. When the search for a record skips
-/// a run of zeros, it must stop this many bytes before the run ends.
+/// A record header can start with up to this many zero bytes. A search for the next record
+/// therefore starts this many bytes before the next non-zero byte.
 const LEADING_ZEROS: usize = 3;
-/// A record never ends with this many zero bytes, so this many zeros before a position prove that
-/// no record ends there.
+/// No record ends in this many zero bytes. If that many zeros precede a position in a segment, that
+/// position is therefore not the end of a record.
 const TRAILING_ZEROS: usize = 8;
 
 /// Whether the message log reaches a given position, such as the one stored in the index.
@@ -27,7 +28,8 @@ pub(crate) enum JournalPositionStatus {
     Reached,
     /// The message log ends at this earlier position.
     EndsEarly(RecordPosition),
-    /// The message log has different contents at the position.
+    /// The message log extends to the position, but the record boundary or checksum there is not
+    /// the expected one.
     Diverged,
 }
 
@@ -68,9 +70,9 @@ impl SegmentFiles {
         if end.place >= position.place {
             return Ok(JournalPositionStatus::Diverged);
         }
-        // The readable records end before `position`. Unwritten space is all zeros, so non-zero
-        // bytes just before `position` mean that the log does reach it, and that a damaged record
-        // stopped the reader.
+        // Reading stopped before `position`, either at the end of the log or at a damaged record.
+        // Unwritten space is all zeros, so the log does reach `position` if the bytes just before
+        // it are not zero.
         let mut last = [0; TRAILING_ZEROS];
         let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);
         self.get(segment)?.read_at(&mut last, place)?;
@@ -81,8 +83,9 @@ impl SegmentFiles {
         })
     }
 
-    /// Whether the segment had been synced beyond offset `from`, according to the header of an intact later record. If
-    /// so, an unreadable record at `from` is corruption and not an interrupted write.
+    /// Whether the segment was synced to disk beyond offset `from`, as recorded in the header of
+    /// any intact later record. If so, an unreadable record at `from` was damaged afterwards, and
+    /// is not just a write that a crash interrupted.
     pub(crate) fn was_durable(&self, number: u32, from: u32) -> io::Result<bool> {
         let mut bytes = vec![0; SCAN_WINDOW];
         let read = self.get(number)?.read_at(&mut bytes, from.into())?;

@@ -61,8 +61,9 @@ pub(crate) struct JournalWriter {
     file: Arc<SyncTrackedSegmentFile>,
     /// Whether the segment file was not preallocated, so that it grows with each write.
     grows: bool,
-    /// End offset of the garbage that failed writes left in this segment. The garbage is zeroed before the next segment
-    /// starts; otherwise a reader could take it for records and miss the next segment.
+    /// End offset of the partial data that failed writes left in this segment. That data is zeroed
+    /// before the next segment is started, so that a reader cannot mistake it for records and miss
+    /// the next segment.
     dirty_end: u32,
     end: JournalPosition,
     /// Where the staged records (added, but not yet committed) end.
@@ -201,7 +202,7 @@ impl JournalWriter {
         if u64::from(self.dirty_end) <= end {
             return Ok(());
         }
-        // Do not grow the file: the disk may be full.
+        // Write the zeros only up to the current end of the file, because the disk may be full.
         let dirty_end = self.file.file().size()?.min(self.dirty_end.into());
         let left = usize::try_from(dirty_end.saturating_sub(end)).unwrap_or_default();
         self.synced = false;
@@ -228,9 +229,10 @@ impl JournalWriter {
     /// Syncs all written data.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if !self.synced {
-            // If an earlier sync failed, the kernel may have dropped the data, so write it again
-            // from `unsynced`. Skip that while there are uncommitted records, which `unsynced` does
-            // not hold: the sync below must then fail, not report them as durable.
+            // After a failed sync the kernel may have dropped the written data, so write it again
+            // from the copy in `unsynced`. That copy lacks uncommitted records (`group`). If there
+            // are any, skip the rewrite, so that the sync below fails instead of reporting them as
+            // durable.
             if self.group.is_empty() {
                 self.file.rewrite_after_failed_sync(&self.unsynced)?;
             }

@@ -122,8 +122,9 @@ impl JournalRecordReader<'_> {
         let Some(beginning) = self.segments.first_record_position(next)? else {
             return Ok(false);
         };
-        // A segment starts with the checksum of the record before it. Verify that only if the segment numbers are
-        // consecutive: otherwise compaction has removed that record's segment.
+        // A segment's header holds the checksum of the last record of the segment before it. Check
+        // that only if the two segment numbers are consecutive; if they are not, compaction has
+        // removed the segment in between.
         if beginning.chain != self.next_position.chain && next == number.saturating_add(1) {
             return Ok(false);
         }

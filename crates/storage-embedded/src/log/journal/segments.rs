@@ -24,8 +24,8 @@ const PREALLOCATION_SYNC_BYTES: u64 = 256 << 10;
 pub(crate) struct SegmentFiles {
     disk: Arc<dyn SegmentDirectory>,
     open: Mutex<HashMap<u32, Arc<dyn SegmentFile>>>,
-    /// Held while a segment file is created or renamed, so that the writer and the preallocator do not use the same
-    /// number.
+    /// Held while a segment file is created or renamed, so that the writer and the preallocation
+    /// thread never both create the same segment.
     naming: Mutex<()>,
     /// Size of the spare file, which is preallocated with zeros to become the next segment; `None` if it is not ready.
     spare: Mutex<Option<u32>>,

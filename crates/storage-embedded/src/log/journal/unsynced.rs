@@ -41,8 +41,8 @@ struct SegmentSyncState {
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSegmentSync {
     file: Arc<SyncTrackedSegmentFile>,
-    /// The number of syncs that the segment had completed when the data was written. Once that
-    /// number has risen, the data is on disk.
+    /// The segment's sync count at the time of the write. The written data is on disk as soon as
+    /// the segment's count is higher than this.
     count: u64,
 }
 
@@ -103,7 +103,8 @@ impl SyncTrackedSegmentFile {
 // === impl PendingSegmentSync ===
 
 impl PendingSegmentSync {
-    /// Makes the pending writes durable. Waits briefly in case another thread syncs the segment, and else syncs it.
+    /// Makes the pending writes durable. Waits briefly for another thread to sync the segment, and
+    /// syncs it here if none does.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let mut syncs = self.file.syncs.lock();
         let is_open = |syncs: &mut SegmentSyncState| syncs.count <= self.count && !syncs.failed;

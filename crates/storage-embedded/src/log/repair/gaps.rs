@@ -26,12 +26,13 @@ pub(crate) struct UnreadableSegmentRange {
     pub(crate) at: JournalPosition,
     /// Offset of the next readable record.
     pub(crate) to: u32,
-    /// The checksum that the filler (dummy record) for this gap must have. The first readable
-    /// record after the gap stores it as the checksum of its predecessor.
+    /// The checksum that the first readable record after the gap expects its predecessor to have.
+    /// The dummy record with which a repair fills the gap must have this checksum.
     pub(crate) chain: u32,
     /// Whether the segment's preamble (file header) is unreadable too.
     pub(crate) preamble: bool,
-    /// End offset of the records that cannot be recovered. Greater than `to` if the rest of the segment is missing.
+    /// Offset up to which records are lost. It equals `to`, except that it is `u32::MAX` if the
+    /// whole rest of the segment is missing.
     pub(crate) lost_end: u32,
 }
 
@@ -175,8 +176,8 @@ fn write(bytes: &mut Vec<u8>, at: usize, what: &[u8]) {
 impl SegmentScanner<'_> {
     /// Scans to the end of the segment, and records its unreadable ranges.
     ///
-    /// `goes_on` is true if a later segment exists. This segment then cannot end in an interrupted
-    /// write, so any intact record after an unreadable range is accepted.
+    /// `goes_on` is true if a later segment exists. An unreadable range then cannot be the end of
+    /// the log, so the scan resumes at the next intact record, without further checks.
     fn run(&mut self, goes_on: bool) {
         loop {
             let from = self.at.place.offset;
@@ -202,8 +203,8 @@ impl SegmentScanner<'_> {
         let Some((to, chain)) = self.expected_end else {
             return;
         };
-        // Check whether records are missing at the end: the next segment stores the checksum of this segment's last
-        // record, and the index stores that record's end offset.
+        // Check whether the segment is truncated. Compare its last readable record with the
+        // checksum stored in the next segment's header, or with the end offset stored in the index.
         let is_short = match chain {
             Some(chain) => chain != self.at.chain && (goes_on || to > end),
             None => to > end,
@@ -235,7 +236,7 @@ impl SegmentScanner<'_> {
         self.scan.records += 1;
     }
 
-    /// Searches from the current position for the next intact record that `belongs` accepts.
+    /// Searches from the current position for the next intact record for which `belongs` is true.
     fn next_intact_record(
         &self,
         belongs: impl Fn(&RecordHeader, RecordPosition) -> bool,
