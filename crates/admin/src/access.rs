@@ -60,7 +60,7 @@ pub struct AdminTokens {
     known: Vec<([u8; 32], AdminTokenConfig)>,
 }
 
-/// An invalid token entry in the configuration, with its zero-based index.
+/// An invalid `[[admin.token]]` entry in the configuration. Holds the entry's zero-based index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminTokenError {
     /// The token entry has no name.

@@ -48,7 +48,7 @@ pub enum AdminClientError {
         /// The I/O error.
         source: io::Error,
     },
-    /// This version cannot parse the response.
+    /// This version of the client cannot parse the server's response.
     #[error("cannot parse the server's response ({0}); use the same version of rookery")]
     InvalidResponse(#[from] serde_json::Error),
 }

@@ -40,7 +40,7 @@ pub fn document() -> Value {
     })
 }
 
-/// The schema of an operation's fields.
+/// Returns the JSON schema of one operation's request fields.
 fn fields(requests: &Value, operation: AdminHttpOperation) -> Value {
     let all = requests.get("oneOf").and_then(Value::as_array);
     let is_it = |schema: &&Value| {
@@ -48,7 +48,7 @@ fn fields(requests: &Value, operation: AdminHttpOperation) -> Value {
         name.and_then(Value::as_str) == Some(operation.name())
     };
     let mut schema = all.and_then(|all| all.iter().find(is_it)).cloned();
-    // The operation is named in the path, not in the fields.
+    // Remove the `operation` field from the schema: over HTTP, the URL path names the operation.
     if let Some(properties) = schema.as_mut().and_then(|it| it.pointer_mut("/properties")) {
         properties.as_object_mut().map(|it| it.remove("operation"));
     }

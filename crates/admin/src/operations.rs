@@ -16,7 +16,7 @@ use crate::rooms::{self, RoomControl};
 use crate::settings::SettingsComparer;
 use crate::streams::{FederationControl, MAX_LISTED_STREAMS};
 
-/// The session operations that administration needs.
+/// Lets administration requests end an account's client sessions and send stanzas on its behalf.
 #[async_trait]
 pub trait SessionControl: Send + Sync + fmt::Debug {
     /// Ends all sessions of an account, after its deletion or a password change.
@@ -42,7 +42,8 @@ pub struct AdminOperations {
 // === impl AdminOperations ===
 
 impl AdminOperations {
-    /// Creates the operations on the accounts of `hosts`. `sessions` is `None` while no server runs.
+    /// Creates the executor of administration requests for the accounts of `hosts`. `sessions` is
+    /// `None` if no server is running.
     pub fn new(
         accounts: AccountManager,
         hosts: Vec<String>,

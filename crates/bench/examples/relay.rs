@@ -42,8 +42,8 @@ type Connection = Box<dyn Bytes>;
 /// State shared by all connections. They all run on one thread, to minimise the CPU cost.
 struct Relay {
     tls: Option<TlsAcceptor>,
-    /// The write halves of connections that their partner has not taken yet, keyed by the partner's
-    /// number.
+    /// The write half of each new connection, until the other connection of its pair takes it. The
+    /// key is that other connection's number.
     waiting: RefCell<HashMap<u32, WriteHalf<Connection>>>,
     arrived: Notify,
     /// One shared read buffer, so that an idle connection needs none.
@@ -94,7 +94,7 @@ async fn listen(relay: Rc<Relay>, address: String) -> io::Result<()> {
     }
 }
 
-/// Forwards a connection's bytes to its partner.
+/// Forwards a connection's bytes to the other connection of its pair.
 async fn carry(relay: Rc<Relay>, socket: TcpStream) -> io::Result<()> {
     let mut connection: Connection = match &relay.tls {
         Some(tls) => Box::new(tls.accept(socket).await?),
@@ -131,7 +131,7 @@ impl Relay {
         .await
     }
 
-    /// Waits for the partner connection, and returns its write half.
+    /// Waits for the other connection of a pair, and returns that connection's write half.
     async fn partner(&self, number: u32) -> WriteHalf<Connection> {
         loop {
             let arrived = self.arrived.notified();

@@ -31,7 +31,7 @@ pub enum BenchError {
     /// The server did not answer in time.
     #[error("the server did not answer in time")]
     Timeout,
-    /// The server does not offer what was asked for.
+    /// The server does not offer the SASL mechanism that the options ask for.
     #[error("the server does not offer {0}")]
     NotOffered(&'static str),
     /// The server sent an unexpected response.

@@ -16,7 +16,7 @@ use crate::report::WallAndCpuTime;
 use crate::session::{BenchSession, LoginContext};
 use crate::stamp;
 
-/// The state that every scenario uses.
+/// The options, clock and login state that all benchmark scenarios share.
 #[derive(Clone, Debug)]
 pub(crate) struct BenchHarness {
     pub(crate) login: Arc<LoginContext>,

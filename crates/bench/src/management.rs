@@ -11,7 +11,7 @@ pub(crate) const ENABLE: &str = "<enable xmlns='urn:xmpp:sm:3' resume='true'/>";
 /// The state of enabled stream management.
 #[derive(Debug, Default)]
 pub(crate) struct ClientStreamManagement {
-    /// Stanzas received, modulo 2^32.
+    /// The number of stanzas received from the server, modulo 2^32 (XEP-0198's `h`).
     handled: u32,
     /// Stanzas that the server has acknowledged, modulo 2^32.
     pub(crate) acknowledged: u32,

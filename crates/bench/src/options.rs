@@ -307,7 +307,7 @@ impl BenchOptions {
         self.mechanism == BenchSaslMechanism::None
     }
 
-    /// The address that the connection of an account comes from.
+    /// The local IP address from which the account with this index connects (`--source`).
     pub(crate) fn source(&self, index: u32) -> Option<IpAddr> {
         let sources = self.source.len().max(1);
         self.source
@@ -315,7 +315,8 @@ impl BenchOptions {
             .copied()
     }
 
-    /// The timeout for steps that are not measured.
+    /// The timeout for a login, a resumption, a logout or a scripted IQ: `--settle`, but at least
+    /// 20 s.
     pub(crate) fn timeout(&self) -> Duration {
         Duration::from_secs(self.settle.max(20))
     }

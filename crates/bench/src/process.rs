@@ -30,14 +30,15 @@ impl ProcessTree {
         Self { root }
     }
 
-    /// User and system time of the tree so far.
+    /// The user and system CPU time that the process and its descendants have used so far.
     pub(crate) fn cpu(self) -> Result<Duration, BenchError> {
         let all = self.members()?;
         let ticks: u64 = all.values().map(|stat| stat.ticks).sum();
         Ok(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND))
     }
 
-    /// Resident memory of the tree, in bytes: the sum of `Rss` in `smaps_rollup`.
+    /// The resident memory of the process and its descendants, in bytes: the sum of `Rss` in
+    /// `smaps_rollup`.
     pub(crate) fn memory(self) -> Result<u64, BenchError> {
         let mut bytes = 0;
         for pid in self.members()?.into_keys() {

@@ -20,7 +20,7 @@ impl BenchProgress {
         self.done.fetch_add(done, Ordering::Relaxed);
     }
 
-    /// Updates a line on standard error every second while `work` runs, if that is a terminal.
+    /// Runs `work`. If standard error is a terminal, updates a progress line there every second.
     pub(crate) async fn show<T>(&self, what: &str, work: impl Future<Output = T>) -> T {
         if !io::stderr().is_terminal() {
             return work.await;

@@ -47,12 +47,12 @@ pub struct BenchReport {
     pub balance: Option<DeliveryCounts>,
 }
 
-/// Resident memory of the server.
+/// The server's resident memory at each stage of the `idle` scenario.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct IdleSessionMemory {
-    /// Bytes before the logins.
+    /// Resident bytes before the logins.
     pub before: u64,
-    /// Bytes with all sessions connected.
+    /// Resident bytes with all sessions connected.
     pub with_sessions: u64,
     /// Resident bytes after the logouts.
     pub after: u64,

@@ -20,7 +20,7 @@ use crate::scram::ClientScramExchange;
 use crate::transport::{BenchTlsConnector, BenchTransport};
 use crate::websocket::ClientWebSocket;
 
-/// The buffer space reserved for one read.
+/// The buffer space reserved for one socket read, in bytes.
 const READ_BYTES: usize = 16 * 1024;
 /// Maximum characters of an unexpected stanza that an error quotes.
 const MAX_QUOTED_CHARS: usize = 200;

@@ -137,7 +137,8 @@ pub(crate) fn openapi() -> String {
 }
 
 fn features() -> Result<InstalledFeatures, NodeError> {
-    // Nothing runs on this runtime: the features are only built to list their specifications.
+    // No task runs on this runtime. It is only needed to construct the XMPP features, which list
+    // the standards that they implement.
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(NodeError::Threads)?;
     let (config, clock, metrics) = (

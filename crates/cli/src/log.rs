@@ -34,7 +34,8 @@ pub(crate) fn execute(command: MessageLogCommand, config: &RookeryConfig) -> Res
             Err(CliError::Refused(what.to_owned()))
         }
         MessageLogCommand::Repair => {
-            // List the damage first: the repair removes the evidence.
+            // Print the damage report before repairing, because the repair discards the damaged
+            // parts.
             let found = check_log(&path).map_err(failed)?;
             output::print_document(&found.to_string())?;
             if found.is_intact() {

@@ -66,8 +66,8 @@ impl DirectStoreAccess {
         rookery_node::DataDirectory::switch_to_owner(&config.data_dir)?;
         let runtime = rookery_node::control_runtime(config)?;
         let mut config = config.clone();
-        // No server runs, so no logins compete for CPU. Hash two passwords per CPU at a time, which keeps all CPUs busy
-        // to the end of each import batch.
+        // No server is running, so no logins compete for the CPUs. Use two password hashers per
+        // CPU, which keeps all CPUs busy until the end of each import batch.
         config.auth.hashers = 2 * std::thread::available_parallelism().map_or(1, usize::from);
         let directory = rookery_node::DataDirectory::prepare(&config.data_dir)?;
         if is_new && directory.is_owned_by_root() {

@@ -312,7 +312,7 @@ impl ConfigValidator {
         }
     }
 
-    /// Runs the validation of the crates whose errors begin with their key.
+    /// Validates the sections whose crates return errors that already start with the setting's key.
     fn keyed_sections(&mut self, config: &RookeryConfig) {
         self.add_keyed_error(rookery_admin::AdminTokens::new(&config.admin.token).err());
         self.add_keyed_error(config.auth.validate().err());
@@ -394,7 +394,7 @@ fn is_http_url(text: &str) -> bool {
 // === impl HostContactConfig ===
 
 impl HostContactConfig {
-    /// The contact addresses of each kind, with the name of the kind's key.
+    /// Returns each key of `[host.contact]`, such as `abuse`, with its contact addresses.
     pub fn by_kind(&self) -> [(&'static str, &[String]); 7] {
         [
             ("abuse", &self.abuse),

@@ -88,7 +88,8 @@ fn hosts(text: &str, origin: SettingOrigin, draft: &mut ConfigDraft) {
         known.cloned().unwrap_or_else(new)
     };
     let hosts: Vec<toml::Value> = items(text).map(named).collect();
-    // `ROOKERY_HOST` has replaced the host list, so forget the file lines recorded for error messages about hosts.
+    // `ROOKERY_HOST` has replaced the file's host list. Forget the hosts' line numbers, so that
+    // error messages point to the variable instead of the file.
     draft.origins.retain(|path, _| !path.starts_with("host"));
     draft.origins.insert("host".to_owned(), origin);
     draft

@@ -59,8 +59,8 @@ pub(crate) fn unknown_key(keys: &ConfigKeys, section: &str, name: &str) -> Strin
     }
 }
 
-/// Builds the error message for an unknown environment variable, with a suggestion. Keys in arrays
-/// of tables have no variable, except for the host names.
+/// Builds the error message for an unknown environment variable, with a suggestion. A key in an
+/// array of tables such as `[[host]]` has no variable, so the message then points to the file.
 pub(crate) fn unknown_variable(keys: &ConfigKeys, name: &str) -> String {
     if let Some(key) = keys.keys().find(|key| key.variable() == name) {
         let section = keys

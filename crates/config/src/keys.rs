@@ -77,7 +77,8 @@ impl ConfigKeys {
             .into_root_schema_for::<RookeryConfig>();
         let schema = schema.to_value();
         let mut defaults = serde_json::to_value(RookeryConfig::default()).unwrap_or_default();
-        // For an array of tables such as `[[host]]`, take the keys' defaults from a single default table.
+        // An array of tables such as `[[host]]` has no per-key defaults. Replace it with one
+        // default table, from which the defaults of its keys are read.
         if let Some(host) = defaults.get_mut("host") {
             *host = serde_json::to_value(HostSection::default()).unwrap_or_default();
         }
@@ -237,7 +238,8 @@ impl ConfigValueKind {
             return Self::Choice(words);
         }
         let kind = schema.get("type");
-        // An optional value has the types `[its type, "null"]`.
+        // In JSON Schema, the type of an `Option` is an array such as `["integer", "null"]`. Take
+        // the first item.
         let kind = kind.and_then(|kind| kind.get(0).unwrap_or(kind).as_str());
         match kind {
             Some("integer") => Self::Integer,
@@ -277,7 +279,8 @@ struct ConfigSchemaWalker<'a> {
     sections: Vec<ConfigSection>,
 }
 
-/// A section's path, and the properties that its keys inherit.
+/// The configuration section being traversed: its path, whether it is an array of tables, and
+/// whether its keys are reloadable by default.
 struct SectionContext {
     path: String,
     repeated: bool,
@@ -334,7 +337,7 @@ impl<'a> ConfigSchemaWalker<'a> {
                 }),
             }
         }
-        // A section's keys come before its subtables, as in the file.
+        // Store this section before visiting its subtables, so that the order matches a TOML file.
         if let Some(stored) = self.sections.get_mut(place) {
             *stored = section;
         }

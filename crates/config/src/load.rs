@@ -177,8 +177,8 @@ impl ConfigDraft {
         }
     }
 
-    /// The file line or environment variable that set a setting, or else the nearest table that
-    /// contains it.
+    /// The file line or environment variable where the setting at `path` was set. If it was not
+    /// set, falls back to the origin of the nearest enclosing table.
     fn origin(&self, path: &str) -> SettingOrigin {
         let mut path = path;
         loop {

@@ -59,7 +59,8 @@ pub fn decode(bytes: &[u8], named: Option<&'static Encoding>) -> Result<String, 
     }
 }
 
-/// Reads the first line. Avoids reading further, which would block if the input is a pipe that its writer keeps open.
+/// Reads and decodes the first line of the input. Does not read further, because that would block
+/// on a pipe whose writer keeps it open.
 pub fn first_line(from: &mut impl BufRead) -> io::Result<String> {
     let mut bytes = Vec::new();
     from.read_until(b'\n', &mut bytes)?;

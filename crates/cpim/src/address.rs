@@ -27,8 +27,9 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// The bytes to percent-encode in the user part of a SIP URI. §6.2 allows `?` there too, but many parsers take it for
-/// the start of the URI's headers. A `;` stays, because it starts the parameters of a telephone number.
+/// The bytes to percent-encode in the user part of a SIP URI. They include `?`: RFC 7247 §6.2
+/// allows it, but many parsers take it for the start of the URI's headers. `;` is not encoded,
+/// because it starts the parameters of a telephone number.
 const RESERVED_IN_SIP_USER: &AsciiSet = &RESERVED
     .remove(b'(')
     .remove(b')')
@@ -36,7 +37,8 @@ const RESERVED_IN_SIP_USER: &AsciiSet = &RESERVED
     .remove(b'=')
     .remove(b';');
 
-/// The bytes to percent-encode in the local part of an `im:` or `pres:` URI. Dots stay, as in RFC 3922 §3.2.
+/// The bytes to percent-encode in the local part of an `im:` or `pres:` URI. Dots are not encoded,
+/// as in RFC 3922 §3.2.
 const RESERVED_IN_MAILBOX: &AsciiSet = &RESERVED.remove(b'=').remove(b'?');
 
 /// The scheme of a URI that names a user.
@@ -60,10 +62,11 @@ impl UriScheme {
     }
 }
 
-/// Maps a JID to a URI (§6.5). A resource becomes the `gr` parameter of a SIP URI; the other schemes drop it.
+/// Maps a JID to a URI (RFC 7247 §6.5). In a SIP URI the resource becomes the `gr` parameter; the
+/// other schemes drop it.
 ///
 /// # Errors
-/// The JID has no localpart, or its URI would also be that of another JID.
+/// The JID has no localpart, or another JID would map to the same URI.
 pub fn jid_to_uri(jid: &Jid, scheme: UriScheme) -> Result<String, MappingError> {
     let localpart = jid.local().ok_or(MappingError::Address)?;
     let name = unescape(localpart);
@@ -84,10 +87,11 @@ pub fn jid_to_uri(jid: &Jid, scheme: UriScheme) -> Result<String, MappingError> 
     Ok(uri)
 }
 
-/// Maps a `sip:`, `im:` or `pres:` URI to a JID (§6.4). A `gr` parameter becomes the resource.
+/// Maps a `sip:`, `im:` or `pres:` URI to a JID (RFC 7247 §6.4). A `gr` parameter becomes the
+/// resource.
 ///
 /// # Errors
-/// The URI has another scheme, names no user, or has no JID of its own.
+/// The URI has another scheme, names no user, or does not map to a unique JID.
 pub fn uri_to_jid(uri: &str) -> Result<Jid, MappingError> {
     let (scheme, rest) = uri.split_once(':').ok_or(MappingError::Address)?;
     let schemes = [UriScheme::Sip, UriScheme::Im, UriScheme::Pres];
@@ -98,7 +102,7 @@ pub fn uri_to_jid(uri: &str) -> Result<Jid, MappingError> {
         return Err(MappingError::Scheme);
     }
     let (user, rest) = rest.split_once('@').ok_or(MappingError::Address)?;
-    // A colon starts a password (RFC 3261 §19.1.1).
+    // Drop the password from `user:password` (RFC 3261 §19.1.1).
     let user = user.split_once(':').map_or(user, |(user, _)| user);
     let rest = rest.split_once('?').map_or(rest, |(rest, _)| rest);
     let mut parts = rest.split(';');
@@ -120,7 +124,8 @@ fn decode(text: &str) -> Result<Cow<'_, str>, MappingError> {
     decoded.map_err(|_| MappingError::Address)
 }
 
-/// Escapes a user name. Refuses one that normalisation would turn into another name, such as one in fullwidth letters.
+/// Converts the user name of a URI to a JID localpart, with XEP-0106 escapes. Refuses a name that
+/// JID normalisation would change, such as one in fullwidth letters.
 fn name_to_localpart(name: &str) -> Result<String, MappingError> {
     let escaped = escape(&name.to_lowercase());
     // XEP-0106 §3.2: a localpart must not start or end with an escaped space.

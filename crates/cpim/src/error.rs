@@ -1,6 +1,7 @@
 //! Why an address, stanza or object cannot be mapped.
 
-/// Why an address, stanza or object cannot be mapped. The texts never quote the input.
+/// Why an address, stanza or CPIM object cannot be mapped between XMPP and SIP. The error messages
+/// never quote the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MappingError {
     /// The JID or URI is invalid, or has no unique counterpart in the other protocol.
@@ -14,7 +15,7 @@ pub enum MappingError {
     #[error("the content type is not supported")]
     ContentType,
     /// The CPIM object has a `Require` header, and the recipient may lack the required feature (RFC 3922 §4.2.7).
-    #[error("the CPIM object requires an extension")]
+    #[error("the CPIM message requires an extension that is not supported")]
     RequiredExtension,
     /// The input breaks the rules of its format.
     #[error("{0}")]

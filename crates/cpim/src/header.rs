@@ -3,13 +3,13 @@
 /// A header value such as `text/plain; charset=utf-8` or `"Romeo" <sip:romeo@example.net>;tag=1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeaderValue<'a> {
-    /// The part before the parameters. Of an address in angle brackets, only the URI.
+    /// The header value without its parameters. For `"Name" <uri>`, this is only the URI.
     pub value: &'a str,
     parameters: &'a str,
 }
 
 impl<'a> HeaderValue<'a> {
-    /// Splits a header value. Accepts any text.
+    /// Splits a header value into its main value and its parameters. Never fails.
     pub fn parse(text: &'a str) -> Self {
         let (value, parameters) = split_unquoted(text, ';');
         let address = split_unquoted(value, '<').1;

@@ -1,6 +1,7 @@
 //! JID escaping (XEP-0106): writes the characters that a localpart may not contain as `\xx`.
 
-/// Each character with the two hexadecimal digits of its escape sequence (§3.2).
+/// The characters that are escaped, each with the two hexadecimal digits of its escape sequence
+/// (XEP-0106 §3.2).
 const SEQUENCES: [(char, &str); 10] = [
     (' ', "20"),
     ('"', "22"),
@@ -20,7 +21,8 @@ fn split_sequence(text: &str) -> Option<(char, &str)> {
     SEQUENCES.iter().find_map(split)
 }
 
-/// Escapes a lower-case user name. A backslash is escaped only where it would start an escape sequence (§4.3).
+/// Escapes a lower-case user name for use as a JID localpart. A backslash is escaped only where it
+/// would start an escape sequence (XEP-0106 §4.3).
 pub(crate) fn escape(name: &str) -> String {
     let mut escaped = String::with_capacity(name.len());
     let mut characters = name.chars();

@@ -8,7 +8,7 @@ use crate::{HeaderValue, MappingError};
 const CONTENT_TYPE: &str = "Content-Type";
 const TRANSFER_ENCODING: &str = "Content-Transfer-Encoding";
 
-/// The headers that describe the content. All others are dropped.
+/// The MIME headers that an entity keeps: those that describe its content. All others are dropped.
 const CONTENT_HEADERS: [&str; 4] = [
     CONTENT_TYPE,
     TRANSFER_ENCODING,
@@ -19,9 +19,10 @@ const CONTENT_HEADERS: [&str; 4] = [
 /// Content with its MIME headers: the body of a SIP request, or the inside of a CPIM object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MimeEntity {
-    /// No value has a line break or another control character.
+    /// The content headers, as name and value. No value contains a line break or another control
+    /// character.
     headers: Vec<(&'static str, String)>,
-    /// The content, in its transfer encoding.
+    /// The body bytes. A transfer encoding such as Base64 is not decoded.
     pub content: Vec<u8>,
 }
 
@@ -87,7 +88,7 @@ impl MimeEntity {
         Self::from_parts(headers, content.to_vec())
     }
 
-    /// The entity with its headers, as [`parse`](Self::parse) reads it.
+    /// Serialises the entity with its headers. The inverse of [`parse`](Self::parse).
     pub fn to_bytes(&self) -> Vec<u8> {
         let lines = self
             .headers()
@@ -120,7 +121,7 @@ impl MimeEntity {
         !self.header(TRANSFER_ENCODING).is_none_or(is_identity)
     }
 
-    /// Declares the content to be Base64.
+    /// Sets the transfer encoding header to Base64, without changing the content.
     pub(crate) fn mark_base64(&mut self) {
         self.headers.retain(|(name, _)| *name != TRANSFER_ENCODING);
         self.headers.push((TRANSFER_ENCODING, "base64".to_owned()));
@@ -134,7 +135,7 @@ impl MimeEntity {
         }
     }
 
-    /// The content as text that XML can carry, if it has this media type.
+    /// Returns the content as text that is valid in XML. The content type must be `media_type`.
     ///
     /// # Errors
     /// The entity has another type, a transfer encoding, or a charset other than UTF-8 and US-ASCII (RFC 3922
@@ -146,7 +147,7 @@ impl MimeEntity {
         if !content_type.is(media_type) || !is_utf8 || self.is_encoded() {
             return Err(MappingError::ContentType);
         }
-        // Some SIP clients send the NUL that ends a C string.
+        // Strip trailing NUL bytes: some SIP clients send the terminator of a C string.
         let text = str::from_utf8(&self.content).map(|it| it.trim_end_matches('\0'));
         let text = text.ok().filter(|it| is_xml_text(it));
         text.ok_or(MappingError::Malformed(

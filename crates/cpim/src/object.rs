@@ -26,7 +26,8 @@ pub struct CpimObject {
 }
 
 impl CpimObject {
-    /// Wraps content for a recipient. The resources of both JIDs are dropped (RFC 3922 §4.1.1, §4.1.2).
+    /// Creates a CPIM object with this sender, recipient and content. The resources of both JIDs
+    /// are dropped (RFC 3922 §4.1.1, §4.1.2).
     ///
     /// # Errors
     /// A JID has no URI.
@@ -45,7 +46,8 @@ impl CpimObject {
         })
     }
 
-    /// Maps a message's addresses, subjects and body (RFC 3922 §4.1). `scheme` is that of the addresses.
+    /// Converts a message stanza's addresses, subjects and body to a CPIM object (RFC 3922 §4.1).
+    /// The addresses become URIs with the given `scheme`.
     ///
     /// # Errors
     /// The message has no body, or an address is missing or has no URI.
@@ -63,7 +65,7 @@ impl CpimObject {
         })
     }
 
-    /// Maps an object with plain text to a message (RFC 3922 §4.2).
+    /// Converts a CPIM object with plain-text content to a message stanza (RFC 3922 §4.2).
     ///
     /// # Errors
     /// The content is not plain text, an address has no JID, or the object requires an extension.
@@ -102,13 +104,15 @@ impl CpimObject {
         stanza
     }
 
-    /// Parses an object. Unlike RFC 3862 §2.2 demands, header names may have any case and lines may end in LF.
+    /// Parses a CPIM object. More lenient than RFC 3862 §2.2: header names may have any case, and
+    /// lines may end in LF.
     ///
     /// # Errors
     /// The object is malformed, or has no sender or recipient.
     pub fn parse(bytes: &[u8]) -> Result<Self, MappingError> {
         let (mut lines, mut rest) = split_header_lines(bytes)?;
-        // The examples of RFC 3862 start with the object's own MIME header, and some senders copy that.
+        // Skip a leading `Content-Type` header block. The examples in RFC 3862 start with one, and
+        // some senders copy that.
         if lines
             .first()
             .is_some_and(|it| it.to_ascii_lowercase().starts_with("content-type:"))
@@ -141,7 +145,7 @@ impl CpimObject {
         })
     }
 
-    /// The object as the body of a SIP request.
+    /// Serialises the CPIM object as a MIME entity, for the body of a SIP request.
     pub fn to_entity(&self) -> MimeEntity {
         let mut head = format!("From: <{}>\r\nTo: <{}>\r\n", self.from, self.to);
         for subject in self.subjects.iter().filter(|it| !it.text.trim().is_empty()) {

@@ -1,7 +1,7 @@
 //! Reads and writes PIDF presence documents (RFC 3863).
 //!
-//! RFC 8048 §6.2 carries XMPP's `<show/>` as it is, but SIP clients display only the activities of RPID (RFC 4480).
-//! So both are written, and both are read.
+//! RFC 8048 §6.2 embeds XMPP's `<show/>` element in the document unchanged, but SIP clients display
+//! only rich presence (RPID) activities (RFC 4480). So this module writes and reads both.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rookery_stanza::jid::enforce_resourcepart;
@@ -21,17 +21,19 @@ const IM: &str = "urn:ietf:params:xml:ns:pidf:im";
 const DATA_MODEL: &str = "urn:ietf:params:xml:ns:pidf:data-model";
 const RPID: &str = "urn:ietf:params:xml:ns:pidf:rpid";
 
-/// Starts every tuple id, because an XML id must not start with a digit (RFC 8048 §6.2, note 2).
+/// The prefix of every PIDF tuple id. It is needed because an XML id must not start with a digit
+/// (RFC 8048 §6.2, note 2).
 const ID_PREFIX: &str = "ID-";
 
-/// The bytes of a resource that a tuple id has as `_XX`.
+/// The bytes that are escaped as `_XX` (hexadecimal) when an XMPP resource becomes a PIDF tuple id.
 const RESERVED_IN_ID: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
-/// The highest XMPP priority, which is PIDF's priority 1.
+/// The highest XMPP presence priority. It maps to 1, the highest priority in PIDF.
 const MAX_PRIORITY: u32 = 127;
 
-/// Writes one document with the presence of all of a user's devices (RFC 3922 §6.3.1). Without devices, it has one
-/// closed tuple (§6.3.2). `contact` is the URI scheme of each tuple's `<contact/>`.
+/// Writes a PIDF document with one `<tuple/>` for each of a user's devices (RFC 3922 §6.3.1). A
+/// user without devices gets one tuple with the status `closed` (§6.3.2). `contact` is the URI
+/// scheme of each tuple's `<contact/>`.
 ///
 /// # Errors
 /// The user has no URI.
@@ -44,7 +46,8 @@ pub fn write_pidf(
     let mut tuples: Vec<_> = if tuples.is_empty() { &closed } else { tuples }
         .iter()
         .collect();
-    // baresip reads only the first tuple.
+    // Put the most available device first, because the SIP client baresip reads only the first
+    // tuple.
     tuples.sort_by_key(|it| it.availability);
     let mut out = b"<?xml version='1.0' encoding='UTF-8'?>\n<presence xmlns='".to_vec();
     push(&mut out, &[NAMESPACE, "' entity='"]);
@@ -60,7 +63,8 @@ pub fn write_pidf(
         Availability::Chat | Availability::Available | Availability::Unavailable => None,
     });
     if let Some(activity) = activity {
-        // baresip searches for the prefix `rpid`.
+        // The namespace prefix must be `rpid`, because the SIP client baresip searches for that
+        // text.
         push(
             &mut out,
             &[
@@ -124,10 +128,10 @@ fn tuple_id(resource: &str) -> String {
     format!("{ID_PREFIX}{}", encoded.replace('%', "_"))
 }
 
-/// Reads a document's tuples (RFC 3922 §5.2).
+/// Parses a PIDF document into its tuples, one per device (RFC 3922 §5.2).
 ///
-/// A document without tuples yields one closed tuple for the user as a whole (§6.3.2), or none if it has a note
-/// (§5.2.11).
+/// A document without tuples means that the user is offline, and yields one unavailable tuple
+/// without a resource (§6.3.2). If such a document has a `<note/>`, it yields no tuple (§5.2.11).
 ///
 /// # Errors
 /// The entity is not a well-formed PIDF document in UTF-8.
@@ -155,7 +159,8 @@ fn parse_tuple(tuple: &Element, root: &Element) -> Result<PresenceTuple, Mapping
     let person = root.child("person", DATA_MODEL);
     let status = tuple.child("status", NAMESPACE);
     let text = |name, namespace| Some(status?.child(name, namespace)?.text());
-    // Any other value counts as closed. baresip sends `?` until its user chooses a status.
+    // Any `<basic/>` status other than `open` counts as offline. The SIP client baresip sends `?`
+    // until its user chooses a status.
     let availability = if text("basic", NAMESPACE).is_some_and(|it| it.trim() == "open") {
         let show = text("show", ns::CLIENT).and_then(|it| Availability::from_show(&it));
         let activities = person.and_then(|it| it.child("activities", RPID));
@@ -183,7 +188,7 @@ fn parse_tuple(tuple: &Element, root: &Element) -> Result<PresenceTuple, Mapping
     Ok(parsed.with_notes(notes))
 }
 
-/// Maps an RPID activity (RFC 4480 §3.2) or an `<im/>` status.
+/// Maps a rich presence (RPID) activity (RFC 4480 §3.2) or an `<im/>` status to an availability.
 fn from_activity(activity: &str) -> Option<Availability> {
     match activity {
         "busy" | "on-the-phone" | "meeting" | "presentation" | "appointment" | "steering" => {
@@ -197,7 +202,8 @@ fn from_activity(activity: &str) -> Option<Availability> {
     }
 }
 
-/// The resource for a tuple id: the one that [`tuple_id`] encoded, or else the id itself.
+/// Converts a PIDF tuple id to an XMPP resource. An id that [`tuple_id`] made is decoded; any other
+/// id is used as it is.
 fn resource(id: &str) -> Result<Option<String>, MappingError> {
     let encoded = id
         .strip_prefix(ID_PREFIX)
@@ -210,7 +216,7 @@ fn resource(id: &str) -> Result<Option<String>, MappingError> {
     resource.map_err(|_| MappingError::Malformed("a tuple id is not a valid XMPP resource"))
 }
 
-/// Maps a priority from 0 to 1 to the range 0 to 127 (RFC 3922 §5.2.13).
+/// Converts a PIDF priority (0 to 1) to an XMPP priority (0 to 127), as in RFC 3922 §5.2.13.
 fn parse_priority(text: &str) -> Option<u8> {
     let (whole, fraction) = text.trim().split_once('.').unwrap_or((text.trim(), ""));
     let thousandths: u32 = format!("{whole}{fraction:0<3.3}").parse().ok()?;

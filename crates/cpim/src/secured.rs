@@ -1,7 +1,8 @@
 //! Moves signed and encrypted S/MIME objects out of and into the `<e2e/>` element (RFC 3923 §8).
 //!
-//! The signed or encrypted bytes never change. Two things around them must, because XML cannot carry them: line ends
-//! that an XML parser has turned into LF become CRLF again, and binary CMS data gets the Base64 transfer encoding.
+//! The signed or encrypted bytes are preserved. XML cannot carry them directly, so this module
+//! restores the CRLF line ends that an XML parser has turned into LF, and encodes binary CMS data
+//! as Base64.
 
 use memchr::memmem::rfind;
 use rookery_stanza::{Stanza, ns};
@@ -27,7 +28,8 @@ pub fn unwrap_secured(stanza: &Stanza) -> Result<Option<MimeEntity>, MappingErro
     };
     let text = wrapper.text();
     let text = text.trim_start().trim_end_matches([' ', '\t']);
-    // A sender who has escaped the carriage returns has preserved the exact line ends.
+    // Restore the CRLF line ends that the XML parser has turned into LF. If the text still has a
+    // CR, the sender has escaped them, and the line ends are already exact.
     let text = if text.contains('\r') {
         text.to_owned()
     } else {
@@ -35,7 +37,8 @@ pub fn unwrap_secured(stanza: &Stanza) -> Result<Option<MimeEntity>, MappingErro
     };
     let is_base64 = |it: char| it.is_ascii_alphanumeric() || "+/= \t\r\n".contains(it);
     if !text.is_empty() && text.chars().all(is_base64) {
-        // The encrypted objects in RFC 3923 §3.3 have no MIME headers.
+        // Bare Base64 is an encrypted object without MIME headers, as in RFC 3923 §3.3. Add the
+        // headers.
         let content_type = "application/pkcs7-mime; smime-type=enveloped-data";
         let mut entity = MimeEntity::new(content_type, text.into_bytes());
         entity.mark_base64();
@@ -62,7 +65,7 @@ pub fn wrap_secured(mut entity: MimeEntity) -> Result<Element, MappingError> {
     Ok(Element::new("e2e", ns::E2E).with_text(text))
 }
 
-/// The content of a `multipart/signed` entity with its last part, the signature, in Base64.
+/// Returns the content of a `multipart/signed` entity, with the signature part encoded as Base64.
 fn with_base64_signature(entity: &MimeEntity) -> Option<Vec<u8>> {
     let delimiter = format!("\r\n--{}", entity.content_type().parameter("boundary")?);
     let (content, opening) = (&entity.content, format!("{delimiter}\r\n"));

@@ -11,7 +11,7 @@ const MAX_LANGUAGE_TAG_BYTES: usize = 35;
 /// A subject, body or status text, with its language.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalisedText {
-    /// The language tag. It is safe to write into a header.
+    /// The language tag. It has been validated, so it is safe to write into a SIP or CPIM header.
     pub language: Option<String>,
     /// The text.
     pub text: String,
@@ -26,7 +26,7 @@ impl LocalisedText {
         }
     }
 
-    /// The texts of the elements with this name and namespace.
+    /// Collects the text and language of each element with this name and namespace.
     pub fn all<E: Borrow<Element>>(
         elements: impl IntoIterator<Item = E>,
         name: &str,
@@ -45,7 +45,7 @@ impl LocalisedText {
         default.or(texts.first())
     }
 
-    /// The text as a child of a stanza.
+    /// Converts the text to a stanza child element called `name`, such as `<body/>`.
     pub fn to_element(&self, name: &'static str) -> Element {
         let mut element = Element::new(name, ns::CLIENT).with_text(&self.text);
         if let Some(language) = &self.language {

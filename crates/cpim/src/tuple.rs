@@ -5,26 +5,28 @@ use rookery_xml::Element;
 
 use crate::LocalisedText;
 
-/// Maximum number of status texts that are kept of one device, each in its own language.
+/// Maximum number of status texts (one per language) that are kept for a device.
 const MAX_NOTES: usize = 4;
 
-/// Maximum length of a status text. A longer one is cut, because a NOTIFY may have to fit into one datagram.
+/// Maximum length of a status text. A longer text is truncated, because a SIP NOTIFY may have to
+/// fit into one UDP datagram.
 const MAX_NOTE_CHARACTERS: usize = 256;
 
-/// PIDF's basic status combined with XMPP's `<show/>`, from most to least available.
+/// A device's availability, from most to least available. Combines the PIDF status (`open` or
+/// `closed`) with XMPP's `<show/>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Availability {
-    /// Open, and interested in chatting.
+    /// Online, and interested in chatting.
     Chat,
-    /// Open.
+    /// Online (PIDF status `open`).
     Available,
-    /// Open, but temporarily away.
+    /// Online, but temporarily away.
     Away,
-    /// Open, but away for a long time.
+    /// Online, but away for a long time.
     ExtendedAway,
-    /// Open, but busy.
+    /// Online, but busy.
     DoNotDisturb,
-    /// Closed.
+    /// Offline (PIDF status `closed`).
     Unavailable,
 }
 
@@ -79,12 +81,13 @@ impl PresenceTuple {
         }
     }
 
-    /// Whether the device is available in any way.
+    /// Whether the device is online (PIDF status `open`), even if it is away or busy.
     pub fn is_open(&self) -> bool {
         self.availability != Availability::Unavailable
     }
 
-    /// Maps available or unavailable presence; `None` for other stanzas. Extensions are dropped (RFC 3922 §5.1.8).
+    /// Converts an available or unavailable presence stanza to a tuple; `None` for other stanzas.
+    /// Extension elements are dropped (RFC 3922 §5.1.8).
     pub fn from_stanza(presence: &Stanza) -> Option<Self> {
         let children = presence.children().ok()?;
         let text = |name| Some(children.iter().find(|it| it.is(name, ns::CLIENT))?.text());
@@ -116,7 +119,7 @@ impl PresenceTuple {
         self
     }
 
-    /// The presence stanza of this device of `user`, without a recipient.
+    /// Builds the presence stanza that `user` sends from this device. The stanza has no `to` yet.
     pub fn to_stanza(&self, user: &BareJid) -> Stanza {
         let kind = if self.is_open() {
             PresenceType::Available

@@ -155,7 +155,8 @@ impl Socks5Relay {
         Ok(stream)
     }
 
-    /// Accepts a SOCKS5 client and lets it wait for activation. Returns the socket if a limit refuses the client.
+    /// Accepts a SOCKS5 client, and keeps its socket until the stream is activated. If a limit is
+    /// reached, returns the socket instead, for the caller to refuse.
     fn register_waiting(&self, socket: TcpStream, stream: &str) -> io::Result<Option<TcpStream>> {
         let mut waiting = self.shared.waiting.lock();
         if !self.has_slot(&waiting, stream) {
@@ -171,7 +172,8 @@ impl Socks5Relay {
         Ok(None)
     }
 
-    /// Whether another client may wait for this stream. A stream has at most two.
+    /// Whether there is room for another SOCKS5 client of this stream. A stream has at most two
+    /// clients.
     fn has_slot(&self, waiting: &HashMap<String, Vec<TcpStream>>, stream: &str) -> bool {
         let most = self.shared.config.get().max_streams;
         let active = usize::try_from(self.shared.streams.get()).unwrap_or_default();
@@ -207,6 +209,6 @@ impl Socks5Relay {
         self.shared.streams.add(1);
         let outcome = transfer::copy(sockets, rate, linger, &self.shared.bytes).await;
         self.shared.streams.add(-1);
-        tracing::debug!(?outcome, "relayed transfer ended");
+        tracing::debug!(?outcome, "proxied file transfer ended");
     }
 }

@@ -19,7 +19,7 @@ use crate::relay::{Socks5Relay, StreamActivationError};
 
 const NAMESPACE: &str = "http://jabber.org/protocol/bytestreams";
 
-/// The proxy in service discovery (§4).
+/// The proxy's identity in service discovery (XEP-0065 §4).
 const IDENTITY: ProxyIdentity = ProxyIdentity {
     kind: "bytestreams",
     name: "File transfer relay",
@@ -34,7 +34,7 @@ pub struct Socks5ProxyXmppService {
 
 struct Socks5ProxyServiceState {
     relay: Socks5Relay,
-    /// The host and port of the SOCKS5 proxy that clients are told, by the XMPP domain of the proxy.
+    /// For each XMPP domain of the proxy, the SOCKS5 host and port that are advertised to clients.
     stream_hosts: BTreeMap<String, (String, u16)>,
     /// The XMPP domains whose users may use the SOCKS5 proxy.
     hosts: BTreeSet<String>,

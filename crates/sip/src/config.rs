@@ -126,7 +126,7 @@ impl SipConfig {
         }
     }
 
-    /// Every invalid setting, as its key, a space, and the problem.
+    /// Returns one error message per invalid setting. Each message starts with the setting's key.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         for (key, limit) in [
@@ -192,7 +192,8 @@ impl SipDomainConfig {
         self.proxy_host()?.parse().ok()
     }
 
-    /// Whether `source` may send requests from this domain's users.
+    /// Whether the IP address `source` is trusted to send requests on behalf of this SIP domain's
+    /// users.
     pub(crate) fn trusts(&self, source: IpAddr) -> bool {
         if self.trusted.is_empty() {
             return self.proxy_ip() == Some(source);
@@ -228,14 +229,15 @@ impl SipDomainConfig {
                 SipTransport::Tls => "sip.tls_address",
             };
             return Err(format!(
-                "proxy needs a listener that it can reach; add one of this server's addresses to {key}"
+                "proxy cannot reach any SIP listener; add a reachable local address to {key}"
             ));
         }
         Ok(())
     }
 }
 
-/// Whether a proxy with this address can reach a listener.
+/// Whether a SIP proxy at this IP address can reach `listener`. Both must use the same IP version,
+/// and a loopback listener needs a loopback proxy.
 pub(crate) fn can_reach(proxy: IpAddr, listener: SocketAddr) -> bool {
     proxy.is_ipv4() == listener.is_ipv4() && (proxy.is_loopback() || !listener.ip().is_loopback())
 }

@@ -33,24 +33,27 @@ pub(crate) struct GatewayContext {
     pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
     /// One task for each SIP transaction in progress.
     pub(crate) tasks: TaskScope,
-    /// Whether the node is draining. It then fails the proxy's health checks, but still answers requests.
+    /// Whether the node is draining. A draining node answers the SIP proxy's `OPTIONS` health
+    /// checks with 503, but still handles other requests.
     pub(crate) is_draining: AtomicBool,
     pub(crate) clock: Clock,
     pub(crate) metrics: SipMetrics,
 }
 
 impl GatewayContext {
-    /// The node that handles a SIP domain; `None` if it is this node.
+    /// The other cluster node that handles this SIP domain; `None` if this node handles it.
     pub(crate) fn other_home(&self, domain: &BareJid) -> Option<NodeId> {
         self.nodes.as_ref()?.home(domain)
     }
 
-    /// Whether the proxy should send requests to this node.
+    /// Whether the SIP proxy should keep sending requests to this node: false while it drains or
+    /// stops.
     pub(crate) fn is_in_service(&self) -> bool {
         !self.is_draining.load(Ordering::Relaxed) && !self.homes.is_stopping()
     }
 
-    /// Passes an event to the actor of a SIP domain, if that runs on this node.
+    /// Sends an event to a SIP domain's actor. Does nothing if another node handles the domain, or
+    /// if this node is stopping.
     pub(crate) fn send_event(self: &Arc<Self>, domain: &BareJid, event: SipDomainEvent) {
         if self.other_home(domain).is_none() && !self.homes.is_stopping() {
             self.homes.deliver_event(self, domain.clone(), event);

@@ -1,4 +1,5 @@
-//! Runs the presence subscriptions of one SIP domain in its actor: stores them, and starts their SIP requests.
+//! The actor of one SIP domain: stores the domain's presence subscriptions, and sends their SIP
+//! requests.
 
 use std::sync::Arc;
 
@@ -17,10 +18,10 @@ use crate::message::{SipRequest, SipResponse};
 use crate::metrics::{RequestDirection, SipRefusalReason};
 use crate::presence::{PresenceActions, PresenceGateway, PresenceLimits, RECORD_KIND, SipUsers};
 
-/// An input of a SIP domain's actor other than a stanza.
+/// An event for a SIP domain's actor. Stanzas reach the actor separately.
 #[derive(Debug)]
 pub(crate) enum SipDomainEvent {
-    /// Time has passed. The first tick on a node also loads the domain's subscriptions.
+    /// The periodic timer tick. The first tick on a node also loads the domain's subscriptions.
     Tick,
     /// A SUBSCRIBE or NOTIFY from a SIP user.
     Request {
@@ -34,11 +35,12 @@ pub(crate) enum SipDomainEvent {
         request: SipRequest,
         response: SipResponse,
     },
-    /// For each of these subscriptions, whether its XMPP user has a session.
+    /// The result of a session check: for each subscription, whether its XMPP user is logged in.
     SessionsChecked(Vec<(SipUsers, bool)>),
 }
 
-/// The actions for one input, and the response to send once their writes are durable.
+/// The result of handling one stanza or event: store writes, stanzas and SIP requests, and the SIP
+/// response to send once the writes are durable.
 #[derive(Default)]
 pub(crate) struct SipDomainStep {
     actions: PresenceActions,
@@ -51,7 +53,8 @@ pub(crate) struct SipDomainState {
     writer: FencedStoreWriter,
     is_stored: bool,
     presence: PresenceGateway,
-    /// The numbers of inbound and outbound subscriptions that this domain has added to the gauge.
+    /// This domain's inbound and outbound subscription counts, as last reported to the metrics
+    /// gauge.
     counted: [usize; 2],
 }
 
@@ -111,7 +114,7 @@ impl SipDomainState {
                 },
             );
         };
-        // The subscription retries a request that gets no response.
+        // If no task can be started, drop the request. The subscription retries it after a timeout.
         if self.context.tasks.spawn("presence request", task).is_err() {
             self.context
                 .metrics
@@ -139,7 +142,8 @@ impl ServiceStateMachine for SipDomainState {
             subscriptions_per_user: context.config.max_subscriptions_per_user,
             seconds: context.config.subscription_seconds,
         };
-        // Before its session is restored, a user would answer the probes of the stored watchers as offline.
+        // Wait until this node has restored its XMPP sessions. Otherwise the presence probes for
+        // stored SIP subscribers would report their XMPP contacts as offline.
         let sessions_restored = context.router.sessions_restored();
         let is_stored = stored.state.is_some();
         let records = stored.state.unwrap_or_default().data;
@@ -210,7 +214,7 @@ impl ServiceStateMachine for SipDomainState {
             if !is_stored {
                 writer.create().await?;
             }
-            // The limit on subscriptions bounds the size.
+            // No byte quota is needed, because the number of subscriptions is limited.
             writer.update(writes, u64::MAX).await.map(drop)
         })
     }
@@ -227,7 +231,7 @@ impl ServiceStateMachine for SipDomainState {
     ) {
         let SipDomainStep { actions, reply } = step;
         if let Some((reply, response)) = reply {
-            // The requester may have timed out.
+            // Ignore a send error: the task that waits for this SIP response may have timed out.
             drop(reply.send(response));
         }
         output
@@ -257,8 +261,8 @@ impl ServiceStateMachine for SipDomainState {
         self.update_gauge(self.presence.counts());
     }
 
-    /// Bounces a subscription request. Keeps other presence until the store works again, because nobody would resend
-    /// it.
+    /// Handles a stanza while the store is failing. Bounces a subscription request. Returns any
+    /// other presence to be kept until the store recovers, because its sender would not resend it.
     fn refuse(
         _: &GatewayContext,
         arrived: ServiceStanza,

@@ -20,16 +20,19 @@ use crate::order::OrderGuard;
 use crate::presence::SipUsers;
 use crate::{pager, status};
 
-/// How long a request is retried while its domain moves between nodes. Longer than it takes to declare a frozen node
-/// dead, and shorter than the sender's timeout of 32 s (RFC 3261 §17.1.2.2).
+/// How long a SIP request is retried while its domain moves to another cluster node. This is longer
+/// than it takes to declare a frozen node dead, and shorter than the SIP sender's timeout of 32 s
+/// (RFC 3261 §17.1.2.2).
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// How long to wait for another node's answer before looking up the domain's node again.
+/// How long to wait for the response to a request that was forwarded to another node. After that,
+/// the gateway checks again which node handles the SIP domain.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The messages from SIP users that are being delivered, each with the error that it has bounced with, if any.
+/// Tracks the messages from SIP users that are being delivered, and records any stanza error that
+/// comes back, so that the SIP response can report it.
 #[derive(Debug, Default)]
 pub(crate) struct AwaitedBounces(Mutex<HashMap<MessageKey, AwaitedBounce>>);
 
@@ -42,12 +45,13 @@ struct MessageKey {
 
 #[derive(Debug, Default)]
 struct AwaitedBounce {
-    /// The number of requests that wait. It exceeds 1 if a request has arrived twice.
+    /// How many SIP requests wait for this message's outcome. More than 1 if the request was
+    /// duplicated.
     requests: usize,
     error: Option<StanzaError>,
 }
 
-/// Keeps an entry in [`AwaitedBounces`] until it is dropped.
+/// Keeps a message's entry in [`AwaitedBounces`] while a SIP request waits for its outcome.
 struct BounceGuard<'a> {
     bounces: &'a AwaitedBounces,
     key: MessageKey,
@@ -56,7 +60,8 @@ struct BounceGuard<'a> {
 // === impl AwaitedBounces ===
 
 impl AwaitedBounces {
-    /// Records a message error from an XMPP user. It is dropped if its request has been answered already.
+    /// Records the stanza error with which a SIP user's message has bounced. Ignores the error if
+    /// the SIP request has already been answered.
     pub(crate) fn record(&self, bounce: &Stanza) {
         let (Some(to), Some(from), Some(id)) = (&bounce.to, &bounce.from, &bounce.id) else {
             return;
@@ -124,7 +129,8 @@ pub(crate) async fn answer(
     })
 }
 
-/// Has another node answer a request. `None` if the caller must try again.
+/// Forwards a SIP request to another cluster node, and returns that node's response. `None` if the
+/// caller must try again.
 async fn relay(
     context: &GatewayContext,
     node: NodeId,
@@ -153,7 +159,8 @@ pub(crate) async fn answer_here(
     };
     if request.method() == SipMethod::Message {
         let response = deliver_message(context, request, from, to, order).await;
-        // After a move, a bounce has gone to the domain's new node.
+        // If the SIP domain has moved to another node meanwhile, any bounce went there, so this
+        // response may be wrong. Return `None` to make the caller retry.
         return context.other_home(domain).is_none().then_some(response);
     }
     let (reply, response) = oneshot::channel();
@@ -169,9 +176,10 @@ pub(crate) async fn answer_here(
     response.await.ok()
 }
 
-/// The sender and the recipient of a request.
+/// Returns the JIDs of a SIP request's sender and recipient.
 ///
-/// The recipient is a bare JID, because the XMPP session in a `gr` parameter may have ended.
+/// The recipient is a bare JID, because the XMPP resource that the URI names (in its `gr`
+/// parameter) may be offline by now.
 fn addresses(
     context: &GatewayContext,
     request: &SipRequest,
@@ -181,7 +189,8 @@ fn addresses(
     if [&uri, &to].contains(&&Err(MappingError::Scheme)) {
         return Err(unmappable(MappingError::Scheme));
     }
-    // The Request-URI has this server's own address inside a dialog, and after some proxies.
+    // Prefer the Request-URI, and fall back to the `To` header. Within a SIP dialog, and behind
+    // some proxies, the Request-URI holds this server's address instead of the recipient's.
     let uri = uri.ok().filter(|_| request.tag("To").is_none());
     let mut candidates = uri.into_iter().chain(to.ok());
     let to = candidates.find(|jid| context.hosts.contains(jid.domain()));
@@ -210,7 +219,8 @@ async fn deliver_message(
         xmpp_user: to,
         id: message.id.clone().unwrap_or_default(),
     });
-    // A bounce carries the message's permit, so it is recorded before the permit is released.
+    // Attach a flow-control permit only to learn when the message has been stored, delivered or
+    // bounced. A bounce holds on to the permit, so its error is recorded before `completed` fires.
     let (completed, no_load) = (CompletedStanzaNumbers::new(), StanzaAndByteCount::default());
     let permit = SenderCredit::new(no_load).take(no_load, context.clock.now().into_std());
     let permit = permit.report_when_settled(&completed, 0..1);

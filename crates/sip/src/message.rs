@@ -15,7 +15,8 @@ const NOT_IN_TOKEN: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// Maximum length of an id or thread that is mapped. The size of a request is limited.
+/// Maximum length of a stanza id, thread id or transaction id that is mapped between XMPP and SIP.
+/// Longer ones are dropped, which keeps SIP requests within their size limit.
 const MAX_ID_BYTES: usize = 128;
 
 /// The methods that the gateway sends and handles.
@@ -46,12 +47,14 @@ pub(crate) struct SipRequest {
     pub(crate) headers: Vec<SipHeader>,
     #[prost(bytes = "vec", tag = "4")]
     pub(crate) body: Vec<u8>,
-    /// Of an outgoing request: text that ends its `Via` branch, which identifies the transaction.
+    /// Text to append to the `branch` parameter (the transaction id) of the `Via` header. Only
+    /// outgoing requests use it.
     #[prost(string, tag = "5")]
     pub(crate) branch_suffix: String,
 }
 
-/// A final SIP response. The transport copies `Via`, `From`, `To`, `Call-ID` and `CSeq` into an outgoing one.
+/// A final (not 1xx) SIP response. Before sending one, the transport copies `Via`, `From`, `To`,
+/// `Call-ID` and `CSeq` from the request.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct SipResponse {
     #[prost(uint32, tag = "1")]
@@ -107,14 +110,15 @@ pub(crate) trait SipHeaders: Sized {
     }
 }
 
-/// The number that `text` starts with. One that is too large becomes the largest (RFC 3261 §20.19).
+/// Parses the number at the start of `text`. A number that is too large is clamped to `u32::MAX`
+/// (RFC 3261 §20.19).
 pub(crate) fn parse_number(text: &str) -> Option<u32> {
     let digits = text.split_whitespace().next()?;
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| digits.parse().unwrap_or(u32::MAX))
 }
 
-/// Percent-encodes text as a SIP token; `None` if that is empty or too long.
+/// Percent-encodes text as a SIP token; `None` if the result is empty or too long.
 pub(crate) fn to_token(text: &str) -> Option<String> {
     let token = utf8_percent_encode(text, NOT_IN_TOKEN).to_string();
     (1..=MAX_ID_BYTES).contains(&token.len()).then_some(token)
@@ -178,8 +182,9 @@ impl SipRequest {
         MimeEntity::from_parts(headers, self.body.clone())
     }
 
-    /// Whether the request has exactly one of each header that identifies it, and names one method (RFC 3261 §8.1.1).
-    /// Of two `From` headers, the proxy may have authenticated either.
+    /// Whether the request has exactly one `From`, `To`, `Call-ID` and `CSeq` header, and `CSeq`
+    /// names the request's method (RFC 3261 §8.1.1). With two `From` headers, the gateway could not
+    /// tell which one the proxy has authenticated.
     pub(crate) fn is_unambiguous(&self) -> bool {
         let count = |name: &str| {
             let headers = self.headers.iter();
@@ -194,7 +199,8 @@ impl SipRequest {
             && method == Some(self.method().value())
     }
 
-    /// A key for the sender and recipient of a MESSAGE; `None` for other methods.
+    /// A key that identifies the sender and recipient of a MESSAGE request, used to keep their
+    /// messages in order. `None` for other methods.
     pub(crate) fn conversation(&self) -> Option<String> {
         let from = self
             .header("From")
@@ -207,7 +213,7 @@ impl SipRequest {
         uri_to_jid(self.header(header).ok_or(MappingError::Address)?.value)
     }
 
-    /// Makes a stanza's id part of the transaction id (RFC 7572 §4).
+    /// Embeds a stanza's id in this request's SIP transaction id, the `Via` branch (RFC 7572 §4).
     pub(crate) fn with_stanza_id(mut self, id: Option<&str>) -> Self {
         self.branch_suffix = id
             .and_then(to_token)
@@ -216,7 +222,8 @@ impl SipRequest {
         self
     }
 
-    /// The transaction id that the sender has chosen: the branch of the last `Via`. Proxies add theirs in front.
+    /// The original sender's transaction id: the `branch` parameter of the last `Via` header. The
+    /// earlier `Via` headers were added by proxies.
     pub(crate) fn transaction_id(&self) -> Option<&str> {
         let branch = HeaderValue::parse(self.list("Via").last()?).parameter("branch");
         branch.filter(|it| {
@@ -258,7 +265,7 @@ impl SipResponse {
         }
     }
 
-    /// Creates a response with its own reason phrase.
+    /// Creates a response with a custom reason phrase.
     pub(crate) fn because(status: u32, reason: &str) -> Self {
         Self {
             reason: reason.replace(char::is_control, " "),

@@ -41,7 +41,8 @@ label! {
         Malformed = "malformed",
         /// `sip.requests_per_second` was exceeded.
         Rate = "rate",
-        /// Too many transactions or connections are open, or the domain's node does not answer.
+        /// Too many transactions or connections are open, or the cluster node that handles the SIP
+        /// domain does not answer.
         Overload = "overload",
         /// `sip.max_queued_messages` was reached.
         QueueFull = "queue_full",

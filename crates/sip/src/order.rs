@@ -1,22 +1,25 @@
-//! Keeps the messages of each SIP user to each XMPP user in the order of their arrival.
+//! Delivers the messages from one SIP user to one XMPP user (a *conversation*) in order of arrival.
 //!
-//! Every request is answered in a task of its own, and a proxy that forwards stored messages does not wait for answers.
+//! Messages could otherwise overtake each other: each request is handled in its own task, and a
+//! proxy that forwards stored messages sends them without waiting for responses.
 
 use std::collections::HashMap;
 
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-/// The number of conversations at which finished ones are first removed.
+/// Finished conversations are removed from the map only once it has at least this many entries.
 const MIN_SWEEP_SIZE: usize = 1024;
 
-/// The last message of each conversation. Its size follows the number of open transactions, which is bounded.
+/// Tracks the latest message of each sender and recipient pair, so that the next message can wait
+/// for it. The limit on open SIP transactions bounds the size of the map.
 #[derive(Debug, Default)]
 pub(crate) struct InboundOrder {
     last: HashMap<String, oneshot::Receiver<()>>,
     sweep_size: usize,
 }
 
-/// A message's place in its conversation. The next message waits until this is released or dropped.
+/// A message's place in the delivery order of its sender and recipient. Their next message waits
+/// until this guard is released or dropped.
 #[derive(Debug, Default)]
 pub(crate) struct OrderGuard {
     previous: Option<oneshot::Receiver<()>>,
@@ -26,7 +29,8 @@ pub(crate) struct OrderGuard {
 // === impl InboundOrder ===
 
 impl InboundOrder {
-    /// Places a message behind the earlier ones of its conversation.
+    /// Queues a message behind the earlier ones with the same sender and recipient
+    /// (`conversation`).
     pub(crate) fn push(&mut self, conversation: String) -> OrderGuard {
         if self.last.len() >= self.sweep_size.max(MIN_SWEEP_SIZE) {
             self.last
@@ -47,12 +51,13 @@ impl OrderGuard {
     /// Waits until the previous message has been routed or refused.
     pub(crate) async fn wait(&mut self) {
         if let Some(previous) = self.previous.take() {
-            // The sender is only ever dropped.
+            // Nothing is ever sent on this channel. The previous message signals by dropping the
+            // sender.
             drop(previous.await);
         }
     }
 
-    /// Lets the next message go.
+    /// Allows the next message with the same sender and recipient to be delivered.
     pub(crate) fn release(&mut self) {
         self.next = None;
     }

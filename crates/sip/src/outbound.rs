@@ -16,7 +16,8 @@ use crate::metrics::SipRefusalReason;
 use crate::transport::SipProxy;
 use crate::{pager, status};
 
-/// The fraction of `sip.max_queued_messages` that may wait for one recipient, so that one cannot block all others.
+/// One recipient's queue may hold at most `sip.max_queued_messages` divided by this number, so that
+/// one recipient cannot block all others.
 const RECIPIENT_SHARE: usize = 10;
 
 /// The messages that wait to be sent, by recipient. Each queue has a task that empties it.
@@ -45,7 +46,8 @@ impl OutboundQueues {
         self.state.lock().len
     }
 
-    /// Removes the unsent messages that were read before `before`, for the caller to bounce.
+    /// Removes and returns the unsent messages that the server received before the time `before`.
+    /// The caller bounces them.
     pub(crate) fn take_overdue(&self, before: Instant) -> Vec<ServiceStanza> {
         let state = &mut *self.state.lock();
         let overdue = state.queues.values_mut().flat_map(|queue| {
@@ -64,7 +66,8 @@ impl OutboundQueues {
             .collect()
     }
 
-    /// Starts a recipient's next message. Removes the queue if it is empty.
+    /// Marks the next queued message for `recipient` as in progress, and returns it. If there is
+    /// none, removes the recipient's queue.
     fn start_next(&self, recipient: &BareJid) -> Option<Stanza> {
         let queues = &mut self.state.lock().queues;
         let queue = queues.get_mut(recipient)?;
@@ -76,7 +79,8 @@ impl OutboundQueues {
         next
     }
 
-    /// Removes a recipient's message in progress, unless it has been bounced already.
+    /// Removes and returns the message that is being sent to `recipient`; `None` if it has already
+    /// been bounced.
     fn finish(&self, recipient: &BareJid) -> Option<ServiceStanza> {
         let mut state = self.state.lock();
         let sent = state.queues.get_mut(recipient)?.sent.take()?;
@@ -133,7 +137,8 @@ async fn send_queue(context: Arc<GatewayContext>, recipient: BareJid) {
     }
 }
 
-/// Sends one message, and sends it again in the other format if the recipient refuses the first.
+/// Sends a message as a SIP MESSAGE request. If the recipient refuses its body format (plain text
+/// or CPIM), retries in the other format.
 async fn send(proxy: &SipProxy, message: &Stanza) -> Result<(), StanzaError> {
     let attempt = async |format| {
         let request = pager::to_request(message, format).map_err(status::unmappable_stanza)?;

@@ -15,7 +15,8 @@ use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id, 
 pub(crate) const ACCEPT: &str =
     "text/plain, message/cpim, multipart/signed, application/pkcs7-mime";
 
-/// The elements of an invitation, a call, a file link and encrypted text.
+/// The names and namespaces of message payloads that SIP cannot carry: room invitations, calls,
+/// file links and encrypted text.
 const UNMAPPABLE_CONTENT: [(&str, &str); 6] = [
     ("x", "jabber:x:conference"),
     ("propose", "urn:xmpp:jingle-message:0"),
@@ -30,14 +31,15 @@ pub(crate) fn has_content(message: &Stanza) -> bool {
     message.has("body", ns::CLIENT) || message.has("e2e", ns::E2E)
 }
 
-/// Whether a message without a body still has something that its sender expects the recipient to see.
+/// Whether a message has a payload that SIP cannot carry but the recipient is meant to see, such as
+/// a room invitation.
 pub(crate) fn has_unmappable_content(message: &Stanza) -> bool {
     UNMAPPABLE_CONTENT
         .iter()
         .any(|(name, namespace)| message.has(name, namespace))
 }
 
-/// Maps a message to a MESSAGE request (§4).
+/// Converts a message stanza to a SIP MESSAGE request (RFC 7572 §4).
 pub(crate) fn to_request(
     message: &Stanza,
     format: SipMessageFormat,
@@ -45,7 +47,8 @@ pub(crate) fn to_request(
     let (Some(from), Some(to)) = (&message.from, &message.to) else {
         return Err(MappingError::Address);
     };
-    // The resource of a SIP user is the id of a presence tuple, which SIP cannot route to.
+    // Address the bare JID. A SIP user's XMPP resource is only an id from a presence document, and
+    // SIP cannot route to it.
     let uri = jid_to_uri(to.bare().as_jid(), UriScheme::Sip)?;
     let children = message.children().unwrap_or_default();
     let text =
@@ -53,7 +56,8 @@ pub(crate) fn to_request(
     let body = text("body");
     let entity = match (unwrap_secured(message)?, format) {
         (Some(secured), _) => secured,
-        // linphone refuses the `im:` addresses of RFC 3922 in CPIM.
+        // Use `sip:` addresses in the CPIM body: the SIP client linphone refuses the `im:`
+        // addresses that RFC 3922 specifies.
         (None, SipMessageFormat::Cpim) => {
             CpimObject::from_message(message, UriScheme::Sip)?.to_entity()
         }
@@ -85,10 +89,10 @@ pub(crate) fn to_request(
         .with_body(entity))
 }
 
-/// A new Call-ID that starts with the message's thread.
+/// Generates a unique Call-ID that starts with the message's `<thread/>` id.
 ///
-/// §4 would give all messages of a thread the same Call-ID. But linphone takes it for a message id, and silently
-/// drops all but the first of them.
+/// RFC 7572 §4 gives all messages of a thread the same Call-ID. But the SIP client linphone treats
+/// the Call-ID as a message id, and would silently drop all messages after the first.
 fn call_id(thread: Option<&str>) -> String {
     format!(
         "{}.{}",
@@ -97,7 +101,7 @@ fn call_id(thread: Option<&str>) -> String {
     )
 }
 
-/// The format in which to send a message again after `response` has refused it in the format `sent`.
+/// If `response` refuses a message's body format `sent`, returns the format to retry with.
 pub(crate) fn fallback_format(
     sent: SipMessageFormat,
     response: &SipResponse,
@@ -125,7 +129,7 @@ pub(crate) fn is_status_report(request: &SipRequest) -> bool {
     content_type.is_some_and(|it| is_report(it) || it.is(CPIM) && wraps_report())
 }
 
-/// Maps a MESSAGE request to a message (§5).
+/// Converts a SIP MESSAGE request to a message stanza (RFC 7572 §5).
 ///
 /// `from` and `to` replace the addresses in a CPIM body, which the proxy has not authenticated.
 pub(crate) fn to_message(
@@ -157,7 +161,8 @@ pub(crate) fn to_message(
     Ok(message.with_from(from).with_to(to.to_jid()))
 }
 
-/// Identifies a request that arrives twice, such as one that its proxy has resent to another node.
+/// Derives a deduplication id from a SIP request. A duplicate gets the same id, even if the proxy
+/// has resent it to another node.
 pub(crate) fn dedup_id(request: &SipRequest) -> StanzaDedupId {
     let headers = ["From", "Call-ID", "CSeq"].map(|name| request.text(name));
     let mut hash = Sha256::new();

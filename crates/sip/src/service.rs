@@ -137,14 +137,16 @@ async fn tick(context: Arc<GatewayContext>) {
     }
 }
 
-/// Answers a stanza that does not go to SIP. `None` for one that needs no answer.
+/// Builds the gateway's own reply to a stanza that is not forwarded to SIP, such as a ping. `None`
+/// if the stanza needs no reply.
 fn local_reply(stanza: &Stanza, is_allowed: bool) -> Option<Stanza> {
     let is_for_domain = stanza.to.as_ref().is_some_and(|to| to.local().is_none());
     let is_get = |name, namespace| {
         is_for_domain && stanza.kind == StanzaType::Iq(IqType::Get) && stanza.has(name, namespace)
     };
     let error = match stanza.kind {
-        // Others could use the gateway as an open relay (RFC 8048 §8.1).
+        // Refuse users of other servers, who could use the gateway as an open relay
+        // (RFC 8048 §8.1).
         _ if !is_allowed => StanzaError::new(Condition::Forbidden)
             .with_text("only users of this server may use its SIP gateway"),
         _ if is_get("ping", ns::PING) => return Some(stanza.result_reply(None)),
@@ -212,11 +214,12 @@ impl DomainService for SipGateway {
         }
         context.router.written(stanza.kind);
         if let Some(reply) = local_reply(stanza, is_allowed) {
-            // In a task, because the router must not be called from `deliver`.
+            // Send the reply from a separate task, because `deliver` must not call back into the
+            // router.
             let routing = Arc::clone(context);
             let task = async move { routing.route(reply, None, arrived.permit).await };
             if let Err(error) = context.tasks.spawn("reply", task) {
-                tracing::debug!(%error, "the SIP gateway cannot answer a stanza");
+                tracing::debug!(%error, "SIP gateway reply not sent: cannot start a task");
             }
         }
         Ok(())
@@ -237,7 +240,8 @@ impl DomainService for SipGateway {
             .map(|(domain, _)| domain.clone());
         Box::pin(async move {
             let request = SipRequest::decode(request).ok()?;
-            // The calling node keeps the order.
+            // Use a guard that does not wait: the node that forwarded this request already keeps
+            // the messages in order.
             let mut order = OrderGuard::default();
             let response = inbound::answer_here(&context?, &domain?, &request, &mut order).await?;
             Some(response.encode_to_vec().into())
@@ -267,7 +271,8 @@ impl DomainService for SipGateway {
         Box::pin(async move {
             let Some(context) = context else { return };
             let flushed = async {
-                // The first pause lets the unavailable presence of the closed sessions arrive.
+                // Wait one tick first, so that unavailable presence from the XMPP sessions that
+                // have just closed can reach the gateway.
                 sleep(TICK_INTERVAL).await;
                 while context.outbound.len() > 0 {
                     sleep(TICK_INTERVAL).await;
@@ -275,7 +280,7 @@ impl DomainService for SipGateway {
             };
             if timeout(FLUSH_TIMEOUT, flushed).await.is_err() {
                 tracing::info!(
-                    "the SIP proxy has not answered in time; bouncing the queued messages"
+                    "shutting down before the SIP proxy has answered; bouncing the queued messages"
                 );
             }
             let closed = context.homes.close();

@@ -5,10 +5,10 @@ use rookery_stanza::{Condition, Jid, StanzaError};
 
 use crate::message::{SipHeaders, SipResponse};
 
-/// Maximum length of an error text that becomes a reason phrase, and the reverse.
+/// Maximum length of the text that is copied between a stanza error and a SIP reason phrase.
 const MAX_TEXT_CHARACTERS: usize = 120;
 
-/// The error for an XMPP user whose request has failed (§7.2).
+/// Converts a SIP failure response to the stanza error for the XMPP sender (RFC 7247 §7.2).
 pub(crate) fn to_stanza_error(response: &SipResponse) -> StanzaError {
     let condition = match response.status {
         301 | 410 => Condition::Gone,
@@ -55,8 +55,9 @@ fn to_xmpp_uri(jid: &Jid) -> String {
     )
 }
 
-/// The response for a SIP user whose stanza has bounced (§7.1). The gateway addresses only bare JIDs, so the codes are
-/// those that the table recommends for them.
+/// Converts a stanza error to the SIP response for the sender (RFC 7247 §7.1). Where the RFC
+/// distinguishes full and bare JIDs, this uses the code for bare JIDs: the gateway sends only to
+/// those.
 pub(crate) fn from_stanza_error(error: &StanzaError) -> SipResponse {
     let new_address = error.address.as_deref().and_then(Jid::from_uri);
     let new_address = new_address.and_then(|jid| jid_to_uri(&jid, UriScheme::Sip).ok());
@@ -70,7 +71,8 @@ pub(crate) fn from_stanza_error(error: &StanzaError) -> SipResponse {
         | Condition::UndefinedCondition
         | Condition::UnexpectedRequest => 400,
         Condition::NotAuthorized => 401,
-        // Not 503, which would make the proxy stop using this server (note 5).
+        // Use 403, because 503 would make the SIP proxy stop using this server (RFC 7247 §7.1, note
+        // 5).
         Condition::NotAllowed | Condition::PolicyViolation | Condition::ServiceUnavailable => 403,
         Condition::RemoteServerNotFound => 404,
         Condition::RegistrationRequired => 407,
@@ -95,7 +97,8 @@ fn shorten(text: &str) -> String {
     text.chars().take(MAX_TEXT_CHARACTERS).collect()
 }
 
-/// The response to a request that cannot be mapped. `accept` lists the content types that the request may have.
+/// Builds the SIP error response for a request that cannot be converted to a stanza. `accept` lists
+/// the supported content types.
 pub(crate) fn from_mapping_error(error: MappingError, accept: &str) -> SipResponse {
     match error {
         MappingError::Address => SipResponse::because(400, "Address Cannot Be Mapped To XMPP"),
@@ -108,7 +111,7 @@ pub(crate) fn from_mapping_error(error: MappingError, accept: &str) -> SipRespon
     }
 }
 
-/// The error for a stanza that cannot be mapped.
+/// Builds the stanza error for a stanza that cannot be converted to a SIP request.
 pub(crate) fn unmappable_stanza(error: MappingError) -> StanzaError {
     let condition = match error {
         MappingError::Address | MappingError::Scheme => Condition::JidMalformed,

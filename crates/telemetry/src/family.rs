@@ -11,7 +11,8 @@ use prometheus::proto::{LabelPair, Metric, MetricFamily};
 use crate::labels::{MetricLabel, MetricLabelSet};
 use crate::measure::{Counter, DurationGauge, Gauge, Histogram, MetricHandle};
 
-/// Maximum number of values of a label that is not an enum.
+/// Maximum number of values for a metric label whose values are not a fixed enum, such as host
+/// names.
 pub(crate) const MAX_LABEL_VALUES: usize = 32;
 /// The label value that stands for all values beyond the limit.
 pub(crate) const OVERFLOW_LABEL_VALUE: &str = "other";

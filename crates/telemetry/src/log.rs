@@ -96,7 +96,8 @@ impl LogConfig {
         // Silence libraries that log routine work at `info` or above. The cluster logs the relevant openraft events
         // itself. actix_http logs every malformed request as an error; the HTTP listener counts them instead.
         let quiet = "actix_server=warn,actix_http=off,openraft=off";
-        // rsipstack logs whole SIP messages, so no setting may turn it on.
+        // The SIP library `rsipstack` logs whole SIP messages, including their text. Keep its log
+        // off, whatever `log.level` says.
         let is_allowed = |directive: &&str| !directive.trim().starts_with("rsipstack");
         let level: Vec<_> = self.level.split(',').filter(is_allowed).collect();
         let quiet = format!("{quiet},{},rsipstack=off", level.join(","));
@@ -116,7 +117,7 @@ pub fn init(config: &LogConfig) -> Result<(), LogSetupError> {
     let lines = layer(config.format, writer);
     let log = tracing_subscriber::registry().with(filter).with(lines);
     log.try_init()?;
-    // `try_init` succeeds only once per process, so the filter is not set yet.
+    // `try_init` succeeds only once per process, so `FILTER` is still empty and takes this handle.
     FILTER.get_or_init(|| handle);
     Ok(())
 }

@@ -14,8 +14,8 @@ use crate::escape;
 const MAX_LINES: u64 = 100;
 const MAX_BYTES: usize = 64 * 1024;
 
-/// Log target prefix of the audit log, which is exempt from the rate limit. It must be complete, and only operators
-/// can cause its lines.
+/// Log target prefix of the audit log. The audit log is exempt from the rate limit, because it must
+/// be complete and only operators' requests write to it.
 const AUDIT_TARGET: &str = "rookery_admin";
 
 /// Counts the lines and bytes that each log statement has written, to limit its rate.

@@ -207,7 +207,7 @@ impl MetricHandle for Histogram {
 // === impl SizeHistogram ===
 
 impl SizeHistogram {
-    /// Records sizes in bytes, with one atomic addition each and one for their sum.
+    /// Records several sizes in bytes. Costs one atomic addition per size, plus one for their sum.
     pub fn observe(&self, sizes: impl IntoIterator<Item = usize>) {
         let mut sum = 0_u64;
         for size in sizes {

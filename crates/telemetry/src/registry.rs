@@ -36,7 +36,8 @@ pub struct MetricDescription {
     pub name: String,
     /// Counter, gauge or histogram.
     pub kind: MetricKind,
-    /// The label names with their possible values, which are empty if they depend on the configuration or the build.
+    /// Each label's name with its possible values. The list of values is empty if they depend on
+    /// the configuration or the build.
     pub labels: Vec<(&'static str, Vec<&'static str>)>,
     /// The help text.
     pub help: &'static str,

@@ -27,7 +27,8 @@ pub(crate) struct TracerState {
     /// One in this many operations is traced.
     one_in: u64,
     operations: AtomicU64,
-    /// The key for hashing accounts. Until it is set, spans omit the account.
+    /// The secret key with which account JIDs are hashed for span attributes. Until it is set,
+    /// spans omit the account.
     secret: OnceLock<[u8; 32]>,
 }
 

@@ -77,7 +77,8 @@ impl Client {
         Ok(Self::over(Transport::Plain(socket)))
     }
 
-    /// Connects with a receive buffer of about this size, so that the server soon sees backpressure. Sends nothing.
+    /// Connects with a socket receive buffer of about `bytes`, so that the server soon sees
+    /// backpressure. Sends nothing.
     pub async fn connect_narrow(address: SocketAddr, bytes: u32) -> Result<Self, ClientError> {
         let socket = TcpSocket::new_v4()?;
         socket.set_recv_buffer_size(bytes)?;
@@ -246,7 +247,7 @@ impl Client {
         ))
     }
 
-    /// Expects a new stream header from the server.
+    /// Resets the XML scanner for a stream restart, so that it expects a new stream header.
     pub fn restart(&mut self) {
         self.scanner = FrameScanner::new(&self.limits);
     }

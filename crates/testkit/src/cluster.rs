@@ -1,4 +1,4 @@
-//! Several server processes that behave as one.
+//! A test cluster of several server processes, which a test can use like a single server.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -136,8 +136,8 @@ impl Cluster {
         last.ok_or_else(|| io::Error::other("no node"))
     }
 
-    /// Returns the first node as a server whose client addresses are load balancers in front of all
-    /// nodes.
+    /// Puts load balancers in front of all nodes. Returns the first node, with its client addresses
+    /// replaced by those of the load balancers.
     fn behind_one_address(mut self, mover: Option<NodeDrainLoop>) -> io::Result<Server> {
         let balance = |address: fn(&Server) -> SocketAddr| {
             Balancer::start(self.nodes.iter().map(address).collect())

@@ -93,7 +93,8 @@ impl Disk {
 
     fn refuse_writes(&self, reason: Option<&str>) -> io::Result<()> {
         if let Some(reason) = reason {
-            // Create the file and its contents atomically.
+            // The existence of this flag file makes writes fail. Create it by renaming, so that the
+            // server never sees it without its contents.
             let new = self.full().with_extension("new");
             fs::write(&new, reason)?;
             return fs::rename(new, self.full());
@@ -197,7 +198,8 @@ fn names_of(directory: &Path) -> io::Result<Vec<OsString>> {
 // === impl SurvivingWrites ===
 
 impl SurvivingWrites {
-    /// The contents of a file after power loss, given its visible and its synced contents.
+    /// Computes a file's contents after a power loss. `seen` is the contents including unsynced
+    /// writes, and `synced` is the contents without them.
     fn of(self, seen: &[u8], synced: Vec<u8>) -> Vec<u8> {
         let Self::Any { mut seed } = self else {
             return synced;

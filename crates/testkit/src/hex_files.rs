@@ -1,7 +1,8 @@
-//! Data directories of earlier versions, as text that can be committed.
+//! Converts data directories of earlier Rookery versions to and from a hex dump that can be
+//! committed as a test fixture.
 //!
-//! A line has the path and the size of a file. The following lines have a hexadecimal offset and up to 64 bytes;
-//! zeros are left out.
+//! Each file starts with a line that has its path and size. Each following line has a hexadecimal
+//! offset and up to 64 bytes; zeros are left out.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -9,7 +10,7 @@ use std::{fs, io};
 
 const LINE_BYTES: usize = 64;
 
-/// Writes the files that `text` describes into `folder`.
+/// Recreates the files of the hex dump `text` in `folder`.
 pub fn unpack(text: &str, folder: &Path) -> io::Result<()> {
     let mut files: Vec<(&str, Vec<u8>)> = Vec::new();
     for line in text.lines() {
@@ -37,7 +38,7 @@ pub fn unpack(text: &str, folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Describes the file or the directory tree `name` in `folder`.
+/// Returns the hex dump of the file or directory tree `name` in `folder`.
 pub fn pack(folder: &Path, name: &Path) -> io::Result<String> {
     let path = folder.join(name);
     if path.is_dir() {

@@ -117,7 +117,8 @@ impl Zone {
         reply.extend([0x85, 0x80 | name_error, 0, 1, 0, count, 0, 0, 0, 0]);
         reply.extend(query.get(HEADER_BYTES..at + 5)?);
         for address in addresses {
-            // A pointer to the question's name, type A, class IN, a TTL of 30 s, and 4 bytes.
+            // The fixed part of an A record: a pointer to the name in the question, type A, class
+            // IN, a TTL of 30 s, and a data length of 4.
             reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 30, 0, 4]);
             reply.extend(address.octets());
         }

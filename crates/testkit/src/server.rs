@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A test's overrides of the default settings.
 #[derive(Clone, Debug, Default)]
 pub struct ServerOptions {
-    /// Further configuration, as TOML after the tables that the test kit writes.
+    /// Extra TOML, which is appended to the configuration file that the test kit generates.
     pub extra: String,
     /// The component listener's address, if any.
     pub component: Option<SocketAddr>,
@@ -186,7 +186,8 @@ impl Server {
         Ok(())
     }
 
-    /// Stops the process gracefully, and starts `program`, or this workspace's binary, on the same data.
+    /// Restarts the server with another binary: stops it gracefully, and starts `program` (by
+    /// default this workspace's binary) on the same data directory.
     pub async fn replace(&self, program: Option<&Path>) -> io::Result<()> {
         self.signal("TERM")?;
         let status = self.ended().await?;
@@ -256,7 +257,7 @@ impl Server {
         self.nodes().filter_map(|node| log(node).ok()).collect()
     }
 
-    /// This node and all others behind the same address.
+    /// This node, and the other cluster nodes behind the same load balancer.
     fn nodes(&self) -> impl Iterator<Item = &Self> {
         let others = self.others.iter().flat_map(|others| &others.nodes);
         std::iter::once(self).chain(others)
@@ -280,7 +281,8 @@ impl Server {
         Ok((status, body.to_owned()))
     }
 
-    /// The value of one series, given its name with labels as exposed, or the sum of all series of a bare name.
+    /// Reads a metric from `/metrics`, summed over all nodes. A `name` with labels selects one
+    /// series; a `name` without labels sums all series of the metric.
     pub async fn metric(&self, name: &str) -> io::Result<Option<f64>> {
         let mut body = String::new();
         for node in self.nodes() {
@@ -462,8 +464,8 @@ fn toml_string(path: &Path) -> String {
 static NEXT_PORT: LazyLock<AtomicU64> =
     LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0)));
 
-/// A free loopback address. Its port is outside the ephemeral range, where an outgoing connection could take it
-/// before the server does.
+/// Returns a loopback address with a free port. The port is outside the ephemeral range, so that no
+/// outgoing connection can take it before the server binds it.
 pub fn free_address() -> io::Result<SocketAddr> {
     let mut last = io::Error::from(io::ErrorKind::AddrInUse);
     for _ in 0..100 {

@@ -166,7 +166,7 @@ fn check_edge(
             "depends on a package outside crates/; move what it needs into a crate".to_owned(),
         );
     };
-    // A dependency that is in no layer is reported separately.
+    // Skip a dependency that has no layer: a separate check reports it.
     let Some(&to) = table.get(name) else {
         return Ok(());
     };

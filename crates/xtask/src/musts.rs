@@ -140,7 +140,7 @@ fn check_row<'a>(
     let columns: Vec<&str> = line.split('\t').map(str::trim).collect();
     let [standard, section, demand, evidence] = columns.as_slice() else {
         return Err(format!(
-            "{} columns, not 4; separate them by tabs",
+            "this row has {} columns, not 4; separate them by tabs",
             columns.len()
         ));
     };

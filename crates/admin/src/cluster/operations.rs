@@ -71,8 +71,8 @@ async fn drain(nodes: &dyn ClusterControl, cluster: &Cluster, node: u64) -> Resu
     }
 }
 
-/// Moves Raft leadership from `node` to `successor`; any other node that is elected meanwhile is accepted too. Retries,
-/// because on a busy machine `node` may be re-elected.
+/// Transfers Raft leadership from `node` to `successor`. Also succeeds if a third node is elected
+/// instead. Retries, because on a busy machine `node` may be re-elected.
 async fn transfer_leadership(
     nodes: &dyn ClusterControl,
     mut successor: u64,

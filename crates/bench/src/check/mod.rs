@@ -1,4 +1,5 @@
-//! Client-side checks of a running server, for `rookery check`. Also has the client that sets up a development server.
+//! Client-side checks of a running server, for `rookery check`. Also contains `run_script`, which a
+//! development server uses to create its sample data.
 
 mod login;
 mod nodes;

@@ -63,8 +63,8 @@ pub async fn exchange(
         CrossNodeCheckClient::log_in(one, other, security, here).await?,
         CrossNodeCheckClient::log_in(other, one, security, there).await?,
     ];
-    // Both clients use the first one's clock and run id in their messages, so that the receiver can
-    // recognise a message and compute its latency.
+    // Both clients use the first client's clock and benchmark run id in their messages, so that the
+    // receiver can recognise a message and compute its latency.
     let clock = ends[0].harness.clone();
     for _ in 0..ROUNDS {
         for end in &mut ends {
@@ -82,7 +82,7 @@ pub async fn exchange(
     Ok(flows)
 }
 
-/// Waits until both sides have received everything; false on timeout.
+/// Waits until each client has received all of the other's messages. Returns false on timeout.
 async fn all_received(
     ends: &mut [CrossNodeCheckClient; 2],
     clock: &BenchHarness,

@@ -15,8 +15,8 @@ use crate::report::BenchReport;
 use crate::session::BenchSession;
 use crate::stamp::{self, BenchStanzaPayload};
 
-/// If the load generator sends a message more than this behind schedule, latency is measured from the scheduled time
-/// instead of the actual one. Smaller delays come from the timer, whose resolution is one millisecond.
+/// How late the load generator may send a message and still count as on time (the timer's
+/// resolution is 1 ms). The latency of a later message is measured from its scheduled send time.
 const TIMER_TOLERANCE: Duration = Duration::from_millis(2);
 
 /// How the sender of a chat pair paces its messages.
@@ -153,7 +153,7 @@ impl ChatPair {
         Ok(self.result)
     }
 
-    /// Closed loop: sends a message for each one received.
+    /// Closed loop: sends a new message each time one is delivered, to keep `in_flight` in transit.
     async fn run_closed_loop(&mut self, in_flight: u64) -> Result<(), BenchError> {
         loop {
             let now = Instant::now();

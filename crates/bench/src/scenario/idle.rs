@@ -52,7 +52,7 @@ pub(super) async fn run(
     Ok(report)
 }
 
-/// Fetches the roster, sends presence, and reads input for a while.
+/// Fetches the roster, sends presence, and then discards incoming stanzas for the duration `rest`.
 async fn become_idle(
     mut session: BenchSession,
     rest: Duration,

@@ -161,7 +161,8 @@ fn receiver_count(users: u32) -> u64 {
 // === impl SenderTotals ===
 
 impl SenderTotals {
-    /// How many of the messages sent to this receiver the server has acknowledged. Only those must be delivered.
+    /// How many of the sender's messages to the account `index` the server has acknowledged. Only
+    /// acknowledged messages count as lost if they do not arrive.
     fn acknowledged_for(&self, index: u32, users: u32) -> u64 {
         let (rounds, rest) = (
             self.acknowledged / receiver_count(users),
@@ -193,7 +194,8 @@ impl ResumingClient {
         self
     }
 
-    /// Sends initial presence, and resends it if the server has not acknowledged it (XEP-0198 §5).
+    /// Sends initial presence, unless the server has already acknowledged it. After a resumption,
+    /// this resends a lost presence (XEP-0198 §5).
     async fn send_initial_presence(&mut self) {
         if self.session.acknowledged() == 0 {
             // Ignore a failure to send: if the connection is lost, the next read detects that.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// Minimum time between updates.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A progress line on standard error, if that is a terminal.
+/// The progress line of a backup. It is shown on standard error, and only if that is a terminal.
 #[derive(Debug)]
 pub(super) struct BackupProgressLine {
     is_terminal: bool,

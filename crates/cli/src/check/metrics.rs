@@ -43,7 +43,7 @@ pub(super) fn client() -> reqwest::Result<reqwest::Client> {
     client.build()
 }
 
-/// Reports a failed request by its root cause.
+/// Converts a failed HTTP request to a CLI error that names the URL and the root cause.
 pub(super) fn request_failure(error: &reqwest::Error) -> CliError {
     let mut cause: &dyn Error = error;
     while let Some(source) = cause.source() {

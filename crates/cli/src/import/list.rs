@@ -6,7 +6,7 @@ use csv::{ReaderBuilder, StringRecord};
 use super::table::{self, ImportTableLayout};
 use super::{ImportFormat, PasswordWhitespacePolicy};
 
-/// The supported separators. No domain contains these characters (RFC 7622 §3.2).
+/// The supported field separators. None of them can occur in a JID's domain (RFC 7622 §3.2).
 pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
 /// Options for parsing a list.
@@ -145,7 +145,7 @@ fn parse_plain_line(
     })
 }
 
-/// The character after the line's leading address, which may be quoted.
+/// Returns the character that follows the JID at the start of the line, skipping a closing quote.
 fn separator(line: &str) -> Option<char> {
     let (_, domain) = line.split_once('@')?;
     let is_end = |c: char| c.is_whitespace() || c == '"' || SEPARATORS.contains(&c);

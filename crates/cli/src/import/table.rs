@@ -131,7 +131,8 @@ impl ImportTableLayout {
         };
         // ejabberd prefixes the key with the name of the hash, such as `sha256:`.
         let stored = stored.rsplit(':').next().unwrap_or_default();
-        // The key length identifies the hash: 20, 32 or 64 bytes in base64.
+        // The key's length identifies the hash. Keys of 20, 32 and 64 bytes are 28, 44 and 88
+        // characters long in base64.
         let hash = match stored.len() {
             28 => "SHA-1",
             44 => "SHA-256",

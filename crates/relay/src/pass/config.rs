@@ -44,7 +44,7 @@ impl PassConfig {
     /// Checks the settings.
     ///
     /// # Errors
-    /// The key of the first invalid setting, a space, and the problem.
+    /// A message that starts with the key of the first invalid setting.
     pub fn validate(&self) -> Result<(), &'static str> {
         let is_range = matches!(self.range[..], [first, last] if 0 < first && first < last);
         if self.is_enabled() && !is_range {

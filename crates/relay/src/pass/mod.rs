@@ -1,4 +1,5 @@
-//! The Proxy Accept Socket Service (XEP-0003): opens a TCP port for a user, its *owner*, and connects callers to them.
+//! The Proxy Accept Socket Service (PASS, XEP-0003): opens a public TCP port for a user, the port's
+//! *owner*, and relays incoming connections (*callers*) to that user.
 //!
 //! One cluster node holds all ports of a service domain. They close if that node stops or drains.
 
@@ -54,9 +55,10 @@ pub struct PassDependencies {
     pub config: PassConfig,
     /// The XMPP domains whose users may open ports.
     pub hosts: BTreeSet<String>,
-    /// Copies the bytes, with its rate limit and metrics.
+    /// The SOCKS5 relay. This service uses it to copy bytes, and so shares its rate limit and
+    /// metrics.
     pub relay: Socks5Relay,
-    /// The addresses of this node's clients.
+    /// The IP addresses of the XMPP clients that are connected to this node.
     pub clients: ClientAddresses,
     /// Routes the service's stanzas.
     pub router: Arc<dyn ServiceStanzaSink>,
@@ -68,9 +70,11 @@ pub struct PassDependencies {
 
 struct PassState {
     dependencies: PassDependencies,
-    /// The users' ports by number. A closed one stays, and counts for its owner, until its last transfer ends.
+    /// The TCP ports that users have opened, by port number. A closed port stays here, and counts
+    /// towards its owner's limit, until its last transfer ends.
     ports: Mutex<BTreeMap<u16, Arc<PassPort>>>,
-    /// Where in the range the search for a free port starts, so that a port is not reused at once.
+    /// The index in the port range at which the next search for a free port starts. It advances, so
+    /// that a closed port is not reused at once.
     next_port: AtomicUsize,
 }
 
@@ -132,7 +136,7 @@ impl DomainService for PassService {
         let replying = Arc::clone(state);
         let task = async move { replying.send(reply, permit).await };
         if let Err(error) = state.dependencies.scope.spawn("PASS reply", task) {
-            tracing::debug!(%error, "the PASS service cannot answer a request");
+            tracing::debug!(%error, "XEP-0003 proxy reply not sent: cannot start a task");
         }
         Ok(())
     }
@@ -141,7 +145,8 @@ impl DomainService for PassService {
         BareJid::parse(to.domain()).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
     }
 
-    /// Tells another node the IP address of the local client whose full JID is in `request`.
+    /// Answers another cluster node's request for the IP address of a client that is connected to
+    /// this node. `request` holds the client's full JID.
     fn answer_call(&self, _: &str, request: Bytes) -> BoxFuture<'static, Option<Bytes>> {
         let client = str::from_utf8(&request)
             .ok()
@@ -175,7 +180,7 @@ impl fmt::Debug for PassService {
 // === impl PassState ===
 
 impl PassState {
-    /// Handles a request to open or close a port, and returns the payload of the result.
+    /// Handles an IQ that opens or closes a TCP port, and returns the payload of the IQ result.
     fn answer(self: &Arc<Self>, request: &Stanza) -> Result<Element, StanzaError> {
         let query = request.child("query", NAMESPACE).ok().flatten();
         let (StanzaType::Iq(IqType::Set), Some(query), Some(from), Some(to)) =
@@ -194,7 +199,8 @@ impl PassState {
         Ok(result.with_child(self.address_element("server", number)))
     }
 
-    /// Opens a port (§"Registration/Setup").
+    /// Opens a public TCP port for `owner`, and returns its number (XEP-0003,
+    /// "Registration/Setup").
     fn open_port(
         self: &Arc<Self>,
         query: &Element,
@@ -220,7 +226,8 @@ impl PassState {
                 StanzaError::new(Condition::ServiceUnavailable).with_type(StanzaErrorType::Wait);
             error.with_text("no more ports are available; try again later")
         };
-        // Keep half of the range for the owners' own connections.
+        // Hand out only half of the port range. Each incoming connection needs a second port, to
+        // which the port's owner connects.
         let has_room = ports.len() < self.port_numbers().len() / 2;
         let bound = has_room.then(|| self.bind(|number| !ports.contains_key(&number)));
         let (number, listener) = bound.flatten().ok_or_else(none_left)?;
@@ -232,7 +239,7 @@ impl PassState {
         Ok(number)
     }
 
-    /// Closes a port at its owner's request (§"close").
+    /// Closes a TCP port at the request of the user who opened it (XEP-0003, "close").
     fn close_port(&self, query: &Element, requester: &Jid) -> Result<(), StanzaError> {
         let proxy = query
             .child("proxy", NAMESPACE)

@@ -1,4 +1,5 @@
-//! One port of the PASS service (XEP-0003): accepts callers one at a time, and connects each to the port's owner.
+//! One public TCP port of the Proxy Accept Socket Service (XEP-0003). Accepts incoming connections
+//! (*callers*) one at a time, and relays each to the user who opened the port (its *owner*).
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -16,26 +17,29 @@ use tokio_util::sync::CancellationToken;
 
 use super::{NAMESPACE, PassState, address_element};
 
-/// How long the owner has to accept a caller and to connect.
+/// How long the port's owner has to accept an incoming connection and to connect to the proxy.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long after one side has disconnected the other is disconnected too. It lets the last bytes arrive.
+/// How long a relayed connection stays open after one side has disconnected, so that the last bytes
+/// can arrive.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// The pause after a caller that was not connected, so that callers cannot flood the owner with requests.
+/// The pause after an incoming connection was refused or timed out. It keeps remote hosts from
+/// flooding the port's owner with IQ requests.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
 
-/// A port that a user has opened.
+/// A public TCP port that a user, its owner, has opened through the service.
 #[derive(Debug)]
 pub(super) struct PassPort {
     number: u16,
     pub(super) owner: Jid,
-    /// The service's domain at which the owner has opened the port.
+    /// The XMPP domain of the service to which the owner sent the request to open this port.
     pub(super) domain: BareJid,
     is_oneshot: bool,
     closed: CancellationToken,
     expired: Notify,
-    /// The id of the request that announces a caller, and the channel for whether the owner accepts.
+    /// The pending IQ that asks the owner to accept an incoming connection: its id, and the channel
+    /// that receives the answer (true to accept).
     awaited: Mutex<Option<(String, oneshot::Sender<bool>)>>,
 }
 
@@ -66,13 +70,14 @@ impl PassPort {
         self.expired.notify_one();
     }
 
-    /// Handles a stanza that may be the owner's answer about a caller.
+    /// If `response` is the owner's reply to the pending IQ about an incoming connection, passes
+    /// the answer to the task that waits for it.
     pub(super) fn handle_response(&self, response: &Stanza) {
         let is_answer = |(id, _): &mut (String, _)| {
             response.id.as_deref() == Some(id) && response.from.as_ref() == Some(&self.owner)
         };
         if let Some((_, answer)) = self.awaited.lock().take_if(is_answer) {
-            // The send fails if the request has timed out.
+            // Ignore a send error: the waiting task has timed out and dropped the receiver.
             answer
                 .send(response.kind == StanzaType::Iq(IqType::Result))
                 .unwrap_or_default();
@@ -139,7 +144,8 @@ pub(super) async fn serve(
     }
 }
 
-/// Waits for a caller whom the owner accepts. Returns the caller's connection and the owner's.
+/// Waits for an incoming TCP connection that the port's owner accepts. Returns that connection and
+/// the one that the owner has opened for it.
 async fn next_pair(state: &PassState, port: &PassPort, listener: &TcpListener) -> [TcpStream; 2] {
     loop {
         if let Some((caller, address)) = handle_accept(listener.accept().await, "pass").await
@@ -152,7 +158,8 @@ async fn next_pair(state: &PassState, port: &PassPort, listener: &TcpListener) -
     }
 }
 
-/// Announces a caller to the owner, and waits for the owner's connection (§"Incoming Connections").
+/// Asks the port's owner to accept a connection from `caller`, and waits for the owner to connect
+/// to a second port (XEP-0003, "Incoming Connections").
 async fn connect_owner(
     state: &PassState,
     port: &PassPort,
@@ -172,7 +179,8 @@ async fn connect_owner(
     state.send(Some(port.request(id, addresses)), None).await;
     answered.await.ok().filter(|is_accepted| *is_accepted)?;
     loop {
-        // The protocol does not authenticate this connection, so it must come from the owner's XMPP client's address.
+        // XEP-0003 does not authenticate the owner's connection, so accept it only from the IP
+        // address of the owner's XMPP client.
         let (socket, peer) = listener.accept().await.ok()?;
         if peer.ip().to_canonical() == owner_address {
             return Some(socket);

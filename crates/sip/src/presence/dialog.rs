@@ -1,4 +1,5 @@
-//! A SIP dialog (RFC 3261 §12): what both sides of a subscription must repeat in each of its requests.
+//! The SIP dialog (RFC 3261 §12) of a presence subscription: the Call-ID, tags, routes and sequence
+//! numbers that its requests must carry.
 
 use prost::Message;
 use rookery_cpim::{HeaderValue, UriScheme, jid_to_uri};
@@ -6,10 +7,11 @@ use rookery_cpim::{HeaderValue, UriScheme, jid_to_uri};
 use super::SipUsers;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
 
-/// Maximum size of a dialog. Its peer chooses most of it.
+/// Maximum encoded size of a SIP dialog's state. The limit is needed because most of that state
+/// comes from the peer's headers.
 const MAX_DIALOG_BYTES: usize = 4096;
 
-/// A dialog, in its stored form.
+/// The state of a SIP dialog, as a protobuf message that can be stored.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Dialog {
     #[prost(string, tag = "1")]
@@ -17,13 +19,13 @@ pub(super) struct Dialog {
     /// The `From` header of the gateway's requests, with its tag.
     #[prost(string, tag = "2")]
     pub(super) local: String,
-    /// Their `To` header. It has a tag once the peer has answered.
+    /// The `To` header of the gateway's requests. It has a tag once the peer has answered.
     #[prost(string, tag = "3")]
     remote: String,
-    /// Their Request-URI: the peer's latest `Contact`.
+    /// The Request-URI of the gateway's requests: the URI in the peer's latest `Contact` header.
     #[prost(string, tag = "4")]
     target: String,
-    /// Their `Route` headers.
+    /// The `Route` headers of the gateway's requests.
     #[prost(string, repeated, tag = "5")]
     routes: Vec<String>,
     /// The `CSeq` number of the gateway's last request.
@@ -48,7 +50,7 @@ impl Dialog {
         })
     }
 
-    /// Accepts the dialog that a SUBSCRIBE starts (§12.1.1).
+    /// Creates the dialog for an incoming SUBSCRIBE request (RFC 3261 §12.1.1).
     pub(super) fn accept(request: &SipRequest) -> Result<Self, SipResponse> {
         let text = |name| request.text(name).unwrap_or_default();
         let mut dialog = Self {
@@ -63,13 +65,13 @@ impl Dialog {
         Ok(dialog)
     }
 
-    /// Whether the peer has answered.
+    /// Whether the SIP peer has answered, so that its dialog tag is known.
     pub(super) fn is_established(&self) -> bool {
         tag(&self.remote).is_some()
     }
 
-    /// Whether a request from the peer belongs to this dialog. One without a `To` tag does if it repeats the request
-    /// that started the dialog.
+    /// Whether a request from the SIP peer belongs to this dialog. A retransmission of the dialog's
+    /// first request matches too, although it has no `To` tag.
     pub(super) fn matches(&self, request: &SipRequest) -> bool {
         request.text("Call-ID") == Some(&self.call_id)
             && request
@@ -78,14 +80,14 @@ impl Dialog {
             && tag(&self.remote).is_none_or(|it| Some(it) == request.tag("From"))
     }
 
-    /// Whether `request` is the gateway's latest in this dialog.
+    /// Whether `request` is the latest request that the gateway has sent in this dialog.
     pub(super) fn is_latest(&self, request: &SipRequest) -> bool {
         request.text("Call-ID") == Some(&self.call_id)
             && request.tag("From") == tag(&self.local)
             && request.number("CSeq") == Some(self.local_sequence)
     }
 
-    /// Records a request from the peer (§12.2.2).
+    /// Updates the dialog with a request from the SIP peer (RFC 3261 §12.2.2).
     pub(super) fn receive(&mut self, request: &SipRequest) -> Result<(), SipResponse> {
         let sequence = request.number("CSeq").unwrap_or_default();
         if sequence < self.remote_sequence {
@@ -98,9 +100,11 @@ impl Dialog {
         Ok(())
     }
 
-    /// Records a successful response to the gateway's SUBSCRIBE (§12.1.2).
+    /// Updates the dialog with a successful response to the gateway's SUBSCRIBE (RFC 3261 §12.1.2).
     pub(super) fn confirm(&mut self, response: &SipResponse) {
-        // After a fork, another device's NOTIFY may have established the dialog (RFC 3856 §6.9).
+        // Ignore a response from a different device. A proxy may fork the SUBSCRIBE to several
+        // devices, and another one's NOTIFY may have established the dialog already
+        // (RFC 3856 §6.9).
         if tag(&self.remote).is_none_or(|it| Some(it) == response.tag("To")) {
             let mut routes = response.list("Record-Route");
             routes.reverse();
@@ -108,8 +112,9 @@ impl Dialog {
         }
     }
 
-    /// Takes the target from a message of the peer, and from its first also the tag and the routes. Returns false, and
-    /// changes nothing, if the dialog would become too large.
+    /// Updates the Request-URI from the `Contact` header of a peer's message. The peer's first
+    /// message also sets its tag and the routes. Returns false, and changes nothing, if the dialog
+    /// would become too large.
     fn learn(&mut self, message: &impl SipHeaders, remote_header: &str, routes: Vec<&str>) -> bool {
         let mut changed = self.clone();
         if !self.is_established() {
@@ -133,7 +138,7 @@ impl Dialog {
         fits
     }
 
-    /// Builds the gateway's next request (§12.2.1.1).
+    /// Builds the gateway's next request in this dialog (RFC 3261 §12.2.1.1).
     pub(super) fn request(&mut self, method: SipMethod) -> SipRequest {
         self.local_sequence += 1;
         let request = SipRequest::new(method, self.target.clone(), self.local_sequence)

@@ -25,8 +25,9 @@ use watchers::Watchers;
 /// The kind of the records that a SIP domain stores.
 pub(crate) const RECORD_KIND: &str = "sip.subscription";
 
-/// How long the gateway waits for the outcome of a request, in milliseconds. The transport reports a timeout earlier,
-/// so this expires only if the outcome was dropped under overload.
+/// How long a subscription waits for the result of a SIP request, in milliseconds. The transport
+/// normally reports its own timeout earlier, so this is a fallback for results that were dropped
+/// under overload.
 const OUTCOME_TIMEOUT_MS: u64 = 45_000;
 
 /// The two users of a subscription.
@@ -45,10 +46,11 @@ pub(crate) struct PresenceLimits {
     pub(crate) seconds: u32,
 }
 
-/// The store writes, stanzas and SIP requests for one input. The writes must be durable before anything is sent.
+/// The store writes, stanzas and SIP requests that result from one stanza, SIP message or timer
+/// tick. The writes must be durable before anything is sent.
 #[derive(Debug, Default)]
 pub(crate) struct PresenceActions {
-    /// The time of the input, in milliseconds since 1970.
+    /// The time of the event being handled, in milliseconds since the Unix epoch.
     now: u64,
     pub(crate) writes: Vec<AccountRecordWrite>,
     pub(crate) stanzas: Vec<Stanza>,
@@ -97,7 +99,8 @@ impl PresenceActions {
 // === impl PresenceGateway ===
 
 impl PresenceGateway {
-    /// Rebuilds the stored subscriptions. The next ticks bring them up to date.
+    /// Rebuilds the subscriptions from their stored records. The following timer ticks refresh
+    /// them.
     ///
     /// # Errors
     /// A record is damaged, or a newer version wrote it.
@@ -112,7 +115,8 @@ impl PresenceGateway {
         })
     }
 
-    /// The numbers of subscriptions by SIP users and by XMPP users.
+    /// Returns the number of subscriptions that SIP users hold, and the number that XMPP users
+    /// hold.
     pub(crate) fn counts(&self) -> [usize; 2] {
         [self.watchers.len(), self.subscriptions.len()]
     }
@@ -187,7 +191,8 @@ impl PresenceGateway {
             let notify =
                 |it: &mut Subscription, actions: &mut _| it.handle_notify(users, request, actions);
             let response = self.subscriptions.update(users, actions, notify).flatten();
-            // The last NOTIFY of a subscription comes after the gateway has ended it.
+            // The final NOTIFY (`terminated`) arrives after the gateway has removed the
+            // subscription. Accept it anyway.
             let is_last = request
                 .header("Subscription-State")
                 .is_some_and(|it| it.is("terminated"));
@@ -198,7 +203,7 @@ impl PresenceGateway {
         response.unwrap_or_else(|| SipResponse::new(481))
     }
 
-    /// Returns `None` if the request belongs to an unknown dialog.
+    /// Handles a SIP user's SUBSCRIBE. Returns `None` if the request belongs to an unknown dialog.
     fn handle_subscribe(
         &mut self,
         users: &SipUsers,
@@ -227,7 +232,8 @@ impl PresenceGateway {
         };
         let response = self.watchers.update(users, actions, subscribe).flatten()?;
         if is_new {
-            // The SIP user's client has probably just started.
+            // A new SUBSCRIBE suggests that the SIP user has just come online. If the XMPP user's
+            // own subscription to them has failed, retry it soon.
             self.subscriptions
                 .update(users, actions, |it, actions| it.retry_soon(actions));
         } else if request.number("Expires") == Some(0)
@@ -237,7 +243,8 @@ impl PresenceGateway {
                 .get(users)
                 .is_some_and(Subscription::shows_online)
         {
-            // RFC 8048 §5.3.3. It would be untrue while the SIP user's own notifications say otherwise.
+            // The SIP user has unsubscribed, so report them as unavailable (RFC 8048 §5.3.3). This
+            // is skipped while their own NOTIFY requests show them as online.
             actions
                 .stanzas
                 .push(users.presence(PresenceType::Unavailable));

@@ -25,18 +25,20 @@ const MAX_DEVICES: usize = 16;
 /// The longest pause between attempts to subscribe. The first pause is two seconds, and each one doubles.
 const MAX_RETRY_SECONDS: u32 = 300;
 
-/// How long before its expiry a subscription is refreshed, at most: a transaction's timeout, with a margin.
+/// A subscription is refreshed at most this long before it expires. The value is SIP's transaction
+/// timeout (32 s) plus a margin.
 const REFRESH_MARGIN_SECONDS: u32 = 40;
 
-/// The phase of a subscription, which selects the action for its next timer.
+/// The phase of a subscription. It decides what happens when the subscription's timer fires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum SubscriptionPhase {
-    /// No request is in progress. Next, check whether the XMPP user still has a session.
+    /// No SIP request is in progress. When the timer fires, the gateway checks whether the XMPP
+    /// user is still logged in.
     #[default]
     Waiting,
-    /// The result of that check is awaited.
+    /// Waiting for the result of the check whether the XMPP user is still logged in.
     CheckingSession,
-    /// The response to a SUBSCRIBE is awaited.
+    /// Waiting for the response to a SUBSCRIBE.
     Subscribing,
     Ended,
 }
@@ -50,11 +52,12 @@ pub(super) struct Subscription {
     dialog: Option<Dialog>,
     /// The SIP user's devices that the XMPP user was told are available.
     shown: Vec<PresenceTuple>,
-    /// Whether `shown` is complete. Only its resources are stored.
+    /// Whether `shown` holds the SIP user's full, current presence. False after a restart, because
+    /// only the resource names are stored.
     is_current: bool,
-    /// Attempts that have failed since the last active NOTIFY.
+    /// The number of failed attempts to subscribe since the last NOTIFY with the state `active`.
     failures: u32,
-    /// The shortest lifetime that the notifier accepts, if it has said so.
+    /// The shortest subscription lifetime that the SIP side accepts (`Min-Expires`); 0 if unknown.
     min_seconds: u32,
 }
 
@@ -62,7 +65,8 @@ pub(super) struct Subscription {
 struct SubscriptionRecord {
     #[prost(bool, tag = "1")]
     is_pending: bool,
-    /// The resources shown as available, which may have to be withdrawn. An empty one is the bare JID.
+    /// The SIP user's resources that the XMPP user sees as available. They are stored so that
+    /// unavailable presence can be sent for them later. An empty string stands for the bare JID.
     #[prost(string, repeated, tag = "2")]
     resources: Vec<String>,
 }
@@ -70,7 +74,7 @@ struct SubscriptionRecord {
 // === impl Subscription ===
 
 impl Subscription {
-    /// Whether the SIP user is shown as available.
+    /// Whether the XMPP user currently sees the SIP user as available.
     pub(super) fn shows_online(&self) -> bool {
         !self.shown.is_empty()
     }
@@ -101,12 +105,13 @@ impl Subscription {
         if is_idle && self.failures > 0 {
             self.retry_soon(actions);
         } else if is_idle || self.phase == SubscriptionPhase::CheckingSession {
-            // This stanza proves that the user has a session, whatever an earlier check will say.
+            // This stanza proves that the XMPP user is logged in, so subscribe without waiting for
+            // a session check.
             self.subscribe(users, seconds, stanza.id.as_deref(), actions);
         }
     }
 
-    /// Cuts short the pause after a failed attempt.
+    /// If the subscription is waiting to retry a failed SUBSCRIBE, shortens the wait to one second.
     pub(super) fn retry_soon(&mut self, actions: &PresenceActions) {
         if self.phase == SubscriptionPhase::Waiting && self.dialog.is_none() {
             self.timer = self.timer.min(actions.in_seconds(1));
@@ -139,7 +144,8 @@ impl Subscription {
         }
     }
 
-    /// Sends a SUBSCRIBE that starts or refreshes the dialog. `id` is that of the stanza that asks for it.
+    /// Sends a SUBSCRIBE that starts or refreshes the SIP dialog. `id` is the id of the stanza that
+    /// triggered it, if any.
     fn subscribe(
         &mut self,
         users: &SipUsers,
@@ -192,12 +198,13 @@ impl Subscription {
                 self.min_seconds = minimum;
                 self.subscribe(users, asked, None, actions);
             }
-            // The notifier has lost the dialog. Start a new one, without showing the SIP user as offline in between.
+            // 481: the SIP side no longer knows the dialog. Start a new one, without showing the
+            // SIP user as offline in between.
             481 if dialog.is_established() => {
                 self.dialog = None;
                 self.subscribe(users, asked, None, actions);
             }
-            // RFC 8048 §5.2.2, RFC 3922 §6.1.
+            // The SIP side has refused the subscription for good (RFC 8048 §5.2.2, RFC 3922 §6.1).
             403 | 489 | 603 => {
                 let is_forbidden = self.is_pending && response.status == 403;
                 actions
@@ -259,7 +266,8 @@ impl Subscription {
             self.timer = self.timer.min(refresh_time(seconds, actions));
         }
         if !state.is("active") {
-            // Nothing is shown before the SIP user has approved (RFC 8048 §5.2.1).
+            // Show the SIP user as offline until they have approved the subscription
+            // (RFC 8048 §5.2.1).
             self.withdraw(users, actions);
             return Some(SipResponse::new(200));
         }
@@ -276,7 +284,8 @@ impl Subscription {
         ))
     }
 
-    /// Passes the body of an active NOTIFY to the XMPP user.
+    /// Converts the body of a NOTIFY for an active subscription to presence stanzas for the XMPP
+    /// user.
     fn show_body(
         &mut self,
         users: &SipUsers,
@@ -291,7 +300,7 @@ impl Subscription {
             actions
                 .stanzas
                 .push(presence.with_payload(wrap_secured(entity)?));
-            // Remember the bare JID as available, so that it is withdrawn later.
+            // Record the bare JID as available, so that unavailable presence is sent for it later.
             self.shown.retain(|it| it.resource.is_some());
             self.shown
                 .push(PresenceTuple::new(None, Availability::Available));
@@ -306,7 +315,8 @@ impl Subscription {
         Ok(())
     }
 
-    /// Tells the XMPP user how `tuples` differ from what was shown before (RFC 3922 §6.3.1).
+    /// Sends the XMPP user a presence stanza for each of the SIP user's devices (`tuples`) that has
+    /// changed or disappeared since the last NOTIFY (RFC 3922 §6.3.1).
     fn show(
         &mut self,
         users: &SipUsers,
@@ -333,7 +343,8 @@ impl Subscription {
                 PresenceTuple::new(old.resource.clone(), Availability::Unavailable)
             })
         });
-        // Available first, so that a user whose tuple id changes does not flicker.
+        // Send available presence before unavailable presence, so that a SIP user whose device id
+        // changes does not briefly appear offline.
         for tuple in changed.cloned().chain(gone) {
             let mut stanza = tuple.to_stanza(&users.sip).with_to(users.xmpp.to_jid());
             stanza.lang = language.map(Into::into);
@@ -342,7 +353,7 @@ impl Subscription {
         self.shown = open;
     }
 
-    /// Shows the SIP user as offline, because the gateway no longer knows better.
+    /// Shows the SIP user as offline to the XMPP user, because their presence is no longer known.
     fn withdraw(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
         self.show(users, Vec::new(), None, actions);
         self.is_current = false;
@@ -449,7 +460,8 @@ fn subscribe_request(dialog: &mut Dialog, seconds: u32) -> SipRequest {
         .with("Expires", seconds)
 }
 
-/// When to refresh a subscription that lasts `seconds` from now. At most once a second, whatever the notifier says.
+/// Returns the time at which to refresh a subscription that expires in `seconds`. That time is at
+/// least one second away, however short the lifetime.
 fn refresh_time(seconds: u32, actions: &PresenceActions) -> u64 {
     let margin = (seconds / 2).min(REFRESH_MARGIN_SECONDS);
     actions.in_seconds((seconds - margin).max(1))

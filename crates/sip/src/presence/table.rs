@@ -1,4 +1,5 @@
-//! The subscriptions of one direction, with their limits, timers and stored records.
+//! A table of the presence subscriptions in one direction (SIP to XMPP, or XMPP to SIP), with their
+//! limits, timers and stored records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,7 +9,8 @@ use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 
 use super::{PresenceActions, PresenceLimits, RECORD_KIND, SipUsers};
 
-/// Maximum timers that one tick handles. It spreads out the requests after a restart.
+/// Maximum number of subscription timers handled per tick. The limit spreads out the SIP requests
+/// after a restart, when all timers are due at once.
 const MAX_DUE_PER_TICK: usize = 200;
 
 /// The state of the subscription of one user to another.
@@ -19,7 +21,7 @@ pub(super) trait SubscriptionState: Default {
     /// When [`handle_timer`](Self::handle_timer) must run next; `None` if the subscription has ended.
     fn next_timer(&self) -> Option<u64>;
 
-    /// Does the work that is due.
+    /// Handles the expiry of this subscription's timer.
     fn handle_timer(&mut self, users: &SipUsers, actions: &mut PresenceActions);
 
     fn to_record(&self) -> Vec<u8>;
@@ -27,7 +29,8 @@ pub(super) trait SubscriptionState: Default {
     fn from_record(record: &[u8]) -> Result<Self, StoreError>;
 }
 
-/// Sorts by subscriber, so that one user's subscriptions are adjacent.
+/// Identifies a subscription. Keys sort by subscriber first, so that one user's subscriptions are
+/// adjacent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SubscriptionKey {
     subscriber: BareJid,
@@ -38,7 +41,7 @@ struct SubscriptionKey {
 struct TableEntry<S> {
     state: S,
     timer: u64,
-    /// The hash of the stored record, if there is one.
+    /// The hash of this subscription's record in the store; `None` if it has no record.
     stored: Option<u64>,
 }
 
@@ -49,10 +52,12 @@ pub(super) struct SubscriptionTable<S> {
 }
 
 impl<S: SubscriptionState> SubscriptionTable<S> {
-    /// The first word of a record's name. The subscriber's and the contact's JID follow.
+    /// The first word in the name of a stored record. The full name is
+    /// `DIRECTION SUBSCRIBER CONTACT`.
     const DIRECTION: &str = if S::IS_INBOUND { "in" } else { "out" };
 
-    /// Builds the table from the records of its direction, each with a timer that is due.
+    /// Rebuilds the table from the stored records for its direction. The timer of every restored
+    /// subscription is due at once.
     pub(super) fn restore(records: &[AccountRecord]) -> Result<Self, StoreError> {
         let mut table = Self::default();
         for record in records {
@@ -113,8 +118,8 @@ impl<S: SubscriptionState> SubscriptionTable<S> {
         Some(&self.entries.get(&Self::key(users))?.state)
     }
 
-    /// Adds an empty subscription unless it exists; the caller must then [`update`](Self::update) it. Returns false if
-    /// a limit forbids that.
+    /// Adds an empty subscription unless one exists; the caller must then [`update`](Self::update)
+    /// it. Returns false if a subscription limit has been reached.
     pub(super) fn admit(&mut self, users: &SipUsers, limits: PresenceLimits) -> bool {
         let key = Self::key(users);
         if self.entries.contains_key(&key) {

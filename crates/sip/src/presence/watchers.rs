@@ -14,8 +14,8 @@ use super::table::SubscriptionState;
 use super::{OUTCOME_TIMEOUT_MS, PresenceActions, SipUsers};
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
 
-/// Maximum watchers of one SIP user for one XMPP user. A new one replaces the oldest, which is often left over from a
-/// client that has crashed.
+/// Maximum number of one SIP user's devices that may subscribe to one XMPP user. A further device
+/// replaces the oldest subscription, which is often left over from a crashed client.
 const MAX_WATCHERS: usize = 8;
 
 /// Maximum devices of one XMPP user in a NOTIFY.
@@ -24,11 +24,13 @@ const MAX_DEVICES: usize = 16;
 /// Maximum size of a signed or encrypted presence object, which must fit into a datagram.
 const MAX_SECURED_BYTES: usize = 32 * 1024;
 
-/// The delay of the NOTIFY that answers a SUBSCRIBE, in milliseconds. It lets the response go first, and usually the
-/// XMPP user's presence arrive.
+/// The delay between a SUBSCRIBE and its first NOTIFY, in milliseconds. It ensures that the
+/// response to the SUBSCRIBE is sent first, and usually gives the XMPP user's presence time to
+/// arrive.
 const FIRST_NOTIFY_DELAY_MS: u64 = 50;
 
-/// How long a one-time fetch (RFC 8048 §7.2) collects presence, in milliseconds.
+/// How long a one-time presence fetch (RFC 8048 §7.2) waits for the XMPP user's presence before it
+/// is answered, in milliseconds.
 const FETCH_DELAY_MS: u64 = 500;
 
 /// The pause before a NOTIFY is repeated after a server or connection failure.
@@ -41,9 +43,11 @@ const STORED_SEQUENCE_STEP: u32 = 256;
 pub(super) struct Watchers {
     watchers: Vec<Watcher>,
     is_approved: bool,
-    /// Whether the watchers were loaded from the store, and the XMPP user has yet to be asked for presence.
+    /// Whether these subscriptions were just loaded from the store, so that the gateway still has
+    /// to request the XMPP user's presence.
     is_restored: bool,
-    /// The XMPP user's available devices, or else the last unavailable one. Empty while unknown.
+    /// The presence of the XMPP user's available resources or, if there are none, the last
+    /// unavailable presence. Empty while the presence is unknown.
     devices: Vec<PresenceTuple>,
     /// The language of the last presence.
     language: Option<String>,
@@ -54,14 +58,14 @@ pub(super) struct Watchers {
 #[derive(Debug)]
 struct Watcher {
     dialog: Dialog,
-    /// The `Event` header, which may have an `id`.
+    /// The `Event` header of the SIP subscription, including any `id` parameter.
     event: String,
     expires_at: u64,
-    /// When to send a NOTIFY, if the watcher's view is out of date.
+    /// When to send the next NOTIFY; `None` if the subscribed SIP device is up to date.
     notify_at: Option<u64>,
     /// When to stop waiting for the response to the last NOTIFY. Only one is in progress at a time.
     awaited_until: Option<u64>,
-    /// Whether the watcher has asked for the current presence only.
+    /// Whether this is a one-time fetch of the current presence instead of a lasting subscription.
     is_fetch: bool,
 }
 
@@ -79,7 +83,7 @@ struct WatcherRecord {
     dialog: Dialog,
     #[prost(string, tag = "2")]
     event: String,
-    /// In milliseconds since 1970.
+    /// When the subscription expires, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "3")]
     expires_at: u64,
 }
@@ -128,7 +132,8 @@ impl Watchers {
         )
     }
 
-    /// Adds a watcher, and asks the XMPP user for approval or, for a fetch, for presence.
+    /// Adds the subscription of a SIP device. Sends the XMPP user a subscription request or, for a
+    /// one-time fetch, a presence probe.
     fn add(
         &mut self,
         users: &SipUsers,
@@ -164,7 +169,8 @@ impl Watchers {
         self.watchers.last_mut()
     }
 
-    /// Handles the XMPP user's presence, or answer to the subscription request.
+    /// Handles a presence stanza from the XMPP user: a presence update, or the answer to the
+    /// subscription request.
     pub(super) fn handle_stanza(
         &mut self,
         users: &SipUsers,
@@ -173,7 +179,8 @@ impl Watchers {
     ) {
         let has_changed = match stanza.kind {
             StanzaType::Presence(PresenceType::Subscribed) if !self.is_approved => {
-                // An approval brings no presence if the user is offline.
+                // Probe for the XMPP user's presence: if the user is offline, none follows the
+                // approval.
                 actions.stanzas.push(users.presence(PresenceType::Probe));
                 self.is_approved = true;
                 true
@@ -181,7 +188,8 @@ impl Watchers {
             StanzaType::Presence(PresenceType::Unsubscribed) => {
                 return self.terminate_all(users, "rejected", actions);
             }
-            // The request has bounced, for example at a limit. Let the watchers try again later.
+            // The subscription request has bounced, for example because of a limit. Tell the SIP
+            // devices to subscribe again later.
             StanzaType::Presence(PresenceType::Error) if !self.is_approved => {
                 return self.terminate_all(users, "probation;retry-after=300", actions);
             }
@@ -195,7 +203,8 @@ impl Watchers {
         }
     }
 
-    /// Returns whether the presence differs from what the watchers know.
+    /// Records the XMPP user's presence. Returns true if it has changed, so that a NOTIFY is
+    /// needed.
     fn record_presence(&mut self, stanza: &Stanza) -> bool {
         let Some(device) = PresenceTuple::from_stanza(stanza) else {
             return false;
@@ -264,7 +273,8 @@ impl Watchers {
         }
     }
 
-    /// The XMPP user's presence; `None` while it is unknown (RFC 8048 §5.3.2).
+    /// Builds the body of a NOTIFY from the XMPP user's presence; `None` while that presence is
+    /// unknown (RFC 8048 §5.3.2).
     fn body(&self, users: &SipUsers) -> Option<MimeEntity> {
         let document = || pidf(users, &self.devices);
         self.secured
@@ -279,7 +289,8 @@ impl Watchers {
         }
     }
 
-    /// Ends the subscriptions that have expired or were cancelled, and answers the fetches.
+    /// Sends the final NOTIFY for each expired or cancelled subscription, and for each one-time
+    /// fetch that is due.
     fn terminate_expired(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
         let now = actions.now;
         let expired: Vec<_> = self
@@ -288,10 +299,12 @@ impl Watchers {
             .collect();
         for mut watcher in expired {
             let body = if watcher.is_fetch {
-                // The account has answered the probe with presence only if this SIP user may see it.
+                // No approval check is needed: the XMPP user's account answers a probe with
+                // presence only if this SIP user may see it.
                 self.body(users)
             } else {
-                // RFC 8048 §5.3.3: the status is "closed".
+                // The final NOTIFY shows the XMPP user as offline, PIDF status `closed`
+                // (RFC 8048 §5.3.3).
                 pidf(users, &[]).filter(|_| self.is_approved)
             };
             actions.requests.push((
@@ -319,7 +332,8 @@ impl SubscriptionState for Watchers {
     fn handle_timer(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
         self.terminate_expired(users, actions);
         if std::mem::take(&mut self.is_restored) && !self.watchers.is_empty() {
-            // Either answer also reveals whether the roster has changed meanwhile.
+            // After a restart, ask the XMPP user's account again. The reply also shows whether the
+            // user has approved or cancelled the subscription meanwhile.
             let kind = if self.is_approved {
                 PresenceType::Probe
             } else {
@@ -418,7 +432,8 @@ impl VersionedRecord for WatchersRecord {
     }
 }
 
-/// The PIDF document for the XMPP user's devices. Its content type has no charset, because baresip refuses that.
+/// Builds the PIDF presence document for the XMPP user's devices. Its content type has no `charset`
+/// parameter, because the SIP client baresip refuses one.
 fn pidf(users: &SipUsers, devices: &[PresenceTuple]) -> Option<MimeEntity> {
     let document = write_pidf(&users.xmpp, devices, UriScheme::Sip).ok()?;
     Some(MimeEntity::new(PIDF, document.content))

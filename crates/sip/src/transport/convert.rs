@@ -22,7 +22,8 @@ fn to_headers(headers: Vec<SipHeader>) -> Vec<Header> {
         .collect()
 }
 
-/// The text of a received URI. The library keeps the escapes in a user name, but would print them escaped again.
+/// Formats a received URI as text. Works around `rsipstack`, which does not decode percent escapes
+/// in the user name but would escape them again when printing.
 fn from_uri(mut uri: Uri) -> String {
     if let Some(auth) = uri.auth.take() {
         let address = format!("{}@{}", auth.user, uri.host_with_port.host);
@@ -31,8 +32,8 @@ fn from_uri(mut uri: Uri) -> String {
     uri.to_string()
 }
 
-/// A URI that the library prints exactly as `text`, because it takes all of it for a host name. `None` if `text` could
-/// break the request line.
+/// Builds a URI that `rsipstack` prints exactly as `text`, by putting all of `text` in the host
+/// field. `None` if `text` could break the SIP request line.
 fn to_uri(text: String) -> Option<Uri> {
     let is_one_word = text.contains(':') && text.bytes().all(|byte| byte.is_ascii_graphic());
     is_one_word.then(|| Uri {
@@ -113,7 +114,8 @@ pub(super) fn to_response(request: &Request, response: SipResponse, tag: &str) -
         Header::Via(_) | Header::From(_) | Header::To(_) | Header::CallId(_) | Header::CSeq(_) => {
             Some(header.clone())
         }
-        // A NOTIFY can start a dialog too (RFC 6665 §4.4.1).
+        // Copy `Record-Route` into the response to a NOTIFY too, because a NOTIFY can also start a
+        // dialog (RFC 6665 §4.4.1).
         Header::RecordRoute(_) if starts_dialog || request.method == Method::Notify => {
             Some(header.clone())
         }

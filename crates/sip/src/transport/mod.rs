@@ -36,10 +36,12 @@ pub(crate) use server::serve;
 /// Maximum listeners and connections.
 const MAX_SOCKET_TASKS: usize = 1024;
 
-/// Maximum received messages that wait for admission. Beyond it, the sockets are not read.
+/// Capacity of the queue of received SIP messages that have not been checked yet. While it is full,
+/// the sockets are not read.
 const MAX_RECEIVED: usize = 256;
 
-/// The kernel buffer to ask for, so that a burst of datagrams is not lost.
+/// The size of the kernel's UDP receive buffer to request, so that a burst of datagrams is not
+/// lost.
 const UDP_BUFFER_BYTES: usize = 4 << 20;
 
 const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
@@ -120,7 +122,8 @@ impl SipEndpoint {
         ))
     }
 
-    /// Whether an address is trusted for any SIP domain. Counts and logs one that is not.
+    /// Whether `source` is a trusted address of any SIP domain. If not, counts and logs the
+    /// refusal.
     fn admits(&self, source: SocketAddr) -> bool {
         let is_trusted = self.config.domain.iter().any(|it| it.trusts(source.ip()));
         if !is_trusted {

@@ -26,11 +26,11 @@ use crate::metrics::{RequestDirection, ResponseClass};
 /// Timeout for resolving the proxy's name and connecting to it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout of a transaction. It is just below the library's 32 s (RFC 3261 §17.1.2.2), whose expiry would look like a
-/// response from the proxy.
+/// How long to wait for the final response to a SIP request. It is just below the 32 s timeout of
+/// `rsipstack` (RFC 3261 §17.1.2.2), which the library would report as if the proxy had responded.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(31_900);
 
-/// For how long requests fail at once after a failed attempt to connect.
+/// How long to wait before reconnecting after a failed attempt. Requests fail at once meanwhile.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// For how long the address of a UDP proxy is used before its name is resolved again.
@@ -50,7 +50,7 @@ pub(crate) struct SipProxy {
     last_warning: parking_lot::Mutex<Option<Instant>>,
 }
 
-/// A usable path to the proxy.
+/// An open connection or UDP socket to the SIP proxy, with the addresses of both ends.
 #[derive(Clone)]
 struct ProxyLink {
     proxy: SocketAddr,
@@ -68,7 +68,8 @@ enum ProxySocket {
 /// Why a request has no response from the proxy.
 #[derive(Debug, PartialEq, Eq)]
 enum SendFailure {
-    /// The request is invalid or too large, for the reason that this status code names.
+    /// The request was not sent, because it is invalid or too large. Holds the SIP status code to
+    /// report.
     Unsent(u32),
     Unreachable,
     Timeout,
@@ -122,7 +123,7 @@ impl SipProxy {
         response
     }
 
-    /// Logs a problem that would otherwise repeat with every request.
+    /// Logs a warning about this proxy, at most once per `WARNING_INTERVAL`.
     fn warn(&self, problem: &str) {
         let (now, mut last) = (self.endpoint.clock.now(), self.last_warning.lock());
         if last.is_none_or(|last| now >= last + WARNING_INTERVAL) {
@@ -176,8 +177,8 @@ impl SipProxy {
         }
     }
 
-    /// The `Contact` header for the XMPP user whose address is the header value `user`. `None` if the proxy cannot be
-    /// reached.
+    /// Builds the `Contact` header for an XMPP user. `user` is the `From` or `To` header that names
+    /// the user. `None` if the proxy cannot be reached.
     pub(super) async fn contact(&self, user: &str) -> Option<String> {
         Some(self.contact_at(self.link().await?.local, user))
     }
@@ -204,7 +205,7 @@ impl SipProxy {
         }
     }
 
-    /// The path to the proxy, which is set up first if necessary.
+    /// Returns the connection or UDP socket to the proxy, and connects first if necessary.
     async fn link(&self) -> Option<ProxyLink> {
         let mut last = self.link.lock().await;
         let is_valid = |(link, since): &&(Option<ProxyLink>, Instant)| match link
@@ -245,7 +246,8 @@ impl SipProxy {
         outcome
     }
 
-    /// `listener` is the listener that the proxy can reach, and `index` its position in the settings.
+    /// Connects to one address of the proxy. `listener` is the local listen address that the proxy
+    /// can reach, and `index` is that address's position in the settings.
     async fn connect_to(
         &self,
         proxy: SocketAddr,
@@ -279,7 +281,8 @@ impl SipProxy {
                 let (socket, certificate) = tls
                     .connect(socket, &self.certificate_host, name, false)
                     .await?;
-                // RFC 5922 §7 expects the SIP domain in the certificate; many proxies have their own name there.
+                // Accept a certificate for either the proxy's host name or the SIP domain.
+                // RFC 5922 §7 expects the SIP domain, but many proxies have only their own name.
                 let verified = certificate
                     .verify_domain(host)
                     .or_else(|_| certificate.verify_domain(&domain));
@@ -303,9 +306,10 @@ impl SipProxy {
     }
 }
 
-/// The IP address of a listener as `proxy` sees it. For a wildcard address, the routing table decides.
+/// Returns the local IP address at which `proxy` reaches a listener. For a listener on a wildcard
+/// address, the kernel's routing table selects it.
 async fn source_address(listener: IpAddr, proxy: SocketAddr) -> io::Result<IpAddr> {
-    // Connecting a UDP socket sends nothing.
+    // Connecting a UDP socket sends no packet; it only makes the kernel select the source address.
     let socket = UdpSocket::bind((listener, 0)).await?;
     socket.connect(proxy).await?;
     Ok(socket.local_addr()?.ip())

@@ -28,7 +28,8 @@ use crate::{inbound, pager, status};
 
 const ALLOW: &str = "MESSAGE, SUBSCRIBE, NOTIFY, OPTIONS";
 
-/// The `To` tag of responses without a transaction. It must be the same for a retransmission (RFC 3261 §8.2.7).
+/// The `To` tag of responses that are sent without a SIP transaction. It is constant, because a
+/// retransmitted request must get the same tag (RFC 3261 §8.2.7).
 const STATELESS_TAG: &str = "rookery";
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,7 +75,8 @@ async fn read_datagrams(endpoint: Arc<SipEndpoint>, socket: Arc<UdpSocket>) {
             continue;
         };
         let datagram = buffer.get(..length).unwrap_or_default();
-        // Strangers get no response: their source address may be forged. Blank datagrams are keep-alives.
+        // Ignore datagrams from untrusted sources without responding, because the source address
+        // may be forged. Also ignore blank datagrams, which are keep-alives.
         if !endpoint.admits(source) || datagram.iter().all(|it| matches!(it, b'\r' | b'\n' | 0)) {
             continue;
         }
@@ -83,7 +85,8 @@ async fn read_datagrams(endpoint: Arc<SipEndpoint>, socket: Arc<UdpSocket>) {
             continue;
         };
         let (connection, transport) = (connection.clone(), SipTransport::Udp);
-        // An error means that the gateway has stopped, which ends the loop.
+        // Ignore a send error: it means that the gateway has stopped, and this loop then ends
+        // anyway.
         drop(
             endpoint
                 .received
@@ -135,7 +138,8 @@ async fn accept(
     }
 }
 
-/// Passes each admitted message to the library, and starts a task for each new transaction.
+/// Checks each received SIP message, passes the accepted ones to `rsipstack`, and starts a task for
+/// each new transaction.
 async fn admit_all(
     context: Arc<GatewayContext>,
     mut received: mpsc::Receiver<ReceivedMessage>,
@@ -144,7 +148,8 @@ async fn admit_all(
     let mut order = InboundOrder::default();
     while let Some(message) = received.recv().await {
         let domain = admit(&context, message).await;
-        // The library's queue is unbounded, so empty it after each message.
+        // Empty the transaction queue of `rsipstack` after each message, because that queue is
+        // unbounded.
         while let Ok(transaction) = transactions.try_recv() {
             let task = domain
                 .clone()
@@ -160,14 +165,15 @@ async fn admit_all(
                 )
             });
             if task.is_none_or(|task| context.tasks.spawn("request", task).is_err()) {
-                // Without a response, the proxy retransmits the request or times out.
+                // Drop the request without a response. The proxy then retransmits it or times out.
                 context.metrics.count_refusal(SipRefusalReason::Overload);
             }
         }
     }
 }
 
-/// Passes a message to the library, or refuses it. Returns the SIP domain of an admitted request.
+/// Passes a received SIP message to `rsipstack`, or refuses it. For an accepted request, returns
+/// the sender's SIP domain.
 async fn admit(context: &GatewayContext, received: ReceivedMessage) -> Option<BareJid> {
     let ReceivedMessage {
         parsed: ParsedMessage { message, refusal },
@@ -204,7 +210,8 @@ async fn admit(context: &GatewayContext, received: ReceivedMessage) -> Option<Ba
     passed.inspect_err(|_| malformed()).ok().and(domain)
 }
 
-/// Returns the SIP domain of a request's sender, or the response to a request that needs no transaction.
+/// Checks an incoming SIP request, and returns its sender's SIP domain. `Err` holds a response to
+/// send at once, without a transaction: a refusal, or the answer to `OPTIONS`.
 fn check(
     context: &GatewayContext,
     original: &Request,
@@ -313,7 +320,8 @@ async fn respond(
     };
     let response = tokio::select! {
         response = Box::pin(answer) => response,
-        // Discards retransmissions, which would otherwise queue up.
+        // Poll the transaction while the answer is pending, so that it discards retransmissions of
+        // the request instead of queueing them.
         _ = Box::pin(transaction.receive()) => return,
     };
     context.metrics.count_request(
@@ -323,7 +331,8 @@ async fn respond(
     );
     let response = convert::to_response(&transaction.original, response, &random_id());
     let mut sent = transaction.respond(response.clone()).await;
-    // The library would drop a retransmission that arrived while the response was being sent.
+    // If the request was retransmitted while the response was being sent, send the response again.
+    // `rsipstack` would drop that retransmission unanswered.
     if let Ok(TransactionEvent::Received(_, Some(connection))) = transaction.tu_receiver.try_recv()
     {
         sent = connection.send(response.into(), None).await;

@@ -18,7 +18,7 @@ use super::{ReceivedMessage, SipEndpoint};
 use crate::config::SipTransport;
 use crate::metrics::SipRefusalReason;
 
-/// Maximum messages that wait to be written. Further senders wait.
+/// Capacity of a connection's queue of outgoing SIP messages. While it is full, senders wait.
 const MAX_UNWRITTEN: usize = 1024;
 
 /// A connection is closed if its peer reads nothing for this long.
@@ -32,7 +32,8 @@ pub(super) struct SipStream {
     pub(super) connection: SipConnection,
     /// Cancelled when the connection has closed. Cancelling it closes the connection.
     pub(super) closed: CancellationToken,
-    /// The number of reads so far, which shows whether the peer is alive.
+    /// Counts the reads from the socket. If it does not change during a request's timeout, the
+    /// connection is considered dead.
     reads: Arc<AtomicU64>,
 }
 

@@ -76,7 +76,8 @@ impl BenchmarkBaseline {
         })
     }
 
-    /// Reports cases that regressed by more than a tenth, are not recorded, or no longer exist.
+    /// Reports the benchmark cases that exceed the baseline by more than 10 %, are missing from it,
+    /// or no longer exist.
     pub(super) fn compare(
         &self,
         costs: &BTreeMap<String, InstructionAndAllocCounts>,

@@ -12,7 +12,7 @@ const EXTENSIONS: [&str; 9] = [
 /// Placeholders that may appear in a path.
 const PLACEHOLDERS: [&str; 6] = ["<", "*", "{", "NNNN", "…", "..."];
 
-/// Whether the paths in this file are checked.
+/// Whether this file is a document whose links and paths are checked.
 pub(super) fn is_document(path: &str) -> bool {
     extension(path) == Some("md") && (path.starts_with("docs/") || !path.contains('/'))
 }

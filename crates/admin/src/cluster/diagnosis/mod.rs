@@ -14,7 +14,7 @@ impl Cluster {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// The number of voters, and the number of voters that respond.
+    /// Returns the number of Raft voters, and how many of them respond.
     pub fn voters(&self) -> (usize, usize) {
         count(&self.nodes, None)
     }
@@ -287,7 +287,7 @@ impl Cluster {
     }
 }
 
-/// Counts the voters and the responding voters, leaving out `except`.
+/// Counts the Raft voters and how many of them respond, leaving out the node `except`.
 fn count(nodes: &[Node], except: Option<u64>) -> (usize, usize) {
     let others = nodes.iter().filter(|node| Some(node.id) != except);
     let votes = others.filter(|node| node.votes).map(Node::responds);
