@@ -35,7 +35,7 @@ pub struct AccountManager {
     hosts: Arc<BTreeSet<String>>,
     store: Arc<dyn AccountDataStore>,
     log: Option<Arc<dyn MessageLog>>,
-    /// Account data that is kept outside the store.
+    /// Deletes the data that a removed account has outside the store.
     external_data: Option<Arc<dyn ExternalAccountData>>,
     hashing: PasswordHashingPool,
     iterations: u32,
@@ -49,8 +49,8 @@ pub struct AccountManager {
 pub struct AccountReferenceLocations {
     /// The normalised domains whose records may refer to a removed account, such as the domain of the rooms.
     pub domains: Vec<String>,
-    /// The record kinds that may refer to a removed account. Such records are found by
-    /// [`removal::account_search_term`].
+    /// The kinds of store record that may refer to a removed account. The store is searched for
+    /// them with [`removal::account_search_term`].
     pub kinds: Vec<&'static str>,
 }
 
@@ -101,12 +101,13 @@ pub enum AccountError {
 // === impl AccountManager ===
 
 impl AccountManager {
-    /// Record kind that indexes subscription pre-approvals (RFC 6121 §3.4). Each record is named after the approved
-    /// contact.
+    /// The `kind` of the store records that list an account's subscription pre-approvals (RFC 6121
+    /// §3.4). Each record's name is the JID of the approved contact.
     pub const PRE_APPROVAL_KIND: &'static str = "approved_contact";
 
-    /// Builds the store write that indexes an account's subscription pre-approval of `contact`. If
-    /// the account of `contact` is deleted later, the index shows which pre-approvals to cancel.
+    /// Builds the store write that records that an account has pre-approved a subscription from
+    /// `contact`. If `contact` is deleted later, a search for these records finds the pre-approvals
+    /// to cancel.
     pub fn pre_approval_record(contact: &BareJid) -> AccountRecordWrite {
         AccountRecordWrite::Put {
             kind: Self::PRE_APPROVAL_KIND,
@@ -118,8 +119,8 @@ impl AccountManager {
 
     /// Creates a manager for the accounts of `hosts`, which are normalised domains.
     ///
-    /// New passwords are hashed with `config`'s iterations on `hashing`, the pool that is shared with the
-    /// [`Authenticator`](crate::Authenticator).
+    /// New passwords are hashed with the iteration count in `config`. `hashing` is the thread pool
+    /// for that, shared with the [`Authenticator`](crate::Authenticator).
     pub fn new(
         config: &crate::AuthConfig,
         hosts: impl IntoIterator<Item = String>,
@@ -280,7 +281,8 @@ impl AccountManager {
             .store
             .find_data(host, Self::PRE_APPROVAL_KIND, terms, MAX_APPROVALS);
         let found = found.await?.into_iter();
-        // The store matches search terms by prefix, so compare the full account name.
+        // The search also finds JIDs that merely start with the account's JID. Keep only exact
+        // matches.
         let approving = found.filter(|(_, datum)| datum.name == account.as_str());
         Ok(approving.map(|(contact, _)| contact).collect())
     }

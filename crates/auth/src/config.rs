@@ -106,7 +106,7 @@ pub enum AuthConfigError {
     /// The named limit is 0, which would prevent all logins.
     #[error("auth.{0} must be at least 1")]
     Zero(&'static str),
-    /// A duration that is out of range.
+    /// A duration setting is out of range. Holds the setting's name and its minimum, in seconds.
     #[error("auth.{0} must be from {1} to 315360000")]
     Seconds(&'static str, u64),
     /// The rotation age is not below the lifetime, so a token would expire before it is replaced.

@@ -70,8 +70,8 @@ enum SaslExchangeState {
     Finished,
 }
 
-/// A SASL login that waits for the account's SCRAM keys from the store: the mechanism, and what the
-/// client has sent so far.
+/// The mechanism and client data of a SASL login that is waiting for the store to return the
+/// account's SCRAM keys.
 #[derive(Debug)]
 enum MechanismAwaitingKeys {
     Scram(Box<ScramAwaitingKeys>),
@@ -112,7 +112,8 @@ pub enum SaslStepOutcome {
 pub struct ScramKeyRequest {
     /// The user name and account that the client claims, whose keys are to be loaded.
     pub claim: ClaimedIdentity,
-    /// The hash of the SCRAM mechanism. `None` for PLAIN and EXTERNAL, which can use any.
+    /// The hash function whose keys are needed. `None` for PLAIN and EXTERNAL, which accept the
+    /// keys of any hash function.
     pub hash: Option<ScramHash>,
 }
 
@@ -147,7 +148,7 @@ pub struct SaslSuccess {
     pub mechanism: SaslMechanism,
     /// The channel binding type that the client used, if any.
     pub channel_binding: Option<ChannelBinding>,
-    /// Client id, resource and token for a SASL2 client (XEP-0388).
+    /// The client id, resource and FAST token that the server grants to a SASL2 client (XEP-0388).
     pub grants: Sasl2SuccessDetails,
 }
 

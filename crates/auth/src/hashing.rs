@@ -37,7 +37,8 @@ struct QueuedHashingJob(Gauge);
 // === impl PasswordHashingPool ===
 
 impl PasswordHashingPool {
-    /// Runs up to `hashers` jobs concurrently on the runtime of `scope`, and queues up to `waiting` more.
+    /// Creates a pool that runs up to `hashers` jobs at once on the runtime of `scope`, and queues
+    /// up to `waiting` more.
     pub(crate) fn new(scope: &TaskScope, hashers: usize, waiting: usize, queue: Gauge) -> Self {
         let hashers = hashers.clamp(1, 1024);
         Self {

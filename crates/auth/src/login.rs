@@ -38,7 +38,7 @@ struct SaslLoginState {
     tasks: Option<PendingScramUpgrades>,
 }
 
-/// Details of an account's stored keys at the time of the login.
+/// The salt and the outdated hashes of an account's SCRAM keys, as read during the login.
 #[derive(Debug, Default)]
 pub(crate) struct StoredScramKeyInfo {
     /// The salt of the account's password when the login read its keys. A different salt later reveals a new password.
@@ -54,7 +54,7 @@ pub(crate) struct PendingScramUpgrades {
     pub(crate) success: SaslSuccess,
     /// The upgrade task in progress.
     pub(crate) current: ScramUpgradeTask,
-    /// The SCRAM hashes whose keys remain to be upgraded, in reverse order.
+    /// The SCRAM hashes whose keys remain to be upgraded. The next one is at the end.
     pub(crate) remaining: Vec<ScramHash>,
     /// Whether the client has started the current task.
     pub(crate) is_started: bool,
@@ -151,7 +151,7 @@ impl SaslLogin {
         self.0.sasl2_options = wishes;
     }
 
-    /// Details of the account's stored keys.
+    /// The salt and the outdated hashes of the account's stored SCRAM keys.
     pub(crate) fn stored_key_info(&self) -> &StoredScramKeyInfo {
         &self.0.stored_key_info
     }

@@ -81,9 +81,10 @@ pub struct MechanismLabel(pub Option<SaslMechanism>);
 #[derive(Debug)]
 #[must_use]
 pub struct LoginMetricGuard {
-    /// The counter to increment on drop.
+    /// The counter to increment on drop: that of `unbound` logins, until `record_success` is
+    /// called.
     counter_on_drop: Counter,
-    /// The counter of successful logins. `record_success` makes it the one that is incremented on drop.
+    /// The counter of successful logins, which `record_success` puts in place of `counter_on_drop`.
     success_counter: Counter,
 }
 

@@ -13,7 +13,7 @@ use crate::upgrade;
 /// The details of a TLS session that authentication needs.
 #[derive(Clone, Debug, Default)]
 pub struct TlsAuthDetails {
-    /// The channel binding `tls-exporter` (RFC 9266), where the session has one.
+    /// The data for the `tls-exporter` channel binding (RFC 9266), if the TLS session supports it.
     pub exporter: Option<[u8; 32]>,
     /// The channel binding `tls-server-end-point` (RFC 5929 §4).
     pub server_end_point: Option<Vec<u8>>,
@@ -72,7 +72,7 @@ impl ChannelBinding {
 // === impl TlsAuthDetails ===
 
 impl TlsAuthDetails {
-    /// The data of a channel binding, where the session has it.
+    /// Returns the data for this channel binding type, if the TLS session supports it.
     pub fn binding(&self, binding: ChannelBinding) -> Option<&[u8]> {
         match binding {
             ChannelBinding::TlsExporter => self.exporter.as_ref().map(<[u8; 32]>::as_slice),
@@ -308,7 +308,7 @@ mod tests {
         assert_eq!(tokens(None, true), []);
     }
 
-    /// The lists of XEP-0474 §"Full Example".
+    /// Uses the mechanisms and channel bindings of XEP-0474 §"Full Example".
     #[test]
     fn the_downgrade_hash_is_that_of_the_example_in_xep_0474() {
         let offer = SaslOffer {

@@ -66,7 +66,8 @@ impl Authenticator {
         Ok(SaslStepOutcome::Success(success))
     }
 
-    /// Completes a successful SASL2 login: starts any upgrade tasks, or else grants the client id, resource and token.
+    /// Completes a successful SASL2 login. Starts a SCRAM key upgrade (XEP-0480) if one is needed.
+    /// Otherwise grants the client its id, resource and FAST token.
     pub(crate) async fn complete_sasl2_login(
         &self,
         login: &mut SaslLogin,
@@ -174,8 +175,8 @@ fn check_from(login: &SaslLogin, account: &BareJid) -> Result<(), LoginFailure> 
     Ok(())
 }
 
-/// The SCRAM hashes whose stored keys are outdated and that the client offers to upgrade (XEP-0480). The hash to
-/// upgrade first comes last.
+/// Returns the SCRAM hashes to upgrade (XEP-0480): those whose stored keys are outdated and that
+/// the client has offered to upgrade. The caller takes them from the end.
 ///
 /// Empty unless the client logged in with its password: a FAST token must not be enough to set new keys.
 fn requested_upgrades(login: &SaslLogin, mechanism: SaslMechanism) -> Vec<ScramHash> {

@@ -19,13 +19,13 @@ pub enum SaslprepMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaslprepError {
     /// A control character, or another that RFC 4013 §2.3 prohibits.
-    #[error("the text contains a character that SASLprep (RFC 4013) does not allow")]
+    #[error("SASLprep (RFC 4013) prohibits one of the characters")]
     Prohibited,
     /// Right-to-left and left-to-right text are mixed (RFC 4013 §2.4).
-    #[error("the text mixes right-to-left and left-to-right characters")]
+    #[error("SASLprep (RFC 4013) prohibits mixing right-to-left and left-to-right characters")]
     Bidirectional,
     /// A code point that Unicode 3.2 does not know (RFC 4013 §2.5).
-    #[error("the text contains a character that is unassigned in Unicode 3.2")]
+    #[error("SASLprep (RFC 4013) prohibits characters that are unassigned in Unicode 3.2")]
     Unassigned,
 }
 

@@ -47,7 +47,8 @@ struct SubnetConnectionCounts {
 #[derive(Debug)]
 pub(crate) struct ClientConnectionSlot {
     shared: Arc<ClientConnectionLimiterState>,
-    // The network whose count includes this connection, if any.
+    // The client's network (IPv4 address or IPv6 /64), if this connection counts against its
+    // limits.
     network: Option<ClientNetwork>,
     // The connection's slot in the limit on concurrent logins, held until the client has authenticated.
     login_permit: Option<ConcurrentLoginSlot>,
@@ -108,8 +109,8 @@ impl ClientConnectionLimiter {
             shared.connections.fetch_sub(1, Ordering::Relaxed);
             return Err(ConnectionRejectReason::MaxConnections);
         }
-        // From here on, an early return drops `permit`, which takes the connection off the count
-        // again.
+        // The connection is now counted. If a later check rejects it, dropping `permit` undoes
+        // that.
         let mut permit = ClientConnectionSlot {
             shared: Arc::clone(shared),
             network: None,

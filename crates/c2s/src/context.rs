@@ -20,7 +20,7 @@ use crate::service::C2sStreamFeatureProvider;
 /// Settings and services shared by all client connections of a node.
 #[derive(Debug)]
 pub(crate) struct ClientConnectionContext {
-    /// The worker threads (actix arbiters). `homes` maps each account to an index in this list.
+    /// The worker threads (actix arbiters). Each account is assigned to one of them, by index.
     pub(crate) arbiters: Vec<ArbiterHandle>,
     pub(crate) admission: ClientConnectionLimiter,
     pub(crate) login_limit: ConcurrentLoginLimit,

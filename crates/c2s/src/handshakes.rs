@@ -20,8 +20,8 @@ use rookery_telemetry::{Counter, MetricRegistry};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::yield_now;
 
-/// CPU time that the unauthenticated connections of a worker thread may use per event loop pass: under half a
-/// millisecond. The unit is the time to process one small socket read.
+/// CPU time that a worker thread's unauthenticated connections may use per iteration of its event
+/// loop. One unit is the cost of processing a small socket read; 16 take under 0.5 ms.
 const ALLOWANCE_PER_PASS: u32 = 16;
 /// CPU time of a TLS key exchange, as a multiple of the time to process one small socket read.
 const KEY_EXCHANGE_COST: u32 = 8;
@@ -29,8 +29,7 @@ const KEY_EXCHANGE_COST: u32 = 8;
 /// Schedules the reads of unauthenticated connections on all worker threads.
 #[derive(Debug)]
 pub(crate) struct HandshakeScheduler {
-    /// For each worker thread, by index, the CPU time that its unauthenticated connections may use per event loop
-    /// pass.
+    /// The CPU allowance for unauthenticated connections, one per worker thread.
     allowances: Vec<Arc<HandshakeCpuAllowance>>,
     waits: Counter,
 }
@@ -50,20 +49,22 @@ pub(crate) type HandshakeReadPermitFuture = Pin<Box<dyn Future<Output = ()> + Se
 /// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
 struct HandshakeCpuAllowance {
-    /// Lets only one TLS key exchange at a time wait for CPU time. The others queue here, so that cheaper reads can
-    /// overtake them.
+    /// A queue for TLS key exchanges, so that only one at a time competes for the CPU allowance.
+    /// Cheaper reads skip this queue, and so overtake the key exchanges in it.
     key_exchange_queue: Semaphore,
-    /// CPU time that unauthenticated connections may still use in this event loop pass, counted in small socket reads.
+    /// The unused part of the CPU allowance. One permit is the cost of processing a small socket
+    /// read.
     remaining: Semaphore,
-    /// CPU time that unauthenticated connections have used in this event loop pass, counted in small socket reads.
+    /// The part of the CPU allowance that was used since the last refill, in the units of
+    /// `remaining`.
     used: AtomicUsize,
     /// Signals that unauthenticated connections have used up their CPU time for this event loop pass.
     exhausted: Notify,
     is_exhausted: AtomicBool,
 }
 
-/// The actor that refills the CPU allowance of a worker thread's unauthenticated connections. It does so one event
-/// loop pass after the allowance was used up.
+/// Actor that refills a worker thread's CPU allowance for unauthenticated connections, one
+/// iteration of the event loop after it ran out.
 struct HandshakeCpuRefillActor(Arc<HandshakeCpuAllowance>);
 
 // === impl HandshakeScheduler ===
@@ -149,7 +150,8 @@ impl HandshakeCpuAllowance {
         })
     }
 
-    /// Waits in FIFO order until unauthenticated connections have enough CPU time left for this socket read.
+    /// Waits, in FIFO order, until the CPU allowance covers an unauthenticated connection's next
+    /// socket read, and deducts the cost of that read.
     async fn turn(self: Arc<Self>, step: HandshakeStepCpuCost) {
         // Acquiring cannot fail here: neither semaphore is closed while connections exist.
         let _queued = match step {
@@ -178,7 +180,7 @@ impl HandshakeCpuAllowance {
         }
     }
 
-    /// Grants unauthenticated connections new CPU time whenever they have used theirs up.
+    /// Refills the CPU allowance for unauthenticated connections whenever it runs out.
     async fn refill(self: Arc<Self>) {
         while !self.remaining.is_closed() {
             self.exhausted.notified().await;
@@ -236,7 +238,8 @@ mod tests {
         }
     }
 
-    /// Runs new connections with these steps next to one session, and returns the order in which they ran.
+    /// Simulates one busy session and one login per entry of `handshakes`. Returns the order in
+    /// which they ran, with a letter for each step of a login.
     async fn history(handshakes: Vec<Vec<HandshakeStepCpuCost>>) -> String {
         let (share, log) = (Arc::new(HandshakeCpuAllowance::new()), Log::default());
         let arbiter = LocalSet::new();
@@ -269,7 +272,8 @@ mod tests {
     async fn new_connections_are_served_in_arrival_order() {
         let history = history(vec![vec![HandshakeStepCpuCost::KeyExchange; 2]; 3]).await;
         let order = history.replace('.', "");
-        // The first connection ran its second step before the others were queued.
+        // Connection `a` runs both of its steps before `b` and `c` have queued. Those two then
+        // alternate.
         assert_eq!(order, "aabcbc", "{history}");
     }
 
@@ -281,7 +285,7 @@ mod tests {
         let order = history.replace('.', "");
         let ends: Vec<_> = ('a'..='z').map(|name| order.rfind(name)).collect();
         assert!(ends.is_sorted(), "{history}");
-        // Only a few handshakes are in progress at any time.
+        // At most eight handshakes overlap: each ends before the eighth one after it starts.
         for (name, later) in ('a'..='z').zip('i'..='z') {
             assert!(order.rfind(name) < order.find(later), "{history}");
         }

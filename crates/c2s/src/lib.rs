@@ -67,17 +67,18 @@ pub struct C2sConfig {
 
 /// Dependencies of the client listeners.
 pub struct C2sDependencies {
-    /// The worker threads (actix arbiters). `homes` maps each account to an index in this list.
+    /// The worker threads (actix arbiters). Each account is assigned to one of them, by index.
     pub arbiters: Vec<ArbiterHandle>,
     /// Authenticates clients with SASL.
     pub authenticator: Authenticator,
     /// The TLS certificates of the served hosts.
     pub certificates: Arc<CertificateStore>,
-    /// Where to list the addresses of the connected clients; `None` if no service needs them.
+    /// The table in which to record each connected client's IP address; `None` if no service needs
+    /// it.
     pub client_addresses: Option<ClientAddresses>,
     /// Time source for timeouts and rate limits.
     pub clock: Clock,
-    /// The enabled server features, which add their own stream features.
+    /// The enabled protocol extensions, which add their own entries to `<stream:features/>`.
     pub features: InstalledFeatures,
     /// Access to each account's actor (its *home*), which binds the account's sessions.
     pub homes: Arc<dyn AccountHomes>,
@@ -93,7 +94,8 @@ pub struct C2sDependencies {
     pub registry: MetricRegistry,
     /// The group of background tasks in which the accept loops run.
     pub scope: TaskScope,
-    /// Signals to stop accepting and to close connections that have no session.
+    /// Signals that the node is draining. The listeners then stop accepting, and connections
+    /// without a session close.
     pub drain: DrainSignal,
 }
 

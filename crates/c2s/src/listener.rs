@@ -97,9 +97,9 @@ impl ClientAcceptLoop {
             let turn = loop {
                 tokio::select! {
                     turn = &mut entering => break Some(turn),
-                    // Each connection that awaits its PROXY header holds a slot of the login limit.
-                    // Keep polling those while waiting for a slot, so that they can time out and
-                    // free theirs.
+                    // While waiting for a free login slot, keep polling the connections whose PROXY
+                    // header has not arrived. Each holds a slot, and must be able to time out and
+                    // release it.
                     Some((proxied, turn)) = pending_headers.next() => self.admit_proxied(proxied, turn),
                     () = drain.draining() => break None,
                 }
@@ -183,7 +183,8 @@ impl ClientAcceptLoop {
                 stream_error.extend_from_slice(&bytes);
             }
         }
-        // This is the first write to the socket, so it fits into the send buffer.
+        // The write cannot block: nothing was written to this socket before, so its send buffer is
+        // empty.
         socket.into_std()?.write_all(&stream_error)
     }
 

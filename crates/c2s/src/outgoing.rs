@@ -37,11 +37,12 @@ pub(crate) enum ClientOutputItem {
     Raw(Bytes),
     /// A stanza for the client. If the connection closes before sending it, it is handed back to the session.
     Delivery(SessionDelivery),
-    /// A stanza of which the session retains a copy until the client acknowledges it (XEP-0198).
+    /// A stanza that need not be handed back if the connection closes, because the session keeps a
+    /// copy until the client acknowledges it (XEP-0198).
     Retained(Stanza),
 }
 
-/// Output that the socket has accepted since the last flush.
+/// Summary of the output that was written to the socket since the last flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FlushedOutput {
     /// Size of the written stanzas, which no longer count against the session's output limit.
@@ -148,8 +149,8 @@ impl ClientOutputItem {
         }
     }
 
-    /// The stanza to hand back to the session if this item is never sent. `None` for stream-level output, and if the
-    /// session has kept its own copy of the stanza.
+    /// Returns the stanza to hand back to the session if this item is never sent. `None` if the
+    /// item is not a stanza, or if the session has its own copy.
     pub(crate) fn delivery(self) -> Option<SessionDelivery> {
         match self {
             Self::Delivery(delivery) => Some(delivery),

@@ -23,7 +23,8 @@ label! {
     }
 }
 
-/// Stands in for the TLS version of WebSocket and BOSH streams. The real one is unknown if a proxy terminated TLS.
+/// The value of the `tls_version` metric label for WebSocket and BOSH over HTTPS. Their real TLS
+/// version is unknown if a proxy terminated TLS.
 pub(crate) const HTTPS: &str = "https";
 
 /// Gauges that count sessions by TLS version, SASL mechanism and channel binding.

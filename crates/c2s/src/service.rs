@@ -38,7 +38,8 @@ struct HostStreamFeatures {
     /// Stream features for clients that bound a resource during authentication (XEP-0386).
     bound: Bytes,
     plaintext_offer: Arc<SerializedSaslOffer>,
-    /// SASL offers for clients without certificates, keyed by the channel bindings of their TLS sessions.
+    /// Precomputed lists of SASL mechanisms for clients without a certificate: one for each
+    /// combination of channel binding types that a TLS session can support.
     offers: Vec<(Vec<&'static str>, Arc<SerializedSaslOffer>)>,
 }
 

@@ -8,7 +8,8 @@ use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-/// How many bytes are read ahead from the in-memory pipe to the HTTP listener, to test whether it is readable.
+/// Size of the buffer for testing whether a pipe from the HTTP listener is readable. The only way
+/// to test that is to read from it.
 const READ_AHEAD_BYTES: usize = 4096;
 
 /// A client's socket that is registered with a worker thread's event loop.

@@ -13,9 +13,9 @@ pub(crate) struct ReadRateLimits {
     pub(crate) stanzas: Option<RefillRate>,
 }
 
-/// Limits the bytes and stanzas per second that are read from one client. Each of the two token
-/// buckets is created only when its limit is first applied. While the client is within the limits,
-/// accounting for a read takes two subtractions.
+/// Limits the bytes and stanzas per second that are read from one client, with one token bucket for
+/// each. The buckets are created on first use. A read within the limits costs only two
+/// subtractions.
 #[derive(Debug, Default)]
 pub(crate) struct ReadThrottle {
     /// End of the current read pause.

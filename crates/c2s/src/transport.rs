@@ -37,7 +37,8 @@ pub(crate) type UnregisteredTransport = ClientTransport<socket::UnregisteredSock
 #[derive(Debug)]
 struct TransportFramingState {
     subprotocol: Box<dyn TransportFraming>,
-    /// Whether input that arrived with the HTTP upgrade may still be unprocessed.
+    /// Whether bytes that were read together with the WebSocket upgrade request may still be
+    /// unprocessed.
     has_more: bool,
     /// Whether the client has stopped sending.
     has_ended: bool,
@@ -157,7 +158,8 @@ impl ClientTransport {
         self.socket.poll_readable(cx)
     }
 
-    /// Whether the peer closed its side before the key exchange, so that the handshake cannot complete.
+    /// Whether the client closed its side before the TLS key exchange, so that the handshake cannot
+    /// complete.
     pub(crate) fn closed_before_key_exchange(&self) -> bool {
         self.awaits_key_exchange() && self.socket.is_closed_by_peer()
     }

@@ -45,7 +45,7 @@ impl WebClientAcceptor {
         }
     }
 
-    /// Sets the `listener_up` metric of an HTTP transport.
+    /// Sets the `listener_up` metric of the WebSocket or BOSH listener.
     pub fn set_listener_up(&self, listener: ClientListenerKind, is_bound: bool) {
         let up = self.context.metrics.up.of(listener);
         up.set(i64::from(is_bound));

@@ -134,7 +134,8 @@ impl SessionConfig {
         )
     }
 
-    /// Caps the bytes held for an inactive client at half of `max_outgoing_bytes`, which they count towards.
+    /// Caps `client_state.max_bytes` at half of `max_outgoing_bytes`, because stanzas held for an
+    /// inactive client count against both.
     pub(crate) fn with_capped_held_bytes(mut self) -> Self {
         let most = self.max_outgoing_bytes / 2;
         self.client_state.max_bytes = self.client_state.max_bytes.min(most);

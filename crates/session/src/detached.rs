@@ -52,8 +52,8 @@ impl DetachedSessionState {
 // === impl SessionActor ===
 
 impl SessionActor {
-    /// Returns whether these stanzas may be queued. If the session has no connection, they are counted against
-    /// `session.max_detached_bytes`.
+    /// Returns whether these stanzas may be queued. If the session has no connection, reserves
+    /// their size from `session.max_detached_bytes`.
     pub(crate) fn reserve_detached_bytes(&mut self, batch: &[SessionDelivery]) -> bool {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         let has_place = self
@@ -106,11 +106,12 @@ impl SessionActor {
         true
     }
 
-    /// Requeues the stanzas that a closed connection did not send. They date from before stream management was
-    /// enabled.
+    /// Requeues stanzas that a closed connection had been given before stream management was
+    /// enabled, and never sent.
     ///
-    /// They go to the front of the queue, to keep the order (RFC 6120 §10.1). If the client has already resumed, they
-    /// go to the back, because it may have counted the later stanzas.
+    /// They are the oldest, so they go to the front of the queue (RFC 6120 §10.1). If the client
+    /// has already resumed, they go to the back instead, because it may have counted the newer
+    /// stanzas.
     pub(crate) fn requeue_undelivered(
         &mut self,
         closed: ConnectionClosed,
@@ -131,7 +132,8 @@ impl SessionActor {
         }
     }
 
-    /// Ends the detached session, if any, that was picked for eviction because its account has too many.
+    /// Ends the session `displaced`, if there is one. Its account has too many sessions waiting for
+    /// resumption.
     pub(crate) fn evict(displaced: Option<Addr<Self>>) {
         if displaced.is_some_and(|displaced| displaced.try_send(EvictDetachedSession).is_err()) {
             tracing::debug!("the detached session to evict has already ended");
@@ -164,8 +166,8 @@ impl SessionActor {
         ctx: &mut SessionActixContext,
     ) {
         let detached = (self.managed.as_ref()).and_then(|managed| managed.detached.as_ref());
-        // The account's actor is told of queued messages only once it knows that the connection is lost, and not during
-        // a move to another node. A later `report_detached` includes these messages.
+        // Skip the report if the session is moving to another node, or if the account's actor does
+        // not know yet that the connection is lost. `report_detached` reports these messages later.
         if self.is_moving() || detached.is_some_and(|detached| !detached.is_reported_to_home) {
             return;
         }
@@ -176,8 +178,9 @@ impl SessionActor {
     }
 
     fn report_messages(&mut self, messages: Vec<SessionDelivery>, ctx: &mut SessionActixContext) {
-        // Do not report the lost connection while the session is moving to another node. The account's actor would
-        // take the report to mean that the move was cancelled.
+        // Check whether the session is moving to another node or about to be resumed. If it is
+        // moving, the account's actor would take a "connection lost" report to mean that the move
+        // was cancelled.
         let returns = self.is_moving()
             || self
                 .managed
@@ -185,8 +188,9 @@ impl SessionActor {
                 .is_some_and(|managed| managed.takeover.is_some());
         let is_detached = matches!(self.attachment, SessionConnectionState::Detached);
         let (Some(key), true, false) = (self.session.key(), is_detached, returns) else {
-            // The report of the lost connection may never have reached the account's actor, if its mailbox was full.
-            // Mark it as unreported, so that whichever node has the session later reports it again.
+            // No report is sent now, and an earlier one may have failed on a full mailbox. So mark
+            // the lost connection as unreported. This node, or the one that the session moves to,
+            // reports it later.
             if let Some(detached) = self.managed.as_mut().and_then(|it| it.detached.as_mut()) {
                 detached.is_reported_to_home = false;
             }
@@ -200,8 +204,9 @@ impl SessionActor {
                 .increment();
             let link = self.connection_id;
             ctx.run_later(RETRY_INTERVAL, move |act, ctx| {
-                // Retry the report only if the client has not resumed meanwhile. If a resumed client loses its
-                // connection again, a new report covers all queued messages.
+                // Retry telling the account's actor about the lost connection, unless the client
+                // has resumed meanwhile. If it is disconnected again, a new report lists all queued
+                // messages.
                 if act.connection_id == link {
                     act.report_messages(busy.0, ctx);
                 }
@@ -284,7 +289,8 @@ impl SessionActor {
                 }
             }
             Err(SmResumeError::Unsettled(_)) => {
-                // Close the old connection, and retry once the stanzas received on it are delivered, stored or bounced.
+                // Stanzas from the old connection are still being processed. Close that connection,
+                // and retry the resume request once they are done.
                 self.queue_takeover(takeover);
                 self.close_and_detach(SessionCloseReason::Conflict, ctx);
             }
@@ -301,8 +307,8 @@ impl SessionActor {
         }
     }
 
-    /// Keeps a resume request until the old connection's stanzas are processed or the session's move has ended. An
-    /// earlier waiting request is refused.
+    /// Postpones a resume request until the old connection's stanzas are processed, or a move to
+    /// another node has ended. Only one request can wait, so an earlier one is refused.
     fn queue_takeover(&mut self, takeover: SessionTakeoverRequest) {
         let Some(managed) = &mut self.managed else {
             return;
@@ -350,7 +356,8 @@ impl SessionActor {
         ))));
     }
 
-    /// Resends the unacknowledged stanzas (§5), which are already in the queue.
+    /// Resends the unacknowledged stanzas after a resumption (XEP-0198 §5), without queueing them a
+    /// second time.
     fn resend_unacknowledged(
         &mut self,
         mut again: Vec<SessionDelivery>,

@@ -18,7 +18,8 @@ use crate::stream_management::DetachedSessionEndReason;
 
 type SessionActixContext = Context<SessionActor>;
 
-/// How long an ended session keeps its resource bound while the server is still processing its client's stanzas.
+/// Maximum time that an ended session delays unbinding its resource, to let the server finish
+/// processing the client's last stanzas.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Stanzas from a closed connection that the server is still processing.
@@ -31,7 +32,8 @@ pub(crate) struct InFlightStanzas {
     deadline: Instant,
 }
 
-/// Message that an ended session sends to itself, to learn when its mailbox is drained.
+/// Message that an ended session sends to itself. It arrives once the mailbox is empty, and the
+/// session then unbinds its resource.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct SessionMailboxDrained;
@@ -61,8 +63,8 @@ impl SessionActor {
 
     /// Whether this node is stopping and will save the session for later resumption.
     ///
-    /// A session that has just arrived from another node needs this check, because it missed the request to move that
-    /// a stopping node sends to its sessions.
+    /// A stopping node notifies its sessions once. A session that arrives from another node after
+    /// that has to ask.
     fn will_be_saved(&self) -> bool {
         let asked = self
             .shared
@@ -97,22 +99,24 @@ impl SessionActor {
         ctx.notify(SessionMailboxDrained);
     }
 
-    /// Pauses the session until its closed connection has handed back the stanzas in its mailbox.
-    /// If they came back after the unbind, they would be rerouted behind newer stanzas.
+    /// Pauses the session until its closed connection has returned the stanzas that were still
+    /// queued for it. If the resource were unbound first, they would be rerouted after newer
+    /// stanzas.
     ///
     /// A session with stream management keeps its own copies, and need not wait.
     pub(crate) fn await_late_returns(&self, ctx: &mut SessionActixContext) {
         if let (SessionConnectionState::Connected(connection), None) =
             (&self.attachment, &self.managed)
         {
-            // Use an empty batch as a barrier: the connection handles it after all earlier ones.
+            // Send an empty batch of stanzas and wait for it. Once the connection has handled it,
+            // it has handled all earlier batches.
             let handled = connection.send(SessionToConnectionMessage::Deliver(Vec::new()));
             ctx.wait(wrap_future(handled.timeout(IN_FLIGHT_TIMEOUT).map(drop)));
         }
     }
 
-    /// Remembers the stanzas from a closed connection that are still being processed, so that unbinding waits for
-    /// them.
+    /// If stanzas from the closed connection are still being processed, makes the session wait for
+    /// them before it unbinds its resource. `credit` counts those stanzas.
     pub(crate) fn track_in_flight(&mut self, credit: Option<&Arc<SenderCredit>>) {
         if let Some(credit) = credit.filter(|it| it.in_flight().stanzas > 0) {
             self.in_flight = Some(Box::new(InFlightStanzas {
@@ -175,7 +179,7 @@ fn needs_rerouting(delivery: &SessionDelivery) -> bool {
 // === impl DetachedSessionEndReason ===
 
 impl DetachedSessionEndReason {
-    /// The metric label for why a detached session ended, derived from its close request `last`.
+    /// Maps `last`, the message that closes the session, to the metric label for why it ended.
     fn of(last: &SessionToConnectionMessage) -> Self {
         match last {
             SessionToConnectionMessage::Close(SessionCloseReason::SystemShutdown) => Self::Stopped,

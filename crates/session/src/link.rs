@@ -67,9 +67,10 @@ pub enum SessionToConnectionMessage {
 /// A session that was resumed on a new connection (XEP-0198 §5).
 #[derive(Debug)]
 pub struct ResumedSession {
-    /// The handle with which the new connection attaches the session. Dropping it reports the connection as lost.
+    /// The new connection's handle to the session. If it is dropped unused, the session treats the
+    /// connection as lost.
     pub claim: UnattachedResumedSession,
-    /// The limit on the bytes queued for the client, against which its unacknowledged stanzas count.
+    /// The session's limit on bytes queued for the client. Unacknowledged stanzas count against it.
     pub budget: Arc<SessionQueueByteLimit>,
     /// The full JID of the resumed session.
     pub jid: Jid,
@@ -107,7 +108,8 @@ pub struct ClientInputBatch {
     pub stanzas: Vec<Stanza>,
     /// Nonzas and rejected stanzas.
     pub other_inputs: Vec<NonStanzaInputWithIndex>,
-    /// Counts the batch against the client's limit on in-flight stanzas until it is dropped.
+    /// Flow control guard. While it exists, the batch counts against the limit on how many of the
+    /// client's stanzas the server processes at once.
     pub permit: FlowControlPermit,
 }
 
@@ -125,8 +127,8 @@ pub struct NonStanzaInputWithIndex {
 pub enum NonzaOrRejectedStanza {
     /// An element that is not a stanza.
     Nonza(Element),
-    /// A malformed or forbidden stanza, with its error reply if it gets one. Stream management counts it like a valid
-    /// stanza (XEP-0198 §4).
+    /// A malformed or forbidden stanza was rejected. Holds the error reply, if one is due. XEP-0198
+    /// §4 counts the stanza like a valid one.
     Fault(Option<Box<Stanza>>),
 }
 
@@ -147,7 +149,8 @@ pub struct ConnectionClosed {
     /// True if either side closed the stream, false if the connection was just lost. A session whose stream was closed
     /// cannot be resumed (XEP-0198 §7).
     pub finished: bool,
-    /// The connection's count of in-flight stanzas, which shows whether any from the client are still being processed.
+    /// The connection's flow control counter, which shows whether stanzas from the client are still
+    /// being processed.
     pub credit: Option<Arc<SenderCredit>>,
 }
 
@@ -184,7 +187,8 @@ impl UnattachedResumedSession {
         }
     }
 
-    /// Returns the session and this connection's id. The caller must notify the session when the connection closes.
+    /// Consumes the handle, and returns the session's address and the new connection's id. From now
+    /// on, the caller must tell the session when the connection closes.
     pub fn take(mut self) -> Option<(Addr<SessionActor>, ConnectionId)> {
         Some((self.session.take()?, self.connection_id))
     }
@@ -201,7 +205,8 @@ impl Drop for UnattachedResumedSession {
             finished: false,
             credit: None,
         };
-        // actix reserves a mailbox slot for each sender, so this fails only if the session has ended.
+        // This fails only if the session has ended. It succeeds even if the mailbox is full,
+        // because actix gives each clone of an address one extra slot.
         if session.try_send(closed).is_err() {
             tracing::debug!("a resumed session ended before its new connection attached");
         }
@@ -228,7 +233,7 @@ impl SessionTakeoverRequest {
             .try_send(SessionToConnectionMessage::Resumed(Err(why)))
             .is_err()
         {
-            tracing::debug!("the connection that asked to resume has closed");
+            tracing::debug!("resume request not answered: its connection has closed");
         }
     }
 }

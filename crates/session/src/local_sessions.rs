@@ -61,7 +61,8 @@ impl LocalSessions for NodeSessions {
         let found = self.0.resumable.find(asker, &ResumptionId::new(stream));
         let (answer, answered) = oneshot::channel();
         let sent = match found {
-            // actix reserves a mailbox slot for each clone of an address, so sending through a fresh clone finds room.
+            // `try_send` succeeds even if the session's mailbox is full: `session` is a new clone
+            // of the address, to which actix gives one extra slot.
             Ok(Some(session)) => session
                 .try_send(MoveSessionRequest { to, why, answer })
                 .map_err(|_| SessionMoveError::Unknown),

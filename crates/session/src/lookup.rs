@@ -59,7 +59,8 @@ impl SessionContext {
         let coming = async move {
             let fetched = tokio::select! {
                 biased;
-                // A stopping node has already sent the session here on its own initiative.
+                // The session may arrive before the fetch completes, because a node that is
+                // stopping sends its sessions without being asked.
                 Some(session) = expected.session() => Ok(session),
                 fetched = session_transfer.fetch(&account, id.as_str()) => match fetched {
                     Ok(()) => {
@@ -89,8 +90,9 @@ impl SessionContext {
                 };
                 metrics.resumed(origin, how);
                 if error == SessionMoveError::NotMoved {
-                    // The session still exists on another node, so make the client retry. `<failed/>` would make it
-                    // start a new session and resend stanzas that are still being processed.
+                    // The session still exists on another node, so send a stream error that makes
+                    // the client retry. After `<failed/>`, the client would start a new session and
+                    // resend stanzas that the old one is still processing.
                     let error = StreamError::new(StreamCondition::ResourceConstraint);
                     let error = error.with_text("your session is busy; resume it in a moment");
                     return ResumeRefusal::Error(Box::new(error));

@@ -19,7 +19,8 @@ use crate::transfer::DeliveriesPausedForMove;
 /// The handle through which an account's actor delivers to one session. It accepts stanzas as long as they fit within
 /// `session.max_outgoing_bytes`.
 pub struct SessionDeliveryHandle {
-    // Reuse one address: actix gives every clone an extra mailbox slot, so cloning would bypass the capacity.
+    // Deliver through this one address, not through clones. actix gives each clone an extra mailbox
+    // slot, which would defeat the mailbox's capacity limit.
     session: Addr<SessionActor>,
     budget: Arc<SessionQueueByteLimit>,
     metrics: Arc<SessionMetrics>,
@@ -46,8 +47,8 @@ impl SessionDeliveryHandle {
         }
     }
 
-    /// Ends a session whose queue has overflowed. It ends for good, even if an earlier close request would have let it
-    /// be saved for resumption.
+    /// Closes a session whose output queue has overflowed. This overrides an earlier close request
+    /// that would have saved the session for resumption.
     fn overrun(&self) {
         if !self.is_overrun.swap(true, Ordering::Relaxed) {
             self.closing.store(false, Ordering::Relaxed);
@@ -58,8 +59,8 @@ impl SessionDeliveryHandle {
 
 impl SessionDeliverySink for SessionDeliveryHandle {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
-        // Keep the session from ending until this batch is in its mailbox. A batch that arrived
-        // after the unbind would be rerouted behind newer stanzas.
+        // This guard keeps the session from ending until the batch is in its mailbox. If the batch
+        // arrived after the resource was unbound, it would be rerouted after newer stanzas.
         let Some(_open) = self.budget.keep_open() else {
             let why = BatchRejectReason::Gone;
             return Err(RejectedBatch { why, batch });
@@ -98,14 +99,16 @@ impl SessionDeliverySink for SessionDeliveryHandle {
         if self.closing.swap(true, Ordering::Relaxed) {
             return;
         }
-        // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send.
+        // Send through a new clone of the address. actix gives each clone one extra mailbox slot,
+        // so this works even if the mailbox is full.
         if self.session.clone().try_send(CloseSession(reason)).is_err() {
             tracing::debug!(?reason, "the session to close has already ended");
         }
     }
 
     fn suspended(&self, state: Bytes) {
-        // The mailbox is FIFO, so the session gets this message after all earlier deliveries.
+        // Tell the session that deliveries are paused. Its mailbox is FIFO, so it has received all
+        // earlier deliveries when it gets this message.
         if self
             .session
             .clone()
@@ -127,10 +130,10 @@ impl SessionDeliverySink for SessionDeliveryHandle {
 
 impl Drop for SessionDeliveryHandle {
     fn drop(&mut self) {
-        // Sending fails only if the session has ended, so no stanzas are left to reroute. Its mailbox cannot be full,
-        // because actix reserves a slot for each clone of an address.
+        // Tell the session that no more stanzas follow. This fails only if it has already ended:
+        // actix gives a new clone of the address an extra slot, even in a full mailbox.
         if self.session.clone().try_send(SessionHandleDropped).is_err() {
-            tracing::trace!("delivery handle dropped, but its session has already ended");
+            tracing::trace!("session not told that deliveries have stopped: it has already ended");
         }
     }
 }

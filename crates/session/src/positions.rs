@@ -15,8 +15,8 @@ pub struct LastDeliveredMessageIds {
 }
 
 impl LastDeliveredMessageIds {
-    /// Records a stanza for the client, and returns whether the client has already been sent it. `has_rooms` says
-    /// whether this server hosts the rooms of a domain.
+    /// Returns whether the client has already been sent this stanza, and otherwise records it.
+    /// `has_rooms` tells whether a domain is a MUC service of this server.
     pub(crate) fn is_duplicate(
         &mut self,
         delivery: &SessionDelivery,
@@ -24,8 +24,9 @@ impl LastDeliveredMessageIds {
     ) -> bool {
         match delivery.custody {
             StanzaRecoveryMode::RepeatedCopy(row) if self.account >= Some(row) => true,
-            // Only a carbon that was resent after a crash can be a duplicate. Other messages may just be late:
-            // rerouted from another session, or overtaken by offline messages.
+            // Record the id, but never drop these. An old id proves a duplicate only for a carbon
+            // that was resent after a crash. Other messages can just be late: rerouted from another
+            // session, or overtaken by offline messages.
             StanzaRecoveryMode::Log(row)
             | StanzaRecoveryMode::Copy(Some(row))
             | StanzaRecoveryMode::RepeatedCopy(row) => {

@@ -14,9 +14,9 @@ const MAX_REQUESTS: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentIqRequests {
     latest: VecDeque<RecentIqRequest>,
-    /// Number of unanswered IQ requests that were evicted from the list. The same number of
-    /// responses is exempt from the duplicate check: if the client reuses ids, the response to an
-    /// evicted request would look like a duplicate.
+    /// Number of unanswered IQ requests that were evicted from the full list. That many responses
+    /// skip the duplicate check, because a response to an evicted request looks like a duplicate if
+    /// the client has reused its id.
     forgotten: u32,
 }
 
@@ -24,8 +24,8 @@ pub struct RecentIqRequests {
 struct RecentIqRequest {
     /// Hash of the IQ request's id.
     id: u32,
-    /// Hash of the responder's JID, or 0 while unanswered. Recorded so that a stranger who guesses the id cannot
-    /// suppress the real response.
+    /// Hash of the JID that answered the request, or 0 if none has. Only a second response from the
+    /// same JID is a duplicate, so guessing the id is not enough to suppress the real response.
     answered_by: u32,
 }
 
@@ -75,7 +75,8 @@ impl RecentIqRequests {
         self.latest.contains(&RecentIqRequest { id, answered_by })
     }
 
-    /// Serialises the requests for a saved session: two hashes each, then the count of evicted requests unless it is 0.
+    /// Serialises the list for a saved session. Each request becomes the hashes of its id and its
+    /// responder. The number of evicted requests follows, unless it is 0.
     pub(crate) fn to_numbers(&self) -> Vec<u32> {
         let latest = self.latest.iter().flat_map(|it| [it.id, it.answered_by]);
         let forgotten = Some(self.forgotten).filter(|it| *it > 0);

@@ -20,7 +20,8 @@ use crate::stream_management::{
     SmFailure, StreamManagementMetrics, may_resume,
 };
 
-/// Number of ended streams to remember. A client that tries to resume one learns how many of its stanzas were handled.
+/// Number of ended streams to remember, so that a client that resumes too late can still be told
+/// how many of its stanzas were handled.
 const MAX_ENDED_STREAMS: usize = 10_000;
 /// How long an ended stream is remembered.
 const ENDED_STREAM_LIFETIME: Duration = Duration::from_secs(3600);
@@ -178,7 +179,7 @@ impl ResumableStreams {
         let waiting = self.index.lock().expected.remove(id);
         for waiting in waiting.into_iter().flatten() {
             if waiting.send(session.clone()).is_err() {
-                tracing::debug!("a session moved here, but its resuming client is gone");
+                tracing::debug!("a session arrived from another node, but its client has left");
             }
         }
     }
@@ -200,11 +201,11 @@ impl ResumableStreams {
         known.remove_expired(now);
     }
 
-    /// Counts a session that has lost its connection, and its `bytes` of queued stanzas, against the node's limits on
-    /// disconnected sessions.
+    /// Reserves room in the node's limits for a session that has lost its connection and has
+    /// `bytes` of queued stanzas.
     ///
-    /// Returns the reservation. If the account now has too many such sessions, also returns the oldest, which must
-    /// end.
+    /// Returns the reservation. If the account now has too many such sessions, also returns the
+    /// oldest, which must end.
     pub(crate) fn detach(
         self: &Arc<Self>,
         account: BareJid,

@@ -1,7 +1,8 @@
-//! Recognises room messages that come twice, by hashes of their ids (XEP-0359).
+//! Detects duplicate MUC messages by hashes of their stanza ids (XEP-0359).
 //!
-//! For this server's own rooms, [`LastDeliveredMessageIds`](crate::positions::LastDeliveredMessageIds) does this
-//! instead. Hashes serve the rooms of other servers, and sessions that move to or from a node of an older version.
+//! This is needed for rooms on remote servers, and for sessions that move to or from a node of an
+//! older version. Otherwise [`LastDeliveredMessageIds`](crate::positions::LastDeliveredMessageIds)
+//! detects the duplicates.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,7 +10,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use rookery_stanza::Stanza;
 use rookery_stanza::payload::stanza_id::StanzaId;
 
-/// Number of room messages remembered for duplicate detection. Few suffice: a room recovers from a crash in seconds.
+/// Number of MUC messages remembered for duplicate detection. It can be small, because a room that
+/// resends messages after a crash does so within seconds.
 const MAX_MESSAGES: usize = 128;
 
 /// The latest room messages sent to a client, as hashes of sender and id.
@@ -35,8 +37,9 @@ impl RecentRoomMessages {
         self.last.iter().copied()
     }
 
-    /// Records a room message, and returns whether the client has already been sent it. Room history, recognised by a
-    /// `<delay/>` after the stanza id, never counts as a duplicate.
+    /// Returns whether the client has already been sent this MUC message, and otherwise records it.
+    /// Room history is never a duplicate. It is recognised by a `<delay/>` after the
+    /// `<stanza-id/>`.
     pub(crate) fn check_duplicate(&mut self, stanza: &Stanza) -> bool {
         let Some(id) = StanzaId::of_room(stanza) else {
             return false;

@@ -25,7 +25,8 @@ pub struct SavedSession {
     pub inactive: Option<Vec<SessionDelivery>>,
     /// Whether the account's actor has been told that the session lost its connection.
     pub is_away: bool,
-    /// Whether the session must end on arrival, because it was closed during the move.
+    /// Whether the new node must end the session at once, because it was told to close while it was
+    /// moving there.
     pub ends_on_arrival: bool,
     /// The serialised state that the account's actor kept for this session. Empty if saved by an older version.
     ///
@@ -103,7 +104,8 @@ fn read_positions(messages: Vec<DeliveredMessageIdProto>) -> LastDeliveredMessag
 
 #[derive(Clone, PartialEq, Message)]
 struct HeldStanzasProto {
-    /// Stanzas held back from an inactive client. They were never sent, so their send time is 0.
+    /// Stanzas held back from an inactive client (XEP-0352). Their send time is 0, since they were
+    /// never sent.
     #[prost(message, repeated, tag = "1")]
     waiting: Vec<UnackedStanzaProto>,
 }
@@ -191,7 +193,8 @@ mod tests {
     use super::*;
     use crate::stream_management::{ResumptionId, SmEnableRequest, SmResumptionOffer};
 
-    /// Must stay decodable for ever: never change these bytes, only add new samples.
+    /// A saved session that every future version must be able to decode. Never change these bytes;
+    /// add a new sample instead.
     const GOLDEN: &[u8] = b"\x08\x01\x12\xa5\x01\
         \x0a\x1ajuliet@capulet.lit/balcony\
         \x11\x2a\x00\x00\x00\x00\x00\x00\x00\

@@ -17,8 +17,8 @@ use crate::stream_management::DetachedSessionEndReason;
 
 type SessionActixContext = Context<SessionActor>;
 
-/// How long a moving session waits for the account's home to pause deliveries to it. The home may have to wait for the
-/// store first, so this exceeds the store's timeout.
+/// How long a session that is moving to another node waits for the account's actor to pause
+/// deliveries. Longer than the store's timeout, because that actor may be waiting for the store.
 const SUSPEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The state of a session's move to another node.
@@ -26,8 +26,8 @@ const SUSPEND_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct OutgoingSessionMove {
     to: NodeId,
     stage: SessionMoveStage,
-    /// Set if the session was told to end while it was moving, with the reason. If the reason is only this node's
-    /// shutdown, the session continues on the new node.
+    /// The reason, if the session was told to end during the move. It still continues on the new
+    /// node if the reason is this node's shutdown.
     end: Option<DetachedSessionEndReason>,
     answers: Vec<oneshot::Sender<Result<(), SessionMoveError>>>,
 }
@@ -36,9 +36,9 @@ pub(crate) struct OutgoingSessionMove {
 enum SessionMoveStage {
     /// Waiting for the connection to close, and for the client's stanzas to be delivered, stored or bounced.
     Settling,
-    /// Waiting for the cluster's transfer service to report that the session can be sent.
+    /// Waiting for `SessionTransfer::ready` to allow the move to the target node.
     Waiting,
-    /// Waiting for the account's home to stop sending stanzas to this session for the duration of the move.
+    /// Waiting for the account's actor to pause deliveries to this session for the move.
     Suspending,
     /// The session is serialised and in transit.
     InTransit,
@@ -53,8 +53,8 @@ pub(crate) struct MoveSessionRequest {
     pub(crate) answer: oneshot::Sender<Result<(), SessionMoveError>>,
 }
 
-/// Tells a moving session that the account's home has paused deliveries to it. Carries the home's serialised state for
-/// the session, which moves with it.
+/// Tells a session that is moving to another node that the account's actor has paused deliveries to
+/// it. Carries that actor's serialised data about the session, to be sent along.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct DeliveriesPausedForMove(pub(crate) Bytes);
@@ -105,8 +105,8 @@ impl SessionActor {
             _ => Some(SessionMoveError::Unknown),
         };
         if refusal.is_none() {
-            // Close the connection if it is still open. Either the client has already resumed on
-            // another node, or it must now reconnect to one.
+            // Close the client's connection if it is still open. The client is either resuming on
+            // the target node already, or must now reconnect.
             self.close_and_detach(
                 match why {
                     SessionMoveReason::Resumed => SessionCloseReason::Conflict,
@@ -126,7 +126,8 @@ impl SessionActor {
                 managed.transfer = Some(leaving);
                 self.continue_transfer(ctx);
             }
-            // The move was refused, or the session has just ended because the limits on detached sessions were reached.
+            // Report that the move failed. Either it was refused, or closing the connection ended
+            // the session, because there was no room for another detached session.
             (refusal, _) => leaving.answer(Err(refusal.unwrap_or(SessionMoveError::Unknown))),
         }
     }
@@ -163,7 +164,8 @@ impl SessionActor {
         );
     }
 
-    /// Asks the account's home to stop sending stanzas to this session, so that it can be serialised and moved.
+    /// Asks the account's actor to pause deliveries to this session, so that the session can be
+    /// serialised and moved.
     fn begin_suspend(&mut self, ctx: &mut SessionActixContext) {
         let waiting =
             |leaving: &&mut OutgoingSessionMove| leaving.stage == SessionMoveStage::Waiting;
@@ -189,8 +191,8 @@ impl SessionActor {
         let (Some(SessionMoveStage::Suspending), Some(key)) = (stage, self.session.key()) else {
             return;
         };
-        // Wait until the account's home has been told which stored messages the client received. Otherwise they would
-        // be sent again after the move.
+        // Ask the account's actor to pause deliveries, but only after it has been told which stored
+        // messages the client received. Otherwise they would be sent again after the move.
         if self.retried_confirmations > 0 || self.shared.homes.suspend(&key).is_err() {
             ctx.run_later(RETRY_INTERVAL, Self::suspend);
         }
@@ -278,7 +280,8 @@ impl SessionActor {
         }
     }
 
-    /// Ends a session that was waiting to be saved or moved, after that turned out to be impossible.
+    /// Cancels the pending move and ends the session, because this node is stopping and can no
+    /// longer save it.
     fn end_unsaved(&mut self, to: NodeId, ctx: &mut SessionActixContext) {
         if self
             .transfer_mut()
@@ -317,8 +320,8 @@ impl SessionActor {
         }
     }
 
-    /// After a cancelled move, tells the account's home to send stanzas to this session again. Needed if the client's
-    /// resume request failed, so that the session still has no connection.
+    /// Tells the account's actor to resume deliveries after a cancelled move. Needed only if the
+    /// session still has no connection, because the client's resume request failed.
     fn resume_deliveries(&mut self, ctx: &mut SessionActixContext) {
         let is_detached =
             matches!(self.attachment, SessionConnectionState::Detached) && !self.is_moving();

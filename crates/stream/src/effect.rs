@@ -22,10 +22,12 @@ pub enum StreamEffect {
     /// Pass this SASL request to the authenticator, and report its reply with
     /// [`StreamInput::Sasl`](crate::StreamInput::Sasl). Reading pauses until then.
     Sasl(SaslRequest),
-    /// Handle this IQ request from an unauthenticated client, and report the reply with
+    /// Answer this IQ request from an unauthenticated client, such as a registration, with
     /// [`StreamInput::PreAuthReply`](crate::StreamInput::PreAuthReply). Reading pauses until then.
     ///
-    /// [`StreamFeatureProvider::answers_before_login`](crate::StreamFeatureProvider::answers_before_login) has accepted its namespace.
+    /// Emitted only for namespaces that
+    /// [`StreamFeatureProvider::answers_before_login`](crate::StreamFeatureProvider::answers_before_login)
+    /// accepts.
     BeforeLogin(PreAuthRequest),
     /// The client has authenticated as this account. The connection may now move to another thread.
     ///
@@ -49,8 +51,8 @@ pub enum StreamEffect {
     Nonza(Element),
     /// An invalid stanza that needs an error reply. The stream stays open.
     StanzaFault(Box<InvalidStanza>),
-    /// The stream is ending. This is the connection's last chance to flush its own pending output.
-    /// From the next action on, it may send only what the stream negotiation asks it to.
+    /// The stream is ending, so flush any stanzas that are queued for the client now. Afterwards
+    /// the connection may write only the bytes of `Send` actions.
     Closing(StreamEndReason),
     /// Both sides have finished: send the TLS `close_notify` (RFC 6120 §4.4) and close the connection.
     Disconnect,
@@ -144,7 +146,7 @@ pub enum StreamEndReason {
     PeerError(StreamError),
     /// A stream error is sent to the peer.
     Error(StreamError),
-    /// A stream error is sent to the peer, since it has exceeded this limit.
+    /// The server sends this stream error because the peer has exceeded this limit.
     Exceeded(StreamLimitKind, StreamError),
     /// The server closed the stream without an error, through [`StreamInput::Close`](crate::StreamInput::Close).
     Requested,

@@ -6,7 +6,7 @@ use rookery_xml::{Element, XmlError};
 use crate::effect::StreamEndReason;
 use crate::limit::StreamLimitKind;
 
-/// The namespace of application-specific conditions that belong to no protocol (XEP-0182).
+/// The namespace of general-purpose application-specific error conditions (XEP-0182).
 const ERRORS: &str = "urn:xmpp:errors";
 
 /// The stream error that the server ends a stream with, and the exceeded limit if that was the cause.
@@ -78,7 +78,7 @@ impl From<StanzaParseError> for StreamFailure {
 pub fn stream_error(refused: XmlError) -> StreamError {
     use StreamCondition as Condition;
     let condition = match refused {
-        // §11.3: not well-formed, or not namespace-well-formed.
+        // Malformed XML, or invalid use of namespaces (RFC 6120 §11.3).
         XmlError::NotWellFormed(_) | XmlError::UnboundPrefix | XmlError::BadNamespace(_) => {
             Condition::NotWellFormed
         }

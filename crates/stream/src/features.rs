@@ -9,7 +9,8 @@ use rookery_xml::Element;
 use crate::config::ClientStreamConfig;
 use crate::service::{OfferedSaslMechanisms, Sasl2InlineFeatures};
 
-/// Start tag of the features, for a stream whose header bound the prefix `stream`.
+/// Start tag of the stream features. It relies on the server's stream header declaring the prefix
+/// `stream`.
 pub(crate) const START: &[u8] = b"<stream:features>";
 /// End tag of the features.
 pub(crate) const END: &[u8] = b"</stream:features>";

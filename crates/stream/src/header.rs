@@ -36,7 +36,8 @@ pub(crate) enum StreamToAttribute {
     Malformed,
 }
 
-/// An XMPP version, compared numerically (RFC 6120 §4.7.5). An absent version means 0.9 (rule 4).
+/// The `version` attribute of a stream header (RFC 6120 §4.7.5). Its parts are compared as numbers,
+/// and a missing attribute means 0.9.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum XmppVersion {
     /// The header has no `version` attribute.
@@ -132,7 +133,8 @@ impl XmppVersion {
         };
         let number = |digits: &str| {
             let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-            // A number that overflows still counts as a higher version than ours.
+            // Saturate a version number that overflows, so that it still counts as higher than the
+            // server's.
             is_number.then(|| digits.parse().unwrap_or(u32::MAX))
         };
         version

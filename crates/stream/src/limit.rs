@@ -15,7 +15,8 @@ pub enum StreamLimitKind {
     Namespaces,
     /// The maximum length of an element or attribute name.
     NameBytes,
-    /// Bytes sent before authentication, or buffered while reading is paused.
+    /// The maximum bytes that a client may send before authentication, or while the server has
+    /// paused processing its input.
     BytesBeforeAuth,
     /// The maximum number of authentication attempts (RFC 6120 §6.4.5).
     SaslRetries,

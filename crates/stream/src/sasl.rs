@@ -44,11 +44,12 @@ conditions! {
     InvalidAuthzid = "invalid-authzid";
     /// §6.5.7: the mechanism is missing or not offered.
     InvalidMechanism = "invalid-mechanism";
-    /// §6.5.8: what was sent violates the syntax of the mechanism or of the profile.
+    /// §6.5.8: the request violates the syntax of the SASL mechanism, or of SASL in XMPP.
     MalformedRequest = "malformed-request";
     /// §6.5.9: the mechanism is weaker than policy permits for this client.
     MechanismTooWeak = "mechanism-too-weak";
-    /// §6.5.10: wrong credentials, or any failure that must look the same.
+    /// §6.5.10: the credentials are wrong. Also used for failures that must not be distinguishable
+    /// from that.
     NotAuthorized = "not-authorized";
     /// §6.5.11: an error within the server; the client may try again later.
     TemporaryAuthFailure = "temporary-auth-failure";
@@ -61,7 +62,8 @@ pub(crate) enum SaslClientElement {
     Auth {
         /// The name of the chosen SASL mechanism; empty if the client named none.
         mechanism: String,
-        /// The initial response. A decoding error is reported only if the mechanism is offered.
+        /// The decoded initial response, or its base64 error. The client is told of that error only
+        /// if its mechanism is one that the server offers.
         initial: SaslInitialResponse,
     },
     /// `<response/>`, with the client's decoded response to a challenge.

@@ -26,7 +26,7 @@ label! {
         NoToken = "no_token",
         /// The token is unknown.
         UnknownToken = "unknown_token",
-        /// The peer on the local socket is not the server's user.
+        /// The caller on the Unix socket runs as a different system user than the server.
         OtherUser = "other_user",
     }
 }
@@ -36,7 +36,8 @@ label! {
 pub struct AdminApi {
     operations: Arc<OnceLock<AdminOperations>>,
     tokens: ReloadableSettings<AdminTokens>,
-    /// Runs the operations, so that they complete even if the caller disconnects.
+    /// The task group in which operations run, so that they complete even if the caller
+    /// disconnects.
     scope: TaskScope,
     denied: CounterFamily<AdminDenialReason>,
     wait: NodeWaitStatus,
@@ -68,7 +69,8 @@ impl AdminApi {
         }
     }
 
-    /// Sets where the API reads the current start-up step, which it names in error responses until the node is ready.
+    /// Sets the source of the node's start-up status. Until the node is ready, error responses say
+    /// what it is waiting for.
     pub fn with_wait_status(self, wait: NodeWaitStatus) -> Self {
         Self { wait, ..self }
     }

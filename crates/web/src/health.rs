@@ -70,7 +70,8 @@ pub struct NodeHealth {
     inner: Arc<NodeHealthInner>,
 }
 
-// The gauges are the only copy of the state, so the metrics and the probes cannot disagree.
+// The node's health is kept only in these gauges. The probes read them too, so they always agree
+// with the metrics.
 #[derive(Debug)]
 struct NodeHealthInner {
     state: GaugeFamily<NodeLifecycleState>,
@@ -152,14 +153,15 @@ impl NodeHealth {
             .unwrap_or(NodeLifecycleState::Starting)
     }
 
-    /// All readiness gates, and whether each is open.
+    /// Each condition for readiness, and whether it is met.
     pub fn gates(&self) -> impl Iterator<Item = (ReadinessGate, bool)> {
         ReadinessGate::VALUES
             .iter()
             .map(|gate| (*gate, self.inner.gates.of(*gate).get() == 1))
     }
 
-    /// Whether the node is serving, every readiness gate is open, and no fatal failure has occurred.
+    /// Whether the node is serving, every readiness condition is met, and no fatal failure has
+    /// occurred.
     pub fn is_ready(&self) -> bool {
         let is_well = self.failure().is_none();
         is_well && self.state() == NodeLifecycleState::Serving && self.gates().all(|(_, open)| open)

@@ -94,8 +94,9 @@ pub fn render() -> String {
     text
 }
 
-/// Field `number` of `/proc/self/stat`, counted from 1 as in proc(5), in seconds. The second field is a
-/// name in parentheses, which may hold anything.
+/// Reads field `number` of `/proc/self/stat` (counted from 1, as in proc(5)), and converts it from
+/// clock ticks to seconds. Parsing starts after field 2, the process name, which may contain spaces
+/// and parentheses.
 fn ticks(stat: &str, number: usize) -> Option<f64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let value: f64 = after_name

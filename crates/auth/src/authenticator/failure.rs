@@ -7,7 +7,8 @@ use crate::exchange::SaslFailure;
 use crate::login::SaslLogin;
 use crate::metrics::LoginResult;
 
-/// A SASL failure, with its metric labels and whether it closes the stream.
+/// A failed login: the SASL failure to send, the labels for the login metric, and whether to close
+/// the stream.
 pub(crate) struct LoginFailure {
     pub(super) failure: SaslFailure,
     pub(super) mechanism: Option<SaslMechanism>,

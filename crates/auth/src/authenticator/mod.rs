@@ -32,7 +32,8 @@ use crate::offer::{SaslOffer, TlsAuthCapabilities, TlsAuthDetails};
 use crate::sasl2::{begin_task, finish_task};
 use crate::upgrade;
 
-/// The SCRAM hashes whose stored keys can verify a PLAIN password. The first for which the account has keys is used.
+/// The SCRAM hashes to verify a PLAIN password with, in order of preference. The server uses the
+/// first one for which the account has stored keys.
 const PLAIN_HASHES: [ScramHash; 3] = [ScramHash::Sha256, ScramHash::Sha512, ScramHash::Sha1];
 
 /// Authenticates clients with SASL. Clones are cheap and share state.
@@ -125,7 +126,8 @@ impl Authenticator {
         }
     }
 
-    /// Applies reloaded settings, except `iterations`, `addresses` and the hasher settings.
+    /// Applies reloaded `[auth]` settings. Changes to `iterations`, `addresses`, `hashers` and
+    /// `hasher_queue` are ignored.
     pub fn configure(&self, config: AuthConfig) {
         self.inner.settings.set(config);
     }
@@ -369,7 +371,8 @@ impl Authenticator {
             Ok(SaslStepOutcome::Failure(failure)) => {
                 LoginFailure::new(failure, LoginResult::AuthFailed)
             }
-            // The caller completes key lookups and password checks before calling this, so reaching this arm is a bug.
+            // A bug if reached: the caller has already done any key lookup, token lookup or
+            // password check that the SASL exchange asked for.
             Ok(
                 SaslStepOutcome::FindKeys(_)
                 | SaslStepOutcome::FindTokens(_)
@@ -411,7 +414,7 @@ impl Authenticator {
         }
     }
 
-    /// Locks the failed-login limiter and applies the current settings to it.
+    /// Locks the per-IP limiter of failed logins, and updates its limit from the current settings.
     fn failures(&self) -> MutexGuard<'_, IpRateLimiter> {
         let config = self.inner.settings.get();
         let mut failures = self.inner.failures.lock();

@@ -60,11 +60,13 @@ pub(crate) struct ClientRecordWriteGuard<'a> {
     id: ClientId,
     client: StoredClient,
     salt: Vec<u8>,
-    /// The client's two FAST tokens. A missing token is replaced by a fake, so that timing does not reveal its absence.
+    /// The client's two FAST tokens: the newly issued one and the one in use. A missing token is
+    /// replaced by a fake, so that timing does not reveal its absence.
     pub(crate) tokens: [FastTokenCandidate; 2],
 }
 
-/// A FAST token to check a login against. If the client has no token, this is a fake that hides the fact.
+/// A FAST token to check a login against: a real one, or a fake that hides that the client has
+/// none.
 pub(crate) struct FastTokenCandidate {
     /// The real or decoy token value.
     pub(crate) secret: FastTokenSecret,
@@ -169,8 +171,9 @@ impl ClientRegistry {
         })
     }
 
-    /// Records a login with the client's newly issued or current FAST token, as `slot` selects. The
-    /// client's record is stored before the login reply is sent.
+    /// Records a login with a FAST token, and issues a new token if one is requested or due. `slot`
+    /// says which of the client's two tokens was used. The client's record is stored before the
+    /// login reply is sent.
     pub(crate) async fn record_token_login(
         &self,
         held: ClientRecordWriteGuard<'_>,
@@ -212,7 +215,8 @@ impl ClientRegistry {
         let written = self.write(&held.account, vec![put(held.id, &client)]).await;
         match written.map_err(FastLoginError::Store)? {
             RecordUpdateOutcome::Done => Ok(grants),
-            // The account is being removed, so a new FAST token would be useless.
+            // The client's record was not stored, because the account is being removed. A new FAST
+            // token would not work, so send none.
             RecordUpdateOutcome::NoSuchAccount | RecordUpdateOutcome::QuotaExceeded => {
                 grants.token = None;
                 Ok(grants)

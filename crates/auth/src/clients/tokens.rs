@@ -39,7 +39,8 @@ pub(crate) struct FastTokenParams<'a> {
 /// The two FAST tokens that a client can have, in the order in which a login checks them.
 pub(crate) const SLOTS: [FastTokenSlot; 2] = [FastTokenSlot::Fresh, FastTokenSlot::Current];
 
-/// The client's newly issued or current FAST token, as `slot` selects, if it was issued for this SASL mechanism.
+/// Returns the client's FAST token in `slot` (newly issued or in use). `None` if there is none, or
+/// if it was issued for another SASL mechanism.
 pub(crate) fn token_in_slot<'a>(
     client: &'a StoredClient,
     slot: FastTokenSlot,

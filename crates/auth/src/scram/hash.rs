@@ -58,8 +58,8 @@ fn mac<M: Mac + KeyInit>(key: &[u8], text: &[u8]) -> Vec<u8> {
     mac.finalize().into_bytes().to_vec()
 }
 
-/// Does nothing outside tests. In tests, counts a hash operation, to check that a login to an unknown account hashes as
-/// often as a login to an existing one.
+/// No-op version of the tests' counter of hash operations. The tests use it to check that a login
+/// to an unknown account hashes as often as a login to an existing one.
 #[cfg(not(test))]
 mod work {
     pub(super) fn count() {}
@@ -75,7 +75,7 @@ pub(crate) mod work {
         COUNT.set(COUNT.get() + 1);
     }
 
-    /// How many hashes and message authentication codes `work` computes.
+    /// Runs `work`, and returns how many hashes and HMACs it computed, along with its result.
     pub(crate) fn of<T>(work: impl FnOnce() -> T) -> (u32, T) {
         let before = COUNT.get();
         let result = work();

@@ -63,7 +63,8 @@ impl<'a> ScramClientFirst<'a> {
             "" => None,
             given => Some(saslname(attribute(given, 'a')?)?),
         };
-        // The GS2 header is everything before the bare message.
+        // The GS2 header is the part of the message before `client-first-message-bare` (RFC 5802
+        // §7).
         let (gs2_header, _) = message
             .split_at_checked(message.len() - bare.len())
             .ok_or(ScramError::Syntax)?;

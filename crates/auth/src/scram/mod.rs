@@ -16,7 +16,7 @@ use rookery_stream::SaslCondition;
 /// Why a SCRAM exchange failed. Most variants correspond to a `server-error-value` of RFC 5802 §7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
-    /// A message does not follow the syntax.
+    /// The client's message violates the SCRAM syntax.
     #[error("invalid encoding of a SCRAM message")]
     Syntax,
     /// The client sent a mandatory extension (`m=`). None are defined yet (RFC 5802 §5.1).
@@ -24,7 +24,7 @@ pub enum ScramError {
     Extension,
     /// The client's channel binding flag contradicts its mechanism: the flag `p` is required with
     /// `-PLUS` and forbidden otherwise (RFC 5802 §6).
-    #[error("the SCRAM channel binding flag must be `p` with a -PLUS mechanism, and only then")]
+    #[error("SCRAM channel binding is required with -PLUS mechanisms, forbidden otherwise")]
     Flag,
     /// The client believes that the server offers no channel binding, but it does. An attacker may have removed the
     /// `-PLUS` mechanisms from the list (RFC 5802 §6).

@@ -18,7 +18,7 @@ use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
 use crate::outgoing::{ClientOutputItem, ClientOutputQueue};
 use crate::throttle::ReadThrottle;
 
-/// Maximum number of session messages queued for a connection.
+/// Capacity of a connection actor's mailbox, which receives the messages from its session.
 const MAILBOX_CAPACITY: usize = 4096;
 
 /// Actor that owns a client connection until it closes or migrates to another worker thread.

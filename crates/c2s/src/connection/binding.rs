@@ -24,7 +24,7 @@ use crate::security::SessionGaugeGuard;
 #[derive(Debug)]
 pub(super) struct AttachedSession {
     pub(super) session: Addr<SessionActor>,
-    /// Identifies this connection among the session's successive connections.
+    /// This connection's id within the session, which gets a new connection at each resumption.
     pub(super) connection_id: ConnectionId,
     pub(super) budget: Arc<SessionQueueByteLimit>,
     pub(super) credit: Arc<SenderCredit>,
@@ -32,19 +32,21 @@ pub(super) struct AttachedSession {
     pub(super) bound: bool,
     /// Counts the bound session in the gauge of sessions by TLS version, SASL mechanism and channel binding.
     pub(super) security_gauge: Option<SessionGaugeGuard>,
-    /// Lists the client's address, if a service needs it.
+    /// Keeps the client's IP address in the node's table of connected clients. `None` if no service
+    /// needs that table.
     address_guard: Option<Box<ClientAddressGuard>>,
-    /// Whether the session was notified that this connection sends nothing more to the client.
+    /// Whether the session has been sent `ConnectionClosed` for this connection.
     pub(super) is_close_reported: bool,
-    /// Output held back before the resource is bound or after the stream has ended.
+    /// Output from the session that cannot be sent, because the resource is not bound yet or the
+    /// stream has ended.
     pub(super) held: Vec<ClientOutputItem>,
 }
 
 // === impl AttachedSession ===
 
 impl AttachedSession {
-    /// Attaches `session` to this connection, and starts a new count of the client's in-flight
-    /// stanzas (read, but not yet delivered, stored or answered).
+    /// Creates the state of a session that is newly attached to this connection. No stanzas from
+    /// the client are being processed yet.
     fn new(
         session: Addr<SessionActor>,
         link: ConnectionId,
@@ -89,8 +91,8 @@ impl AttachedSession {
     ) {
         self.is_close_reported = true;
         undelivered.extend(self.held.drain(..).filter_map(ClientOutputItem::delivery));
-        // `try_send` below fails only if the session has panicked. A full mailbox cannot make it
-        // fail, because actix reserves a mailbox slot for each clone of an address.
+        // `try_send` below fails only if the session has panicked. It succeeds even if the
+        // session's mailbox is full, because actix gives each clone of an address one extra slot.
         let closed = ConnectionClosed {
             connection_id: self.connection_id,
             undelivered,
@@ -147,7 +149,7 @@ impl C2sConnection {
         self.attached = Some(AttachedSession::new(session, link, budget, &self.context));
     }
 
-    /// Handles the reply of the account's actor to the request to bind a resource.
+    /// Handles the result of resource binding: reports the bound JID or the error to the client.
     pub(super) fn on_bind_result(
         &mut self,
         answer: Result<Box<SessionBindSuccess>, BindRefused>,
@@ -169,8 +171,8 @@ impl C2sConnection {
                 );
                 self.mark_session_bound(jid);
                 if self.context.drain.is_draining() {
-                    // The node is draining, and may have told its sessions to close before this session existed. So
-                    // close this session here.
+                    // A draining node tells its sessions to close, but may have done so before this
+                    // session existed. So close it here.
                     self.shut_down(SessionCloseReason::SystemShutdown, ctx);
                 }
             }

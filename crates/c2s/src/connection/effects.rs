@@ -44,7 +44,7 @@ impl C2sConnection {
         ctx: &mut ConnectionActorContext,
     ) {
         let mut batch = SessionInputBatch::default();
-        // Capacity hint for the batch: most effects carry exactly one stanza.
+        // Estimate the number of stanzas, for preallocation: most effects are one stanza each.
         let stanzas = effects.len();
         for effect in effects {
             match effect {
@@ -83,8 +83,8 @@ impl C2sConnection {
         self.submit(batch, ctx);
     }
 
-    /// Builds the error reply to an invalid stanza. The session sends it, because stream management must count both
-    /// the stanza and the reply.
+    /// Builds the error reply to an invalid stanza. The reply goes through the session, because
+    /// XEP-0198 must count both the invalid stanza and the reply.
     fn invalid_stanza_reply(&self, fault: &InvalidStanza) -> NonzaOrRejectedStanza {
         // Drop the `from` that the client claimed, so that the error goes back to the client (RFC 6120 §8.1.1.1).
         let mut stanza = fault.stanza.clone();
@@ -132,8 +132,8 @@ impl C2sConnection {
             permit: permit.traced(span),
         };
         if attached.session.try_send(from_client).is_err() {
-            // The limit on in-flight stanzas keeps the session's mailbox far below its capacity, so this fails only if
-            // the session has panicked. The client has to reconnect.
+            // The session has panicked, so the client must reconnect. Its mailbox cannot have been
+            // full, because a client may have far fewer stanzas in flight than the mailbox holds.
             tracing::error!(peer = %self.info.peer, "client disconnected: its session stopped unexpectedly");
             self.mark_closing(ConnectionCloseReason::Internal);
             let error = StreamError::new(StreamCondition::InternalServerError);

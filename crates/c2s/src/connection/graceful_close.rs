@@ -17,9 +17,11 @@ use crate::transport::TransportReadOutcome;
 
 /// Timeout for writing the remaining output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the server waits for a client that closed its stream to close the connection first.
+/// After the client has closed its stream, how long the server waits for it to close the connection
+/// too, before the server does so.
 const CLIENT_CLOSE_GRACE: Duration = Duration::from_millis(200);
-/// How long the server waits for the client to close its side after closing its own.
+/// After the server has closed its side of the connection, how long it waits for the client to do
+/// the same.
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum socket reads per wake-up before yielding to other connections.
 const MAX_READS_PER_POLL: usize = 4;
@@ -76,7 +78,8 @@ impl GracefulClose {
         Poll::Pending
     }
 
-    /// Returns the deadline of the current state, starting the close if necessary.
+    /// Returns the deadline of the current step of the graceful close. The first call starts the
+    /// close.
     pub(super) fn deadline(&mut self, connection: &C2sConnection) -> Instant {
         match *self {
             Self::None => {
@@ -90,7 +93,8 @@ impl GracefulClose {
         }
     }
 
-    /// Whether the socket must be dropped once the deadline has passed.
+    /// Whether to drop the socket when the deadline passes. False only while the server waits for
+    /// the client to close first.
     pub(super) fn drops_socket_at_deadline(&self) -> bool {
         !matches!(self, Self::AwaitingClient(_))
     }

@@ -105,7 +105,8 @@ struct ClientConnectionInfo {
     /// TLS version, mechanism and channel binding of the login, once it has succeeded.
     login_security: Option<LoginSecurityLabels>,
     profile: SaslProfile,
-    /// Held from the start of the login until the session is bound.
+    /// The login's metric and trace span. Present from the start of the login until a resource is
+    /// bound.
     login: Option<Box<LoginTelemetry>>,
 }
 
@@ -133,7 +134,7 @@ struct OpenConnectionGuard {
 enum ConnectionPhase {
     /// The stream is open or being negotiated.
     Open,
-    /// The stream is ending. No more output of the session is sent.
+    /// The stream is ending. Further stanzas from the session are not sent to the client.
     Closing(ConnectionCloseReason),
     /// Both sides have finished. The remaining output is flushed.
     Disconnecting(ConnectionCloseReason),
@@ -257,7 +258,8 @@ impl C2sConnection {
         }
         self.mark_closing(reason);
         if close == SessionCloseReason::NotAuthorized {
-            // The client may have just deleted its account. Send it the IQ result before the stream error (XEP-0077).
+            // This close may be the result of the client deleting its own account (XEP-0077). Send
+            // the queued IQ result before the stream error.
             self.send_chunk();
         }
         if close != SessionCloseReason::SystemShutdown {
@@ -271,7 +273,7 @@ impl C2sConnection {
     /// Ends the stream with an error that the session requested.
     fn fail(&mut self, error: StreamError, ctx: &mut ConnectionActorContext) {
         self.mark_closing(ConnectionCloseReason::StreamError);
-        // Send the session's earlier output first.
+        // Send the session's queued output before the stream error.
         self.send_chunk();
         self.detach_session();
         self.handle_input(StreamInput::Shutdown(error), ctx);

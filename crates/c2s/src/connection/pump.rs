@@ -35,8 +35,8 @@ const BACKPRESSURE_BYTES: usize = 256 * 1024;
 pub(super) struct ConnectionIoLoop {
     timer: Option<Pin<Box<Sleep>>>,
     graceful_close: GracefulClose,
-    /// Completes when the node starts draining, so that a connection without a session can close. Once a session is
-    /// bound, this is `None`, because the account's actor closes the session at shutdown.
+    /// Completes when the node starts draining, so that a connection without a session can close.
+    /// `None` once a resource is bound: from then on, the session is told to close instead.
     drain_started: Option<BoxFuture<'static, ()>>,
     /// Wakes an idle connection when the node loses its lease (its permission from the cluster quorum to serve).
     lease_lost: Option<BoxFuture<'static, ()>>,
@@ -77,8 +77,8 @@ impl ActorFuture<ClientConnectionActor> for ConnectionIoLoop {
         let was_backpressured = connection.is_backpressured();
         connection.poll_write(ctx, cx);
         if was_backpressured && !connection.is_backpressured() {
-            // The output backlog has cleared, so reading may continue. Wake the task, because the socket will not
-            // signal input that is already waiting.
+            // The output queue has shrunk enough for reading to continue. Wake this task, because
+            // the socket will not signal input that has already arrived.
             cx.waker().wake_by_ref();
         }
         if let ConnectionPhase::Disconnecting(reason) = connection.phase
@@ -96,7 +96,8 @@ impl ActorFuture<ClientConnectionActor> for ConnectionIoLoop {
 // === impl ConnectionIoLoop ===
 
 impl ConnectionIoLoop {
-    /// Creates the I/O loop. Until a session is bound, it ends the stream when the node starts draining.
+    /// Creates a connection's I/O loop. `drain` makes it end the stream if the node starts draining
+    /// before a resource is bound.
     pub(super) fn new(mut drain: DrainSignal, lease: &Lease) -> Self {
         Self {
             lease_lost: lease.lost().map(FutureExt::boxed),
@@ -382,8 +383,9 @@ impl C2sConnection {
         true
     }
 
-    /// Called once the socket has accepted all pending output. Subtracts that output from the session's queued bytes.
-    /// Also tells the session which stored messages were sent, so that they count as delivered.
+    /// Called once all pending output is written to the socket. Releases those bytes from the
+    /// session's output limit, and tells the session which stored messages were written, so that it
+    /// marks them as delivered.
     fn confirm(&mut self) {
         let flushed = self.outgoing.flushed();
         let Some(attached) = &self.attached else {
@@ -396,8 +398,9 @@ impl C2sConnection {
                 .try_send(MessagesWrittenToSocket(flushed.rows))
                 .is_err()
         {
-            // The session cannot mark these messages as delivered in the store, so they will be sent again.
-            tracing::debug!(peer = %self.info.peer, "cannot confirm delivery to the session; messages will be resent");
+            // The session was not told that these messages were written. They stay undelivered in
+            // the store, and will be sent again.
+            tracing::debug!(peer = %self.info.peer, "cannot mark sent messages as delivered; the client will get them again");
         }
     }
 }

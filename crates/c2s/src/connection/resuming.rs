@@ -69,8 +69,8 @@ impl C2sConnection {
         takeover: SessionTakeoverRequest,
         ctx: &mut ConnectionActorContext,
     ) {
-        // Sending to the session fails only if it has just ended. Its mailbox cannot be full, because actix reserves a
-        // slot for each clone of an address.
+        // `try_send` fails only if the session has just ended. It succeeds even if the session's
+        // mailbox is full, because actix gives each clone of an address one extra slot.
         if session.try_send(takeover).is_err() {
             self.refuse_resume(SmFailure::new(Condition::ItemNotFound), ctx);
         }

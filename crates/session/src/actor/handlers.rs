@@ -19,8 +19,9 @@ impl Handler<ClientInputBatch> for SessionActor {
             _ => false,
         };
         if batch.connection_id != self.connection_id || is_over {
-            // Drop stanzas that come from a lost or replaced connection, or after the final `<a/>`. They stay
-            // unacknowledged, so the client resends them (XEP-0198 §4, §5).
+            // Drop the client's stanzas if their connection was lost or replaced, or if the server
+            // has already sent its last `<a/>`. They stay unacknowledged, so the client resends
+            // them (XEP-0198 §4, §5).
             return;
         }
         self.shared.metrics.received(&batch.stanzas);
@@ -113,8 +114,9 @@ impl Handler<SessionHandleDropped> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: SessionHandleDropped, ctx: &mut Self::Context) {
-        // The account's actor also drops its handle when the session has moved to another node, before this actor
-        // learns of the move. So a session that is being transferred must not be ended here.
+        // No more stanzas will arrive, so end the session and reroute the undelivered ones. Skip
+        // that during a move to another node: the handle may have been dropped because the move
+        // succeeded.
         if !self.undelivered.is_empty() && !self.is_in_transit() {
             self.finish(Vec::new(), ctx);
         }

@@ -36,7 +36,8 @@ use crate::stream_management::DetachedSessionEndReason;
 
 /// Capacity of a session's mailbox.
 pub(crate) const MAILBOX_CAPACITY: usize = 4096;
-/// Pause before a session retries a call to its account's actor, whose mailbox was full.
+/// How long a session waits before it retries a call that failed because the mailbox of the
+/// account's actor was full.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The actor that runs a session.
@@ -62,10 +63,11 @@ pub struct SessionActor {
     pub(crate) gate: InactiveClientFilter,
     /// Stanzas that could not be sent because the connection or session had ended, or the session was moving.
     pub(crate) undelivered: Vec<SessionDelivery>,
-    /// How many stanzas at the front of `undelivered` were handed back by the connection. They are
-    /// older than the rest.
+    /// Number of stanzas at the front of `undelivered` that the closed connection had queued but
+    /// not sent. They are older than the rest.
     pub(crate) returned_count: usize,
-    /// Number of delivery confirmations that wait for a retry, because the mailbox of the account's actor was full.
+    /// Number of `confirm` calls (the client has received these stored messages) that await a
+    /// retry, because the mailbox of the account's actor was full.
     pub(crate) retried_confirmations: u32,
     /// The client's stanzas that the server was still processing when the connection closed.
     pub(crate) in_flight: Option<Box<InFlightStanzas>>,
@@ -100,7 +102,8 @@ pub(crate) struct DeliverStanzas(pub(crate) Vec<SessionDelivery>);
 #[rtype(result = "()")]
 pub(crate) struct CloseSession(pub(crate) SessionCloseReason);
 
-/// Notifies the session that the account's actor has dropped its handle to the session, so no more stanzas follow.
+/// Tells the session that no more stanzas will arrive, because the account's actor has dropped its
+/// `SessionDeliveryHandle`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct SessionHandleDropped;
@@ -206,7 +209,8 @@ impl SessionActor {
                     .limited
                     .of(SessionLimitLabel::ConnectionQueue);
                 full.increment();
-                // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send.
+                // The mailbox is full. Send through a new clone of the address, to which actix
+                // gives one extra slot.
                 match connection.clone().try_send(message) {
                     Ok(()) => return,
                     Err(error) => error.into_inner(),
@@ -214,8 +218,8 @@ impl SessionActor {
             }
             Err(SendError::Closed(message)) => message,
         };
-        // The connection has stopped. Keep these stanzas until `ConnectionClosed` hands back the older unsent ones, so
-        // that they stay in order.
+        // The connection has stopped. Keep these stanzas for now. Its `ConnectionClosed` message
+        // will return the older unsent stanzas, which must come before them.
         if let SessionToConnectionMessage::Deliver(batch) = refused {
             self.undelivered.extend(batch);
         }
@@ -306,7 +310,8 @@ impl SessionActor {
         match what {
             NonzaOrRejectedStanza::Nonza(element) => match ClientState::parse(&element) {
                 Some(state) => {
-                    // Report `<active/>` to the account's actor even if the state is unchanged: it shows user activity.
+                    // Report a change of the client's state (XEP-0352) to the account's actor.
+                    // Report a repeated `<active/>` too, because it shows user activity.
                     let is_news = state != self.gate.state() || state == ClientState::Active;
                     let waited = self.gate.indicate(state);
                     self.update_ack_timeout(ctx);
@@ -326,8 +331,8 @@ impl SessionActor {
         }
     }
 
-    /// Accepts stanzas for the client from the account's actor. Without a connection, they are queued until the client
-    /// resumes, within the memory limits for disconnected sessions.
+    /// Takes stanzas that the account's actor has routed to this session, and sends them to the
+    /// client. If the client is disconnected, they are queued, within `session.max_detached_bytes`.
     fn accept_deliveries(&mut self, mut batch: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
         self.drop_duplicates(&mut batch);
         if self.is_in_transit() {

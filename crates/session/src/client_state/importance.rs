@@ -22,7 +22,8 @@ pub(super) enum CsiStanzaUrgency {
     Latest(PresenceOrChatStateKey),
 }
 
-/// Identifies a sender's presence or chat state, of which an inactive client needs only the latest stanza.
+/// Identifies one sender's presence or chat state. An inactive client is sent only the latest
+/// stanza for each key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum PresenceOrChatStateKey {
     /// The sender's presence.

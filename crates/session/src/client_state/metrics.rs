@@ -9,7 +9,8 @@ label! {
     pub(crate) enum InactiveStanzaOutcome("fate") {
         /// The stanza was held back and then dropped, because a newer presence or chat state superseded it.
         Replaced = "replaced",
-        /// The stanza was important, or was sent ahead of an important one.
+        /// The stanza was sent because it was important, or because a later important stanza
+        /// flushed the queue.
         Sent = "sent",
         /// The stanza was sent because the queue of held stanzas was full.
         Overflowed = "overflowed",
@@ -38,7 +39,8 @@ impl ClientStateMetrics {
         }
     }
 
-    /// Counts the stanzas that were sent or replaced when a batch was filtered for an inactive client.
+    /// Adds the result of filtering a batch for an inactive client to the metrics: how many stanzas
+    /// were sent, and how many were replaced by newer ones.
     pub fn record_output(&self, passed: &InactiveClientFilterOutput) {
         let sent = if passed.overflowed {
             InactiveStanzaOutcome::Overflowed

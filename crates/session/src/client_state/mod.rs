@@ -43,7 +43,8 @@ pub struct InactiveClientFilterOutput {
     pub send: Vec<SessionDelivery>,
     /// Number of stanzas that later ones replaced. The client never gets them.
     pub replaced: usize,
-    /// Total [size](rookery_stanza::Stanza::size) of the replaced stanzas, which no longer count as queued output.
+    /// Total [size](rookery_stanza::Stanza::size) of the held stanzas that newer ones replaced.
+    /// These bytes no longer count against the session's output limit.
     pub replaced_bytes: usize,
     /// Whether the queue was flushed because it was full.
     pub overflowed: bool,
@@ -61,7 +62,8 @@ impl InactiveClientFilter {
         let mut queue = HeldStanzaQueue::default();
         for delivery in waiting {
             match CsiStanzaUrgency::of(&delivery, config) {
-                // The previous node already dropped superseded stanzas, so nothing is replaced here.
+                // `replace` finds nothing to replace here: the previous node kept only each
+                // sender's latest presence and chat state.
                 CsiStanzaUrgency::Latest(topic) => drop(queue.replace(topic, delivery)),
                 CsiStanzaUrgency::High | CsiStanzaUrgency::Low => queue.push(delivery),
             }
@@ -141,7 +143,8 @@ fn deliver(
 ) {
     let importance = CsiStanzaUrgency::of(&delivery, config);
     if importance != CsiStanzaUrgency::High {
-        // Holding this stanza back is deliberate, so leave it out of the delivery latency metric.
+        // This stanza is delayed on purpose, so clear the timestamp that the delivery latency
+        // metric uses.
         delivery.since = None;
     }
     match importance {

@@ -28,8 +28,8 @@ use crate::transfer::OutgoingSessionMove;
 
 type SessionActixContext = Context<SessionActor>;
 
-/// Maximum delay of the `<a/>` that answers a client's `<r/>`, while its latest stanzas are still being processed.
-/// Longer than a typical disk write, so that the `<a/>` usually covers them.
+/// How long the server may delay its answer to `<r/>` while it is still processing the client's
+/// latest stanzas. Longer than a typical disk write, so that the `<a/>` can usually count them.
 const ACK_DELAY: Duration = Duration::from_millis(100);
 
 /// A session's stream management state machine, with its timers and any resumption or move in progress.
@@ -76,7 +76,7 @@ impl SessionActor {
             (SmClientElement::Enable(enable), Some(managed)) => {
                 managed.core.enable(enable, true, None)
             }
-            // Resumption is not allowed after binding (§5).
+            // `<resume/>` is not allowed once a resource is bound (XEP-0198 §5).
             (SmClientElement::Resume(_), _) => {
                 let metrics = &self.shared.stream_management;
                 metrics.resumed(ResumedSessionOrigin::SameNode, ResumeResult::OutOfOrder);
@@ -167,7 +167,8 @@ impl SessionActor {
         effects
     }
 
-    /// Installs stream management that the client enabled on this or another node.
+    /// Starts running the stream management state `core` in this session. The state is either new,
+    /// or came with the session from another node.
     pub(crate) fn install_stream_management(
         &mut self,
         core: StreamManagement,
@@ -224,8 +225,8 @@ impl SessionActor {
         self.send_to_connection(SessionToConnectionMessage::Reply(bytes));
     }
 
-    /// Frees the stanzas that the client acknowledged, and tells the account's actor which stored messages they
-    /// include.
+    /// Handles stanzas that the client has acknowledged: releases their bytes from the output
+    /// limit, and reports the stored messages among them as delivered.
     pub(crate) fn acknowledged(
         &mut self,
         stanzas: &[UnacknowledgedStanza],
@@ -244,8 +245,9 @@ impl SessionActor {
         }
     }
 
-    /// Numbers the client's stanzas for stream management (XEP-0198). `permit` is dropped once they are all delivered,
-    /// stored or bounced, and that marks them as handled.
+    /// Gives the client's next `count` stanzas their XEP-0198 sequence numbers, and attaches the
+    /// numbers to `permit`, the stanzas' flow control guard. They count as handled once it is
+    /// dropped.
     pub(crate) fn number_stanzas(
         &mut self,
         count: usize,
@@ -264,7 +266,8 @@ impl SessionActor {
         }
     }
 
-    /// Counts a stanza that the connection has already rejected as received and handled (XEP-0198 §4).
+    /// Counts an invalid stanza, which the connection has already rejected, towards the `h` of the
+    /// server's acknowledgements (XEP-0198 §4).
     pub(crate) fn count_fault(&mut self) {
         let Some(managed) = &mut self.managed else {
             return;
@@ -302,8 +305,9 @@ impl SessionActor {
         }
     }
 
-    /// Ends a session that has too many unacknowledged stanzas, which are then rerouted. Dropping only some of them
-    /// would make the counts of client and server differ on resumption.
+    /// Ends a session whose client has too many unacknowledged stanzas. They are then rerouted. The
+    /// session cannot just drop some of them, because the client's and the server's XEP-0198 counts
+    /// would then disagree on resumption.
     fn end_for_queue_limit(&mut self, ctx: &mut SessionActixContext) {
         self.shared.stream_management.queue_limit.increment();
         let error = StreamError::new(StreamCondition::PolicyViolation)
@@ -421,7 +425,7 @@ fn new_id() -> Option<ResumptionId> {
     }
 }
 
-/// Stream management numbers of the client's stanzas that have been delivered, stored or bounced.
+/// XEP-0198 sequence numbers of the client's stanzas that the server has finished processing.
 #[derive(Debug)]
 struct HandledStanzaNumbers(Vec<Range<u64>>);
 

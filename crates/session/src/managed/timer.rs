@@ -26,7 +26,8 @@ impl SessionActor {
             _ => None,
         };
         match (&managed.timer, deadline) {
-            // Let the timer fire early and set it again then. That is cheaper than moving it for each stanza.
+            // The running timer fires no later than the deadline, so keep it and set a new one when
+            // it fires. That is cheaper than resetting it for each stanza.
             (Some((at, _)), Some(deadline)) if *at <= deadline => {}
             (_, Some(deadline)) => {
                 let left = deadline.saturating_duration_since(self.shared.clock.now());

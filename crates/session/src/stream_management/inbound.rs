@@ -10,10 +10,10 @@ use std::collections::VecDeque;
 pub struct InboundStanzaCounter {
     /// Number of stanzas received.
     pub(super) received: u64,
-    /// Number of stanzas, from the first and without a gap, that are delivered, stored or bounced.
+    /// The handled count: all stanzas up to this number have been delivered, stored or bounced.
     pub(super) settled: u64,
-    /// For each received stanza, whether it is delivered, stored or bounced. The list starts at the oldest stanza that
-    /// is still being processed, so the first flag is always false.
+    /// One flag per stanza after the first `settled` ones: whether the server has finished
+    /// processing it. The first flag is always false, or `settled` would have advanced.
     ahead: VecDeque<bool>,
     /// Number of stanzas that had been received when the client last sent `<r/>`.
     pub(super) asked: u64,
@@ -30,8 +30,8 @@ pub(super) struct SavedInboundCounts {
     pub(super) answered: u64,
 }
 
-/// Maximum distance between a saved session's first unhandled stanza and a later handled one. A saved session that
-/// exceeds it is corrupt.
+/// In a saved session, how many stanzas a handled one may be ahead of the oldest unhandled one. A
+/// larger gap means that the record is corrupt.
 const MAX_UNSETTLED: u64 = 1 << 20;
 
 /// Upper bound on a saved session's count of received stanzas. A record that reaches it is corrupt.
@@ -84,8 +84,9 @@ impl InboundStanzaCounter {
         (waits || self.unsettled() == 0).then(|| self.report_count())
     }
 
-    /// The handled count for an `<a/>` that was delayed for unfinished stanzas and must be sent now. Another `<a/>`
-    /// follows once those stanzas are handled.
+    /// Called when the answer to a client's `<r/>` can be delayed no longer. Returns the count to
+    /// send, or `None` if no answer is pending. Another `<a/>` follows once the remaining stanzas
+    /// are handled.
     pub fn overdue(&mut self) -> Option<u32> {
         (self.answered < self.asked).then(|| self.report_count())
     }
@@ -106,7 +107,8 @@ impl InboundStanzaCounter {
         self.received - self.settled
     }
 
-    /// Numbers of the client's stanzas that are handled although an earlier one is not, in ascending order.
+    /// Sequence numbers, ascending, of the client's stanzas that were handled out of order: an
+    /// earlier stanza is still being processed.
     pub(super) fn ahead(&self) -> impl Iterator<Item = u64> {
         let first = self.settled + 1;
         let marks = (first..).zip(&self.ahead);

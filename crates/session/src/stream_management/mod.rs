@@ -93,8 +93,8 @@ pub enum SmResumeError {
     /// The client did not enable resumption for this stream.
     #[error("resumption was not enabled for this stream")]
     NotResumable,
-    /// Stanzas from the old connection are not yet delivered, stored or bounced, so the request must wait. Otherwise
-    /// the handled count would omit them, and the client would send them twice.
+    /// The resume request must wait, because this many stanzas from the old connection are still
+    /// being processed. `<resumed/>` would not count them, and the client would send them again.
     #[error("resumption must wait: {0} stanzas from the old connection are still being processed")]
     Unsettled(u64),
     /// The client acknowledged more stanzas than it was sent (§6). The new stream ends with this error, and the old one
@@ -114,7 +114,8 @@ impl StreamManagement {
         }
     }
 
-    /// Sets this node's queue limits on a restored state, because the serialised form does not include them.
+    /// Sets the queue limits after deserialisation, because the serialised state does not include
+    /// them.
     pub fn with_limits(self, limits: StreamManagementLimits) -> Self {
         Self { limits, ..self }
     }
@@ -252,15 +253,17 @@ impl StreamManagement {
         }
     }
 
-    /// Moves the last `count` unacknowledged stanzas to the front of the queue. They date from before `<enable/>`, so
-    /// a resuming client must get them first.
+    /// Moves the last `count` unacknowledged stanzas to the front of the queue. For stanzas that
+    /// were queued late although they predate `<enable/>`, so that a resuming client gets them
+    /// first.
     pub fn put_first(&mut self, count: usize) {
         if let Some(managed) = &mut self.managed {
             managed.outbound.put_first(count);
         }
     }
 
-    /// Notes the client's response to an IQ request, which then needs no error reply when the session ends.
+    /// Records that the client has answered an IQ request. The server then does not bounce that
+    /// request if the session ends before the client acknowledges it.
     pub fn on_iq_response(&mut self, answer: &Stanza) {
         if let Some(managed) = &mut self.managed {
             managed.outbound.on_iq_response(answer);

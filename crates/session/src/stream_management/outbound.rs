@@ -21,8 +21,8 @@ pub struct StreamManagementLimits {
     pub bytes: usize,
     /// Number of unacknowledged stanzas at which the server sends `<r/>`. A stored message triggers `<r/>` earlier.
     pub request_ack_after_stanzas: usize,
-    /// Queue size in bytes that triggers `<r/>`. Large outputs, such as query results, continue only once an
-    /// acknowledgement has freed room.
+    /// Unacknowledged bytes at which the server sends `<r/>`. Large outputs, such as query results,
+    /// would otherwise stall, because only an acknowledgement frees room in the queue.
     pub request_ack_after_bytes: usize,
     /// Timeout for the answer to `<r/>`, after which the connection counts as lost.
     pub ack_timeout: Duration,
@@ -75,7 +75,8 @@ pub enum AckTimerAction {
     TimedOut,
 }
 
-/// The client acknowledged more than it was sent (§6). The stream must end, since the client's state is unknown.
+/// Error: the client acknowledged more stanzas than the server sent (XEP-0198 §6). The stream must
+/// end, because the server cannot tell which stanzas arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client acknowledged {handled} stanzas, but only {sent} were sent (modulo 2^32)")]
 pub struct HandledCountTooHigh {
@@ -88,7 +89,8 @@ pub struct HandledCountTooHigh {
 // === impl UnacknowledgedStanza ===
 
 impl UnacknowledgedStanza {
-    /// The stanza to resend. A message gets a delay stamp with its first send time, which clients rely on (XEP-0203).
+    /// Returns a copy of the stanza for resending. A message gets a `<delay/>` (XEP-0203) with the
+    /// time when it was first sent, which clients rely on.
     pub(super) fn for_resend(&self) -> SessionDelivery {
         let mut delivery = self.delivery.clone();
         let stanza = &mut delivery.stanza;
@@ -179,7 +181,8 @@ impl UnacknowledgedQueue {
         }
     }
 
-    /// Whether the count is older than the last acknowledged one, modulo 2^32.
+    /// Whether the client's `h` value is lower than one that it has already sent, allowing for
+    /// wrap-around at 2^32.
     fn is_old(&self, handled: u32) -> bool {
         const HALF: u64 = 1 << 31;
         let behind = u64::from(wire_count(self.acknowledged).wrapping_sub(handled));
@@ -205,7 +208,8 @@ impl UnacknowledgedQueue {
         true
     }
 
-    /// Whether an acknowledgement is needed: to confirm a stored message, or to free room for more output.
+    /// Whether the server needs an `<a/>` from the client: either a stored message can be marked as
+    /// delivered only after it, or the queue is filling up.
     fn is_ack_needed(&self, limits: &StreamManagementLimits) -> bool {
         self.awaited > 0 || self.bytes >= limits.request_ack_after_bytes.min(limits.bytes / 2)
     }

@@ -63,11 +63,13 @@ impl fmt::Debug for ResumptionId {
     }
 }
 
-/// Checks whether a client may resume a stream (§5, §10). Another account's stream is treated as unknown.
+/// Checks whether a client may resume a stream (XEP-0198 §5, §10). Another account's stream is
+/// treated as unknown.
 ///
 /// # Errors
-/// `unexpected-request` before authentication, and when a resource is bound; `item-not-found` when there is
-/// no such stream of the account, with the last count if there was one.
+/// `unexpected-request` if the client has not authenticated, or has already bound a resource.
+/// `item-not-found` if the account has no such stream. If the stream has expired, that error
+/// includes its handled count.
 pub fn may_resume(
     asker: ResumeRequester<'_>,
     former: ResumeLookupResult<'_>,

@@ -25,7 +25,7 @@ impl StreamNegotiation {
             return self.unsupported(now, effects);
         };
         if self.account.is_some() {
-            // §6.4.6: a stream that is authenticated is not authenticated again.
+            // The client has already authenticated, and may not do so again (RFC 6120 §6.4.6).
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         }
         match request {
@@ -64,8 +64,9 @@ impl StreamNegotiation {
             );
         }
         if !self.is_offered(&mechanism) {
-            // The mechanism was not offered. Without TLS, report that it may need encryption (RFC 6120 §6.5.4). With
-            // TLS, report it as invalid (§6.5.7).
+            // The client chose a mechanism that was not offered. Without TLS, answer
+            // `encryption-required` (RFC 6120 §6.5.4), since TLS may enable it. Otherwise answer
+            // `invalid-mechanism` (§6.5.7).
             let condition = match self.tls {
                 None if !mechanism.is_empty() => SaslCondition::EncryptionRequired,
                 _ => SaslCondition::InvalidMechanism,
@@ -172,15 +173,15 @@ impl StreamNegotiation {
         self.state = StreamNegotiationState::Authenticated;
     }
 
-    /// Ends an exchange that the stream rejected (§6.4.5) or the client aborted (§6.4.4).
+    /// Aborts the SASL exchange and sends `<failure/>`, after an invalid request (RFC 6120 §6.4.5)
+    /// or the client's `<abort/>` (§6.4.4).
     fn reject(&mut self, condition: SaslCondition, effects: &mut Vec<StreamEffect>) {
         self.abort_exchange(effects);
         effects.push(StreamEffect::Send(sasl::failure(condition, None)));
         self.state = StreamNegotiationState::Features;
     }
 
-    /// Tells the authenticator to abort the SASL exchange, if that is waiting for the client's response to a
-    /// challenge.
+    /// If a SASL challenge is unanswered, tells the authenticator to abort the exchange.
     pub(super) fn abort_exchange(&mut self, effects: &mut Vec<StreamEffect>) {
         if matches!(self.state, StreamNegotiationState::Challenged) {
             effects.push(StreamEffect::Sasl(SaslRequest::Abort));

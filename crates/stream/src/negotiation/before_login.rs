@@ -11,7 +11,8 @@ use super::binding::is_for_host;
 use super::{StreamNegotiation, StreamNegotiationState};
 use crate::effect::{PreAuthRequest, StreamEffect};
 
-/// Extra negotiation time for a user to fill in a registration form (XEP-0077 §3.1) before the next request or login.
+/// How much a registration request extends the login timeout, so that the user has time to fill in
+/// the form (XEP-0077 §3.1).
 const FORM_TIME_EXTENSION: Duration = Duration::from_secs(180);
 
 /// How many times registration requests may extend the login timeout without creating an account. The cap keeps an
@@ -88,8 +89,8 @@ impl StreamNegotiation {
         }
     }
 
-    /// Returns whether an unauthenticated client's IQ is a `set`, and its payload. `None` if the host does not serve
-    /// the request in the current state.
+    /// Parses an IQ request from an unauthenticated client into `(is_set, payload)`. `None` if the
+    /// request is not allowed at this point.
     fn parse_pre_auth_request(&self, request: &Stanza) -> Option<(bool, Element)> {
         let is_set = match request.kind {
             StanzaType::Iq(IqType::Set) => true,

@@ -15,8 +15,9 @@ use crate::failure::StreamFailure;
 use crate::limit::StreamLimitKind;
 
 impl StreamNegotiation {
-    /// Handles a stanza from an unbound client: a bind request, a pre-authentication request, or a violation of
-    /// §4.3.5 and §7.1. `element` is the parsed form of `bytes`.
+    /// Handles a stanza from a client that has not bound a resource. Only bind requests and
+    /// pre-login requests such as registration are allowed (RFC 6120 §4.3.5, §7.1). `element` is
+    /// the parsed form of `bytes`.
     pub(super) fn stanza_before_binding(
         &mut self,
         bytes: Bytes,

@@ -9,13 +9,13 @@ use crate::effect::{StreamEffect, StreamEndReason};
 use crate::service::StreamTlsDetails;
 
 impl StreamNegotiation {
-    /// Handles `<starttls/>` (§5.4.2).
+    /// Handles `<starttls/>` (RFC 6120 §5.4.2).
     ///
-    /// Refuses it if STARTTLS was not offered or more plain text follows, which would be mistaken for encrypted input.
-    /// §5.3.3 and §5.4.3.1 forbid a client to send such text.
+    /// Refuses it if STARTTLS was not offered, or if the client has sent more plain text after it
+    /// (forbidden by §5.3.3 and §5.4.3.1). That text would be mistaken for input protected by TLS.
     ///
-    /// COMPAT: go-sendxmpp (go-xmpp) ends each element with a line feed, this one too. White space is
-    /// dropped, which is harmless.
+    /// COMPAT: go-sendxmpp (go-xmpp) sends a line feed after `<starttls/>`, as after every element.
+    /// So trailing white space is ignored, which is harmless.
     pub(super) fn starttls(&mut self, request: &Element, effects: &mut Vec<StreamEffect>) {
         self.framing.skip_whitespace();
         let acceptable = self.offered_starttls().is_some()

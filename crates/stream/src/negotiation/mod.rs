@@ -106,7 +106,8 @@ enum StreamNegotiationState {
     Authenticating,
     /// Waiting for the client's response to a SASL challenge.
     Challenged,
-    /// Authenticated, and waiting for the next `receive` call. The connection may move to another thread first.
+    /// The client has authenticated. Negotiation pauses until the next `receive` call, so that the
+    /// connection can first move to another worker thread.
     Authenticated,
     /// Waiting for the result of an inline bind or resume request (XEP-0388).
     AwaitingInlineResult,
@@ -258,7 +259,8 @@ impl StreamNegotiation {
         )
     }
 
-    /// Whether the current state processes frames. Other states leave them buffered until a reply arrives.
+    /// Whether the client's input is processed in the current state. If not, it stays buffered
+    /// until the pending step, such as authentication or binding, completes.
     fn processes_frames(&self) -> bool {
         match self.state {
             StreamNegotiationState::Header
@@ -348,7 +350,8 @@ impl StreamNegotiation {
     /// Handles a first-level element from a bound client.
     fn stanza(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<StreamEffect>) {
         let Some(stream) = &self.stream else { return };
-        // Recognise non-stanzas, such as acknowledgements, by name, so that they are parsed only once.
+        // Check the tag name before parsing. Otherwise a nonza, such as `<a/>`, would be parsed
+        // twice: first as a stanza, then as an element.
         let names: [&[u8]; 3] = [b"<message", b"<presence", b"<iq"];
         let may_be = names.iter().any(|name| bytes.starts_with(name));
         if !may_be || has_prefix(&bytes) {
@@ -376,7 +379,8 @@ impl StreamNegotiation {
         }
     }
 
-    /// Handles a first-level element that is not known to be a stanza of a bound client.
+    /// Parses a first-level element and dispatches it by namespace. Ordinary stanzas from a bound
+    /// client bypass this function.
     fn element(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<StreamEffect>) {
         if self.is_ending() {
             return;

@@ -147,7 +147,8 @@ impl StreamNegotiation {
             if let Some(starttls) = starttls {
                 write(features::starttls(starttls == StartTlsPolicy::Required));
             }
-            // §5.3.1: where TLS is mandatory, nothing else is offered beside it.
+            // If STARTTLS is required, offer no other feature until TLS is established (RFC 6120
+            // §5.3.1).
             if starttls != Some(StartTlsPolicy::Required) {
                 let offer = self.service.offer(host, tls);
                 out.extend_from_slice(offer.features());

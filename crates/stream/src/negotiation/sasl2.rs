@@ -60,7 +60,8 @@ impl StreamNegotiation {
                 return self.abort_and_fail_sasl2(SaslCondition::Aborted, effects);
             }
             (Err(condition), true) => return self.abort_and_fail_sasl2(condition, effects),
-            // §"During Authentication": any other element ends the stream.
+            // A SASL2 element that is out of sequence ends the stream (XEP-0388
+            // §"During Authentication").
             _ => return self.fail(StreamCondition::NotAuthorized.into(), now, effects),
         };
         self.state = StreamNegotiationState::Authenticating;
@@ -115,7 +116,8 @@ impl StreamNegotiation {
         }
     }
 
-    /// Ends an exchange that the stream rejected or the client aborted (§"Aborting").
+    /// Aborts the SASL2 exchange and sends `<failure/>`, after an invalid request or the client's
+    /// `<abort/>` (XEP-0388 §"Aborting").
     fn abort_and_fail_sasl2(&mut self, condition: SaslCondition, effects: &mut Vec<StreamEffect>) {
         self.abort_exchange(effects);
         self.send_sasl2_failure(condition, None, effects);

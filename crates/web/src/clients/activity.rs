@@ -16,7 +16,8 @@ use super::admission::AddressConnectionSlot;
 /// How long a client has to send the complete headers of its next request, counted from the end of the last response.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// The shorter idle timeout for a connection that has not yet served a BOSH session or a file.
+/// Idle timeout of an unauthenticated HTTP connection: one that has not yet carried a BOSH
+/// session's request or a file transfer.
 const UNAUTHENTICATED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]

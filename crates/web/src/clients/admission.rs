@@ -43,7 +43,8 @@ pub(super) struct HttpConnectionLimiter {
     metrics: WebMetrics,
 }
 
-/// Identifies a counter of connections or large request bodies, in total or for one network.
+/// Key of a counter that enforces an HTTP limit. It counts connections or large request bodies,
+/// either in total or for one client network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum HttpLimitCounterKey {
     Connections,
@@ -76,8 +77,8 @@ pub(super) struct ListenerConnectionSlot {
 #[derive(Debug)]
 pub(super) struct AddressConnectionSlot {
     _connection: HttpLimitCounterGuard,
-    /// Counts the connection against the limit on unauthenticated connections. Dropped once it
-    /// serves a BOSH session or a file.
+    /// Counts the connection as unauthenticated. Set to `None` once it carries a BOSH session's
+    /// request or a file transfer.
     pub(super) unauthenticated: Option<HttpLimitCounterGuard>,
 }
 

@@ -29,7 +29,7 @@ use super::{HttpHandlerContext, handshake, plain};
 /// How long the TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long the first request head may take, and how long closing a connection may take.
+/// Timeout for receiving the headers of a connection's first request, and for closing a connection.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -199,7 +199,8 @@ impl AsyncRead for HttpConnection {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.is_write_blocked {
-            // `poll_write` wakes this task once the socket accepts data again.
+            // Pause reading while the socket is full. `poll_write` wakes this task once it can
+            // write again.
             return Poll::Pending;
         }
         let room = buffer.remaining();

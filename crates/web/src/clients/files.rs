@@ -169,9 +169,10 @@ fn status(error: &FileTransferError) -> (StatusCode, &'static str) {
     }
 }
 
-/// Streams an upload's body, with a timeout for each chunk. The first read also exempts the
-/// connection from the limits on unauthenticated connections, because the body is read only after
-/// the upload slot has been verified.
+/// Streams an upload's body, with a timeout for each chunk.
+///
+/// The first read marks the connection as authenticated. That is safe because the body is read only
+/// after the upload URL has been verified.
 fn chunks_with_timeout(
     payload: web::Payload,
     activity: Rc<HttpConnectionActivity>,

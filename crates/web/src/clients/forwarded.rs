@@ -129,7 +129,8 @@ impl ProxyHop {
     }
 }
 
-/// Parses a node address, with or without a port (§6). `unknown` and obfuscated identifiers yield `None`.
+/// Parses the IP address in a `for=` or `X-Forwarded-For` value, with or without a port (RFC 7239
+/// §6). Returns `None` for `unknown` and for obfuscated identifiers.
 fn parse_node(text: &str) -> Option<IpAddr> {
     if let Some(rest) = text.strip_prefix('[') {
         return rest.split(']').next()?.parse().ok();

@@ -9,7 +9,8 @@ label! {
         MaxConnections = "max_connections",
         /// The address has too many connections.
         AddressConnections = "address_connections",
-        /// The address has too many connections that have served neither a BOSH session nor a file.
+        /// The IP address has too many unauthenticated connections: those that have carried neither
+        /// a BOSH session's request nor a file transfer.
         AddressUnauthenticated = "address_unauthenticated",
         /// The node is short of memory, and the address has several connections already.
         Memory = "memory",

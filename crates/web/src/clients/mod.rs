@@ -95,7 +95,7 @@ pub struct WebListenerDependencies {
     pub streams: Arc<dyn HttpStreamAcceptor>,
     /// The certificates of the hosts.
     pub certificates: Arc<CertificateStore>,
-    /// The limits of requests and addresses.
+    /// The limits on request size and on connections per IP address.
     pub limits: WebLimits,
     /// The listener's metrics.
     pub metrics: WebMetrics,

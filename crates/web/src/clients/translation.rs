@@ -147,8 +147,8 @@ impl WebSocketMessageKind {
         };
         match local {
             "close" if element.namespace() == FRAMING => Self::Close,
-            // §3.3.2: an `<open/>` in another namespace becomes a header in that namespace, which the stream then
-            // rejects.
+            // Convert `<open/>` without checking its namespace. A wrong one carries over to the
+            // stream header, which the stream negotiation then rejects (RFC 7395 §3.3.2).
             "open" => Self::Open(header(&element)),
             _ => Self::Element,
         }

@@ -117,7 +117,8 @@ impl WebSocketFraming {
         }
     }
 
-    /// Converts server output into WebSocket messages. `written` must not span a stream restart.
+    /// Converts the server's stream output into WebSocket messages. The caller must split the
+    /// output at a stream restart, and pass each part separately.
     fn send_output(&mut self, written: &[u8], out: &mut BytesMut) {
         self.from_server.push(written);
         loop {
@@ -180,8 +181,8 @@ impl TransportFraming for WebSocketFraming {
     }
 
     fn send(&mut self, stream: &[u8], out: &mut BytesMut) {
-        // After a stream restart, split the output where the server's new stream begins. `<?xml`
-        // marks that point, because it can occur nowhere else (RFC 6120 §11.1).
+        // If the client has restarted the stream, find where the server's new stream begins in this
+        // output. It begins at `<?xml`, which can occur nowhere else (RFC 6120 §11.1).
         let header = self
             .awaits_stream_header
             .then(|| memmem::find(stream, b"<?xml"));
@@ -200,7 +201,8 @@ impl TransportFraming for WebSocketFraming {
     }
 }
 
-/// Builds a text message. The server's output is valid UTF-8, because its input is.
+/// Builds a WebSocket text message. The UTF-8 check should never fail, because the server accepts
+/// only valid UTF-8 as input.
 fn text(message: Vec<u8>) -> Out {
     match ByteString::try_from(message) {
         Ok(message) => Out::Text(message),

@@ -22,8 +22,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct BoshRequestBody {
     /// The `<body/>` element.
     pub(super) bytes: Bytes,
-    /// For a large body (over `stream.max_bytes_before_auth`), its slots in the per-address and
-    /// total limits on concurrent large bodies.
+    /// Guards that count a large body (over `stream.max_bytes_before_auth`) against the limits on
+    /// concurrent large bodies: one per IP address, one in total.
     _permits: Option<[HttpLimitCounterGuard; 2]>,
 }
 
@@ -74,8 +74,9 @@ async fn collect(
             return Err(too_large());
         }
         if bytes.len() > max_before_auth && permits.is_none() {
-            // Only a logged-in BOSH session may send a large body. If the session is on another cluster node, this
-            // node cannot tell whether it is logged in. So it accepts the body, within the limits on large bodies.
+            // Only a logged-in BOSH session may send a large body. A session on another cluster
+            // node is assumed to be logged in, because this node cannot check. The limits on
+            // concurrent large bodies still apply.
             let is_allowed = session_id(&bytes).is_some_and(|sid| {
                 other_node(clients, &sid).is_some() || clients.bosh.is_authenticated(&sid)
             });

@@ -37,12 +37,12 @@ const MAX_QUEUED_REQUESTS: usize = 8;
 /// Size limit of a request, which can hold several stanzas, as a multiple of the stanza limit.
 const STANZAS_PER_REQUEST: usize = 4;
 
-/// Size limit of an out-of-order request that is buffered before login. It is low because a parsed element takes many
-/// times its size in memory.
+/// Maximum size of a BOSH request that arrives out of order before login, and so must be buffered.
+/// It is low because parsed XML takes many times its size in memory.
 const MAX_EARLY_BYTES_BEFORE_AUTH: usize = 4096;
 
-/// Minimum time allowed for forwarding a BOSH request to the cluster node that holds its session,
-/// even if the client disconnects meanwhile.
+/// How long this node keeps forwarding a BOSH request to the node that holds its session, even if
+/// the client has disconnected. Counted from the start of forwarding.
 ///
 /// The request must arrive, because it may carry stanzas and the session waits for its `rid`.
 const FORWARD_GRACE: Duration = Duration::from_millis(500);
@@ -113,8 +113,8 @@ pub(super) async fn handle_request(
     let is_unknown = answered == BoshTerminalCondition::ItemNotFound.body();
     let mut response = answer(answered);
     if is_unknown {
-        // The `sid` is unknown, so close the connection. It was marked as authenticated above, and
-        // would otherwise escape the limits on unauthenticated connections.
+        // Close the HTTP connection, because its `sid` is unknown. Presenting a `sid` has exempted
+        // it from the limits on unauthenticated connections.
         let head = response.head_mut();
         head.set_connection_type(ConnectionType::Close);
     }
@@ -147,7 +147,8 @@ async fn route(
     }
 }
 
-/// The other node that holds the BOSH session `sid`, which starts with the node's id. `None` for a local session.
+/// Returns the forwarder and the id of the node that holds BOSH session `sid`, or `None` if the
+/// session is local. A `sid` starts with its node's id.
 fn other_node<'a>(
     clients: &'a HttpHandlerContext,
     sid: &str,
@@ -341,7 +342,8 @@ impl BoshSessionTask {
                 return drop(answer.send(session::recoverable_error()));
             }
             if let Some(earlier) = self.answers.insert(rid, answer) {
-                // XEP-0124 §14.3: the client resent this request. The response goes to the new copy only.
+                // The client has resent this request (XEP-0124 §14.3). Answer the earlier copy with
+                // a recoverable error; the new copy gets the real response.
                 drop(earlier.send(session::recoverable_error()));
             }
         }
@@ -395,7 +397,8 @@ impl BoshSessionTask {
         true
     }
 
-    /// Writes to the stream and reads concurrently, because the server may stop reading until its output is read.
+    /// Writes the client's data to the XMPP stream. Reads the server's output meanwhile, to avoid a
+    /// deadlock: the server stops reading while its output is unread.
     async fn write(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         let (mut reading, mut writing) = tokio::io::split(&mut self.stream);
         let mut output = BytesMut::new();

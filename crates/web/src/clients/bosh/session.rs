@@ -179,9 +179,9 @@ impl BoshSession {
         self.held.front().map(|(rid, _)| *rid)
     }
 
-    /// Called when the client has aborted the oldest held request. Gives it an empty response, so
-    /// that queued stanzas go into a later response, even if the client resends the aborted request
-    /// (XEP-0124 §14.3).
+    /// Answers the oldest held request with an empty body, because the client has aborted it.
+    /// Buffered stanzas go into a later response, even if the client resends that request (XEP-0124
+    /// §14.3).
     pub(super) fn abandon_oldest(&mut self, now: Instant, effects: &mut Vec<BoshEffect>) {
         self.answer(b"", effects, now);
     }
@@ -364,8 +364,8 @@ impl BoshSession {
         effects.push(BoshEffect::Answer(rid, answer));
     }
 
-    /// Ends the BOSH session. The terminal condition is sent in the response to request `rid`, or else to the oldest
-    /// held request (XEP-0124 §13).
+    /// Ends the BOSH session (XEP-0124 §13). Sends `condition` in the response to request `rid`, or
+    /// to the oldest held request if `rid` is `None`.
     fn terminate(
         &mut self,
         condition: BoshTerminalCondition,
@@ -399,7 +399,7 @@ impl BoshSession {
     }
 }
 
-/// The answer that makes a client repeat its request (§17.3).
+/// Builds the `<body type='error'/>` that makes a client resend its request (XEP-0124 §17.3).
 pub(super) fn recoverable_error() -> Vec<u8> {
     body(&[], " type='error'", b"")
 }
