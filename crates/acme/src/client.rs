@@ -28,7 +28,7 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 const ACCOUNT_DOES_NOT_EXIST: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
 
-/// A client for one attempt to get a certificate or renewal information.
+/// An ACME client. A new one is created for each certificate order or renewal information request.
 #[derive(Debug)]
 pub(crate) struct AcmeClient {
     config: AcmeConfig,
@@ -122,8 +122,9 @@ impl AcmeClient {
     ) -> Result<Order, AcmeError> {
         let account = self.account().await?;
         let identifiers: Vec<_> = names.iter().cloned().map(Identifier::Dns).collect();
-        // RFC 9773 §5: naming the certificate being replaced can exempt the order from rate limits. The CA may not
-        // support that, or may know of another replacement already, so fall back to a plain order.
+        // Tell the CA which certificate this order replaces, which can exempt it from rate limits
+        // (RFC 9773 §5). If the CA does not support that, or already knows another replacement,
+        // fall back to a plain order.
         if let Some(id) = replaces.and_then(|issued| issued.id.clone()) {
             match account
                 .new_order(&NewOrder::new(&identifiers).replaces(id))
@@ -131,7 +132,7 @@ impl AcmeClient {
             {
                 Ok(order) => return Ok(order),
                 Err(error) if self.retry_after().is_some() => return Err(error.into()),
-                Err(error) => tracing::debug!(%error, "ACME order with `replaces` failed"),
+                Err(error) => tracing::debug!(%error, "ACME replacement order failed; retrying"),
             }
         }
         Ok(account.new_order(&NewOrder::new(&identifiers)).await?)

@@ -45,16 +45,16 @@ pub struct AcmeChallenges(Arc<Mutex<HashMap<String, String>>>);
 /// Why an ACME request failed.
 #[derive(Debug, thiserror::Error)]
 enum AcmeError {
-    /// The authority refuses a request, or cannot be reached.
+    /// The ACME CA refused a request, or could not be reached.
     #[error("{0}")]
     Authority(#[from] instant_acme::Error),
-    /// The authority could not validate some names. Holds each name with the authority's reason.
+    /// The ACME CA could not validate some DNS names. Holds each name with the CA's reason.
     #[error("domain validation failed: {0}")]
     Validation(String),
     /// The order did not finish in time.
     #[error("the ACME CA did not finish the certificate order in time")]
     Timeout,
-    /// The authority sent something other than what RFC 8555 or RFC 9773 prescribes.
+    /// The ACME CA sent a response that violates RFC 8555 or RFC 9773.
     #[error("the ACME CA sent an invalid {0}")]
     Invalid(&'static str),
     /// A file cannot be read or written.

@@ -21,7 +21,7 @@ label! {
     enum AcmeOrderOutcome("outcome") {
         /// The certificate was issued and stored.
         Issued = "issued",
-        /// The authority refused or did not answer, or a file could not be written.
+        /// The ACME CA refused the order or did not answer, or a file could not be written.
         Failed = "failed",
     }
 }
@@ -54,7 +54,8 @@ pub fn install_placeholder(
     if path.exists() {
         return Ok(());
     }
-    // The previous certificate's renewal time does not apply to the placeholder.
+    // Delete the saved renewal time of the previous certificate, so that the placeholder is
+    // replaced at once.
     match std::fs::remove_file(renewal_path(directory)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             let path = renewal_path(directory);
@@ -136,7 +137,7 @@ impl CertificateRenewalTask {
                 self.certificates.reload();
                 self.schedule.record_issued(self.now(), lifetime.as_secs());
                 if let Err(error) = self.store_due_time() {
-                    tracing::error!(%error, "cannot save when the new ACME certificate is due for renewal; after a restart, the server orders another one");
+                    tracing::error!(%error, "cannot save the renewal time of the new ACME certificate; after a restart, the server will order another certificate");
                 }
                 self.orders.of(AcmeOrderOutcome::Issued).increment();
                 let days = lifetime.as_secs() / 86_400;
@@ -152,12 +153,13 @@ impl CertificateRenewalTask {
     }
 
     async fn order(&self, client: &AcmeClient) -> Result<IssuedCertificate, AcmeError> {
-        // Save the renewal time before ordering. If the directory is unwritable, this fails before an order has
-        // counted against the CA's rate limit.
+        // Save the renewal time before ordering, for two reasons.
         //
-        // The saved time also matters after a change of CA. The order overwrites the account file,
-        // which names the old CA. If the order then fails, only the saved time shows that the old
-        // CA's certificate must be replaced.
+        // If the directory is unwritable, this fails before an order counts against the CA's rate
+        // limit.
+        //
+        // After a switch to another CA, the order overwrites the old CA's account file. If the
+        // order then fails, only the saved time shows that the certificate must still be replaced.
         self.store_due_time()?;
         let current = self.current();
         let pem = client.order(&self.names, current.as_ref(), &self.challenges);
@@ -176,7 +178,7 @@ impl CertificateRenewalTask {
         };
         let window = window.unwrap_or_else(|error| {
             let directory = &self.config.directory;
-            tracing::warn!(%error, directory, "cannot ask the ACME CA when to renew the certificate; it is renewed at the time already planned");
+            tracing::warn!(%error, directory, "cannot fetch the suggested renewal time from the ACME CA; keeping the current renewal schedule");
             None
         });
         tracing::debug!(?window, "ACME renewal information");

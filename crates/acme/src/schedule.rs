@@ -10,7 +10,8 @@ const DAY: u64 = 24 * HOUR;
 const FIRST_RETRY: u64 = 5 * MINUTE;
 const MAX_RETRY: u64 = DAY;
 
-/// The longest `Retry-After` that is obeyed: a week, which is the period of Let's Encrypt's certificate limits.
+/// Upper limit for the CA's `Retry-After` delay. Let's Encrypt counts its certificate rate limits
+/// per week, so no longer wait is needed.
 const MAX_RETRY_AFTER: u64 = 7 * DAY;
 
 /// How often renewal information is fetched (RFC 9773 §4.3).
@@ -60,8 +61,9 @@ impl RenewalSchedule {
         }
     }
 
-    /// Schedules the renewal of a new certificate. Its lifetime is counted from `now`, not from the dates in it.
-    /// Otherwise a wrong system clock could make every new certificate seem due, and cause endless orders.
+    /// Schedules the renewal of a newly issued certificate, counting its lifetime from `now`. The
+    /// certificate's own dates are not used: with a wrong system clock, every new certificate could
+    /// seem due for renewal, and orders would never stop.
     pub(super) fn record_issued(&mut self, now: u64, lifetime: u64) {
         *self = Self {
             renew_at: now + lifetime / 3 * 2,

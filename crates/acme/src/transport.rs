@@ -24,7 +24,7 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 pub(super) struct AcmeHttpClient {
     client: reqwest::Client,
     clock: Clock,
-    /// `Retry-After` of the latest response that had an error status and this header.
+    /// The `Retry-After` delay from the CA's most recent error response that had this header.
     refused_for: Arc<Mutex<Option<Duration>>>,
 }
 

@@ -55,7 +55,8 @@ struct RegisteredComponent {
 /// A component's queue, and the waker of its connection.
 struct ComponentOutbox {
     queue: ComponentQueue,
-    /// Whether the component has opened a newer connection to another cluster node.
+    /// Whether this node's connection is obsolete, because the component has since connected to
+    /// another cluster node.
     is_replaced: bool,
     waker: Option<Waker>,
 }
@@ -164,8 +165,8 @@ impl ComponentRegistry {
         replaced
     }
 
-    /// Whether the connection is still the component's current one. If so, `waker` is woken when stanzas are queued or
-    /// a newer connection replaces this one.
+    /// Whether this connection is the component's current one. If so, registers `waker`, to be
+    /// woken when stanzas are queued or a newer connection replaces this one.
     pub(crate) fn owns(
         &self,
         component: &str,
@@ -206,7 +207,8 @@ impl ComponentRegistry {
         wrote.unwrap_or_default()
     }
 
-    /// Records the total bytes that the connection has written. Returns the kinds of the stanzas now delivered.
+    /// Records the total bytes that the connection has written to its socket. Returns the types of
+    /// the stanzas that are now completely written, and so count as delivered.
     pub(crate) fn written(
         &self,
         component: &str,

@@ -13,7 +13,7 @@ use crate::components::ComponentRegistry;
 use crate::config::ComponentListenerConfig;
 use crate::metrics::ComponentConnectOutcome;
 
-/// Maximum number of networks that the connection rate limiter tracks.
+/// Maximum number of IPv4 addresses and IPv6 /64 prefixes that the connection rate limiter tracks.
 const MAX_TRACKED_NETWORKS: usize = 4096;
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -48,7 +48,7 @@ pub(crate) struct ComponentConnectionLimiter {
     rate_limiter: Option<Mutex<IpRateLimiter>>,
 }
 
-/// A connection's slot within the limit; released on drop.
+/// Counts one component connection against the connection limit until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ComponentConnectionSlot(Arc<ComponentListenerContext>);
 

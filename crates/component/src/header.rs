@@ -59,7 +59,9 @@ impl ComponentStreamHeader {
         })
     }
 
-    /// The stream's namespaces with `jabber:client` as the default, so that a component's stanzas parse as a client's.
+    /// Returns the header's namespace declarations with `jabber:client` in place of
+    /// `jabber:component:accept`, so that the client stanza parser can read the component's
+    /// stanzas.
     pub(crate) fn client_namespaces(&self) -> StreamNamespaces {
         let client = StreamNamespaces::with_default(ns::CLIENT);
         let prefixes = self.declared.prefixes();

@@ -45,7 +45,7 @@ async fn accept_loop(listener: TcpListener, edge: Arc<ComponentListenerContext>)
             continue;
         };
         if let Err(error) = admit(socket, peer, &edge, &next) {
-            tracing::debug!(%peer, %error, "component connection dropped while it was being accepted");
+            tracing::debug!(%peer, %error, "cannot pass a new component connection to a worker thread; closing it");
         }
     }
 }

@@ -31,7 +31,7 @@ label! {
         Incomplete = "incomplete",
         /// The connection limit was reached.
         MaxConnections = "max_connections",
-        /// One address opens too many connections.
+        /// The connection was refused, because its IP address exceeded the connection rate limit.
         Rate = "rate",
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct ComponentQueueLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ComponentConnectionId(pub(crate) u64);
 
-/// The stanzas queued for a component, and the connection that owns them.
+/// The stanzas queued for a component, and the id of the connection that sends them.
 #[derive(Debug)]
 pub(crate) struct ComponentQueue {
     limits: ComponentQueueLimits,
@@ -45,7 +45,7 @@ impl ComponentQueue {
         }
     }
 
-    /// The connection that currently writes the queue.
+    /// The connection that currently sends the queued stanzas, if any.
     pub(crate) fn owner(&self) -> Option<ComponentConnectionId> {
         self.owner
     }
@@ -84,8 +84,8 @@ impl ComponentQueue {
         self.owner.replace(owner)
     }
 
-    /// Appends queued stanzas to the connection's write buffer until it has `piece` bytes. `before` is the number of
-    /// bytes that the connection has written before this buffer.
+    /// Moves queued stanzas into the connection's write buffer, until the buffer holds at least
+    /// `piece` bytes. `before` is the buffer's offset in the connection's output stream.
     pub(crate) fn write(&mut self, before: u64, buffer: &mut Vec<u8>, piece: usize) {
         while buffer.len() < piece
             && let Some(outward) = self.waiting.pop_front()
@@ -96,8 +96,8 @@ impl ComponentQueue {
         }
     }
 
-    /// Records the total bytes that the connection has written to its socket. Returns the kinds of the stanzas now
-    /// delivered.
+    /// Records the total bytes that the connection has written to its socket. Returns the types of
+    /// the stanzas that are now completely written, and so count as delivered.
     pub(crate) fn written(&mut self, bytes: u64) -> Vec<StanzaType> {
         let mut kinds = Vec::new();
         while self.buffered.front().is_some_and(|(end, _)| *end <= bytes)
@@ -112,8 +112,10 @@ impl ComponentQueue {
         kinds
     }
 
-    /// Removes and returns the queued stanzas that entered the server before this time. Overdue stanzas already in the
-    /// write buffer stay, but stop counting against their sender's in-flight limit.
+    /// Removes and returns the waiting stanzas that entered the server earlier than `before`.
+    ///
+    /// Equally old stanzas in the write buffer are still sent, but no longer count towards their
+    /// sender's limit of unprocessed stanzas.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
         let handed = self.buffered.iter_mut().map(|(_, outward)| outward);
         let overdue = ServiceStanza::take_overdue(&mut self.waiting, handed, before);

@@ -13,13 +13,13 @@ use crate::config::FederationConfig;
 use crate::metrics::{S2sConnectOutcome, S2sDirection, S2sMetrics};
 use crate::pair::DomainPair;
 
-/// Maximum number of networks that the connection rate limiter tracks.
+/// Maximum number of IPv4 addresses and IPv6 /64 prefixes that the connection rate limiter tracks.
 const MAX_TRACKED_NETWORKS: usize = 4096;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Maximum number of dialback keys that are verified at the same time.
 const MAX_VERIFICATIONS: usize = 1024;
-/// Maximum number of dialback keys from one network that are verified at the same time.
+/// Maximum number of concurrent dialback verifications for one IPv4 address or IPv6 /64 prefix.
 const MAX_VERIFICATIONS_PER_NETWORK: usize = 16;
 
 /// Counts inbound connections against the configured limits.
@@ -40,7 +40,8 @@ struct InboundConnections {
     verification_count: usize,
 }
 
-/// Open connections and running verifications of one network.
+/// The numbers of open connections and running dialback verifications for one IPv4 address or IPv6
+/// /64 prefix.
 #[derive(Clone, Copy, Debug, Default)]
 struct NetworkConnectionCounts {
     connections: usize,

@@ -11,8 +11,8 @@ use crate::pair::DomainPair;
 pub(crate) const FEATURE: &str = "urn:xmpp:features:bidi";
 pub(crate) const NAMESPACE: &str = "urn:xmpp:bidi";
 
-/// The bidirectional streams (XEP-0288) that remote servers opened and that are free to carry our stanzas, by remote
-/// domain. A stream carries the stanzas of only one outbound queue at a time.
+/// Inbound bidirectional streams (XEP-0288) that are available for sending our stanzas, keyed by
+/// remote domain. Each stream serves only one outbound queue at a time.
 #[derive(Debug, Default)]
 pub(crate) struct BidiStreams {
     free: Mutex<HashMap<String, Vec<BidiStream>>>,
@@ -23,7 +23,7 @@ pub(crate) struct BidiStreams {
 /// An inbound stream on which this server may also send stanzas (XEP-0288).
 #[derive(Clone, Debug)]
 pub(crate) struct BidiStream {
-    /// The stream's id for resumption.
+    /// The id by which the stream can be resumed (XEP-0198), if it is resumable.
     pub(crate) id: Option<String>,
     /// The local domains that the stream may send for.
     pub(crate) local_domains: Vec<String>,
@@ -57,10 +57,10 @@ impl BidiStreams {
         }
     }
 
-    /// Asks a free bidirectional stream that is authenticated for `pair` to send a queue's stanzas. If there is no
-    /// such stream, hands the request back to the caller.
+    /// Passes a request to send queued stanzas to an available bidirectional stream that is
+    /// authenticated for `pair`. Returns the request as the error if there is no such stream.
     ///
-    /// With `id`, only the stream with that resumption id qualifies.
+    /// If `id` is given, only the stream with that resumption id qualifies.
     pub(crate) fn assign(
         &self,
         pair: &DomainPair,

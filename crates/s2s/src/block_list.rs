@@ -53,7 +53,7 @@ impl BlockListFiles {
         }
     }
 
-    /// A handle to the block list that follows reloads.
+    /// A shared handle that always yields the most recently loaded block list.
     pub(crate) fn current_list(&self) -> ReloadableSettings<BlockList> {
         self.current_list.clone()
     }

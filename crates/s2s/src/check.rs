@@ -16,7 +16,8 @@ use crate::resolver::ServerLookupError;
 /// Dummy stream id for the dialback key that `rookery s2s check` sends to this server itself. No real stream has it.
 const STREAM_ID: &str = "s2s-check";
 
-/// Opens a stream from `local` to `remote`, then connects to `local` as `remote` would.
+/// Tests federation in both directions. Opens a stream from `local` to `remote`, then connects to
+/// our own domain `local` the way that the remote server would (the return path).
 ///
 /// The callback `tell` receives a line of text for each step and each warning.
 ///
@@ -37,11 +38,11 @@ pub async fn check(
     let prepared = |domain| header::normalise_domain(domain).map_err(|error| error.to_string());
     let (local, remote) = (prepared(local)?, prepared(remote)?);
     if !connector.policy.is_local(&local) {
-        return Err(format!("{local} is not served here"));
+        return Err(format!("{local} is not a domain of this server"));
     }
     if connector.policy.is_local(&remote) {
         return Err(format!(
-            "{remote} is served here; name the domain of another server"
+            "{remote} is a domain of this server; give the domain of a remote server"
         ));
     }
     if !connector.policy.federates_with(&remote) {
@@ -91,8 +92,8 @@ async fn outbound(
     Ok(())
 }
 
-/// Checks that other servers can reach us: connects to our own domain through DNS, and has the server that answers
-/// verify a dialback key that only our nodes know.
+/// Checks that remote servers can reach us. Looks up our own domain in DNS and connects to it. To
+/// prove that the answering server is ours, asks it to verify a dialback key made with our secret.
 async fn return_path(
     connector: &S2sConnector,
     pair: &DomainPair,

@@ -57,8 +57,8 @@ struct OutboundStreamRequest<'a> {
 /// Callback that receives progress messages.
 pub(crate) type ProgressCallback<'a> = &'a (dyn Fn(String) + Sync);
 
-/// The points at which the negotiation of an outbound stream returns to its caller: TLS must start,
-/// the stream is ready, or a dialback verdict has arrived.
+/// The result of running an outbound stream negotiation until the caller must act: start TLS, use
+/// the finished stream, or handle the result of a dialback verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutboundNegotiationStep {
     Tls,
@@ -116,8 +116,8 @@ fn log_progress(step: String) {
     tracing::debug!("{step}");
 }
 
-/// Asks the authoritative server of the claimed domain whether it issued the dialback key that arrived on the stream
-/// `id` (XEP-0220 §2.1.2).
+/// Verifies a dialback key that a peer sent on the stream `id`, by asking the authoritative server
+/// of the domain that the peer claims (XEP-0220 §2.1.2).
 pub(crate) async fn verify(
     connector: &S2sConnector,
     claim: &DialbackRequest,

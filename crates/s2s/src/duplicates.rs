@@ -55,10 +55,10 @@ struct SeenMessage {
     in_flight: WeakInFlightCounter,
 }
 
-/// A batch of received stanzas after duplicate detection: the new stanzas to route, and for each dropped duplicate a
-/// handle that shows whether its first copy is still being processed.
+/// The result of removing duplicates from a batch of received stanzas.
 ///
-/// The batch is acknowledged only after those first copies are delivered, stored or bounced.
+/// The first list holds the new stanzas to route. The second tracks the originals of the dropped
+/// duplicates: the batch is acknowledged only once those are delivered, stored or bounced.
 pub(crate) type DeduplicatedStanzas = (
     Vec<(Stanza, Option<StanzaDedupId>)>,
     Vec<WeakInFlightCounter>,
@@ -67,12 +67,14 @@ pub(crate) type DeduplicatedStanzas = (
 // === impl DuplicateMessageFilter ===
 
 impl DuplicateMessageFilter {
-    /// Allocates the number by which the duplicate filter tells a new stream from earlier ones.
+    /// Allocates a unique number for a new stream. The filter needs it because a message counts as
+    /// a duplicate only if it arrives again on a different stream.
     pub(crate) fn new_stream_number(&self) -> u64 {
         self.next_stream_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Records that a stream was closed gracefully, so that the peer will not resend its messages.
+    /// Records that a stream was closed gracefully. The peer will not resend that stream's
+    /// messages, so a later identical message is not treated as a duplicate.
     pub(crate) fn end(&self, stream: u64, of: &DomainPairSet) {
         let mut pairs = self.pairs.lock();
         for (local, remote) in of.iter() {
@@ -84,7 +86,8 @@ impl DuplicateMessageFilter {
         }
     }
 
-    /// Drops duplicate messages, and gives the other messages deduplication ids that are the same on every node.
+    /// Drops duplicate messages from a batch. Each remaining message gets an id derived from its
+    /// content, by which a duplicate is also recognised if it arrives at another cluster node.
     pub(crate) fn filter_batch(
         &self,
         stanzas: Vec<Stanza>,

@@ -46,9 +46,10 @@ impl RejectedStanzaHeader {
         })
     }
 
-    /// Whether the sender of the rejected stanza gets a stanza error.
+    /// Whether to answer the rejected stanza with a stanza error.
     ///
-    /// Presence gets none, because a room removes an occupant who answers another occupant's presence with an error.
+    /// A rejected presence is never answered. It may come from a MUC room, which would react to the
+    /// error by kicking our user.
     pub(crate) fn gets_error_reply(&self) -> bool {
         !self.is_from_malformed && !matches!(self.stanza.kind, StanzaType::Presence(_))
     }
@@ -63,11 +64,11 @@ impl RejectedStanzaHeader {
     }
 }
 
-/// Builds an IQ error to deliver instead of an IQ response that cannot be delivered. The requester then still gets an
-/// answer (RFC 6120 §8.2.3).
+/// Builds an IQ error to replace an IQ response that cannot be delivered, so that the requester
+/// still gets an answer (RFC 6120 §8.2.3).
 pub(crate) fn error_in_place_of(response: &Stanza, condition: Condition) -> Stanza {
     let error = rookery_stanza::StanzaError::new(condition)
-        .with_text("the response cannot be passed between the servers");
+        .with_text("the IQ response could not be delivered between the two servers");
     let id = response.id.as_deref().unwrap_or_default();
     let mut stanza = Stanza::iq(IqType::Error, id).with_payload(error.to_element());
     stanza.from.clone_from(&response.from);
@@ -75,10 +76,10 @@ pub(crate) fn error_in_place_of(response: &Stanza, condition: Condition) -> Stan
     stanza
 }
 
-/// Parses a JID from a remote server. Returns `None` if no server could consider it valid.
+/// Parses a JID from a remote server. Returns `None` if it is invalid by any server's rules.
 ///
-/// Returns `Err` with the domain if only the localpart or resourcepart is invalid here. Servers differ in the
-/// characters that they allow, and users choose their nicknames and resources.
+/// Returns `Some(Err(domain))` if only the localpart or resourcepart breaks our rules. The remote
+/// server may allow more characters than we do, for example in a nickname.
 fn address(text: &str) -> Option<Result<Jid, Jid>> {
     let fault = match Jid::parse(text) {
         Ok(jid) => return Some(Ok(jid)),
@@ -90,8 +91,8 @@ fn address(text: &str) -> Option<Result<Jid, Jid>> {
     (fault != JidPartProblem::Empty).then_some(Err(domain))
 }
 
-/// The start tag at the beginning of `bytes` as an empty element with only the routing attributes. `bytes` may end
-/// inside the tag.
+/// Copies the start tag at the beginning of `bytes` as a self-closing tag, keeping only the
+/// attributes needed for routing. The tag in `bytes` may be truncated.
 fn routing_tag(bytes: &[u8]) -> Option<Vec<u8>> {
     let is_name_end = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'/' | b'>');
     let (name, mut rest) = bytes.split_at_checked(bytes.iter().position(is_name_end)?)?;

@@ -27,8 +27,8 @@ pub(crate) struct PeerStreamHeader {
     pub(crate) has_features: bool,
     lang: Option<Arc<str>>,
     declared: StreamNamespaces,
-    /// The peer's namespace declarations with `jabber:client` in place of `jabber:server`. Parsing under them turns
-    /// stanzas into client stanzas without rewriting them.
+    /// The peer's namespace declarations, with `jabber:server` replaced by `jabber:client`. With
+    /// these, an s2s stanza parses as a client stanza, and its bytes need no rewriting.
     client_namespaces: StreamNamespaces,
 }
 
@@ -130,10 +130,10 @@ pub(crate) fn normalise_domain(domain: &str) -> Result<String, rookery_stanza::J
     BareJid::parse(domain).map(|jid| jid.domain().to_owned())
 }
 
-/// Normalises a domain, but keeps it in punycode (A-labels) if the peer wrote it in ASCII.
+/// Normalises a domain, but keeps it in punycode (A-labels) if the peer wrote it that way.
 ///
-/// RFC 7622 §3.2.1 requires U-labels. Prosody and ejabberd do not convert, so a host configured as `xn--…` knows only
-/// that name.
+/// RFC 7622 §3.2.1 requires Unicode (U-labels). But Prosody and ejabberd do not convert between the
+/// two, so a host that is configured there as `xn--…` accepts only that spelling.
 pub(crate) fn wire_spelling(domain: &str) -> Option<String> {
     let prepared = normalise_domain(domain).ok()?;
     let has_a_labels = domain.is_ascii() && !prepared.is_ascii();
@@ -144,7 +144,8 @@ pub(crate) fn wire_spelling(domain: &str) -> Option<String> {
     })
 }
 
-/// Serialises a stanza. `to_domain` replaces the domain of its recipient: see [`wire_spelling`].
+/// Serialises a stanza. If `to_domain` is given, it replaces the domain in `to`, for a peer that
+/// expects punycode: see [`wire_spelling`].
 pub(crate) fn write_stanza(stanza: &Stanza, to_domain: Option<&str>, out: &mut Vec<u8>) {
     let (Some(domain), Some(to)) = (to_domain, &stanza.to) else {
         return stanza.write(out);

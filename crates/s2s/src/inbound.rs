@@ -24,14 +24,15 @@ use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzaCounts, settled};
 use crate::stream::S2sStream;
 
-/// How many more bytes a bidirectional stream may read after reaching its limit of in-flight
-/// stanzas.
+/// How many more bytes a bidirectional stream may read and buffer once too many of its stanzas are
+/// being processed.
 ///
-/// Reading cannot stop at once, because the peer's acks for our own stanzas may be queued behind
-/// the peer's stanzas.
+/// Reading must continue for a while, because the peer's acks for our own stanzas arrive on the
+/// same connection, behind its stanzas.
 const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
 
-/// Number of received stanzas that are routed together. The limit on stanzas in processing is checked between batches.
+/// Number of received stanzas that are routed as one batch. `federation.in_flight_stanzas` is
+/// checked only between batches.
 const DISPATCH_BATCH_SIZE: usize = 64;
 
 /// A peer counts as active for this long after its last stanza. If a bidirectional stream that we opened breaks while
@@ -49,7 +50,7 @@ pub(crate) struct StreamReceiveHalf {
     pub(crate) received: Arc<Mutex<ReceivedStanzaCounts>>,
     /// Identifies this stream to the duplicate filter. A message that arrives again on another stream is a duplicate.
     stream_number: u64,
-    /// Stanzas that were read but not yet dispatched.
+    /// Stanzas that were read from the socket but not yet passed on for routing.
     buffered: VecDeque<InboundStanza>,
     buffered_bytes: usize,
     /// Limits the stanzas read per second.
@@ -62,7 +63,7 @@ pub(crate) struct StreamReceiveHalf {
     pub(crate) last_stanza_at: Instant,
 }
 
-/// A received stanza, or the fault for which it was rejected.
+/// A received stanza, or an invalid stanza together with its error.
 pub(crate) type InboundStanza = Result<Stanza, Box<InvalidStanza>>;
 
 // === impl StreamReceiveHalf ===
@@ -109,7 +110,8 @@ impl StreamReceiveHalf {
         }
     }
 
-    /// Completes when the in-flight limit allows buffered stanzas to be dispatched; never if there are none.
+    /// Completes when there are buffered stanzas and they may be routed, because the stream is
+    /// below its limit of stanzas in processing. Never completes if the buffer is empty.
     pub(crate) fn may_dispatch(&self) -> impl Future<Output = ()> + use<> {
         let held = (!self.buffered.is_empty()).then(|| Arc::clone(&self.credit));
         async move {
@@ -136,14 +138,15 @@ impl StreamReceiveHalf {
         }
     }
 
-    /// Queues a received stanza for dispatch.
+    /// Buffers a received stanza until it can be routed.
     pub(crate) fn enqueue(&mut self, said: InboundStanza) {
         self.last_stanza_at = self.context.clock.now();
         self.buffered_bytes += size(&said);
         self.buffered.push_back(said);
     }
 
-    /// Dispatches buffered stanzas up to the in-flight limit. False if another connection has resumed the stream.
+    /// Routes buffered stanzas until the limit of stanzas in processing is reached. Returns false
+    /// if the peer has resumed the stream on another connection.
     pub(crate) fn dispatch(&mut self) -> bool {
         while !self.buffered.is_empty() && self.credit.is_within_limit() {
             if !self.dispatch_first(DISPATCH_BATCH_SIZE) {
@@ -163,7 +166,8 @@ impl StreamReceiveHalf {
             match said {
                 Ok(stanza) => stanzas.push(stanza),
                 Err(fault) => {
-                    // Dispatch the stanzas before the rejected one first, so that acks count them in order.
+                    // Route the valid stanzas collected so far before counting this invalid one,
+                    // because stream management acks must count stanzas in order of arrival.
                     if !self.submit(std::mem::take(&mut stanzas))
                         || !self.received.lock().record_batch(1, Vec::new())
                     {
@@ -207,8 +211,8 @@ impl StreamReceiveHalf {
         drop(received);
         (brought.len()..new).for_each(|_| self.context.metrics.duplicates.increment());
         if self.context.nodes.is_none() {
-            // A standalone server needs no deduplication ids: they only detect a duplicate whose first copy arrived at
-            // another cluster node.
+            // Without a cluster, drop the deduplication ids. They serve only to detect a duplicate
+            // whose original arrived at another node.
             for (_, id) in &mut brought {
                 *id = None;
             }
@@ -217,8 +221,8 @@ impl StreamReceiveHalf {
             stanzas: brought.len(),
             bytes: brought.iter().map(|(stanza, _)| stanza.size()).sum(),
         };
-        // Count the stanzas' age from now, not from when they were read. Otherwise the receiving accounts and rooms
-        // might refuse stanzas that have waited in the buffer as too old.
+        // Use the current time as the stanzas' arrival time. Accounts and rooms refuse stanzas that
+        // are too old, and the time spent in this buffer should not count.
         let permit = self.credit.take(load, self.context.clock.now().into_std());
         let permit = permit.counted_on(&tracker);
         drop(tracker);
@@ -254,7 +258,8 @@ impl StreamReceiveHalf {
         self.received.lock().has_ack_request()
     }
 
-    /// The ack to send, once all stanzas before the peer's ack request are delivered, stored or bounced.
+    /// Returns the `<a/>` that answers the peer's ack request. `None` until all stanzas received
+    /// before that request are delivered, stored or bounced.
     pub(crate) fn acknowledgement(&self) -> Option<String> {
         self.received
             .lock()
@@ -264,8 +269,9 @@ impl StreamReceiveHalf {
 
     /// Stops receiving and returns the final ack for the peer.
     ///
-    /// Dispatches the buffered stanzas despite the in-flight limit, so that the next stream cannot overtake them.
-    /// Then waits briefly until they are processed and can be acknowledged, so that the peer does not resend them.
+    /// Routes all buffered stanzas regardless of flow control, so that stanzas on the peer's next
+    /// stream cannot overtake them. Then waits briefly for them to be processed, so that the ack
+    /// covers them and the peer does not resend them.
     pub(crate) async fn finish(&mut self) -> Option<String> {
         // A stopping node may have no time to process the buffered stanzas. With stream management it leaves them
         // unacknowledged, so that the peer resends them.
@@ -319,8 +325,8 @@ impl StreamReceiveHalf {
         count
     }
 
-    /// After a failed resumption, gives this stream a new number. The duplicate filter then drops
-    /// the messages that the peer resends.
+    /// Gives this stream a new number after a failed resumption. The duplicate filter then sees the
+    /// peer's resent messages as arriving on a different stream, and drops those it already has.
     pub(crate) fn reset_after_failed_resume(&mut self) {
         (self.has_stream_management, self.stream_number) =
             (false, self.context.duplicates.new_stream_number());
@@ -366,7 +372,8 @@ impl StreamReceiveHalf {
         self.has_stream_management && self.received.lock().has_any() && silence < ACTIVE_PEER_WINDOW
     }
 
-    /// Records that the stream was closed gracefully (`is_over`) or its connection broke.
+    /// Records the end of the stream. `is_over` is true for a graceful close, and false for a
+    /// broken connection.
     pub(crate) fn record_stream_end(&self, stream: &S2sStream, is_over: bool) {
         let is_known = || {
             let mut received = self.received.lock();

@@ -173,7 +173,8 @@ async fn run_until_starttls(
     }
 }
 
-/// Performs the I/O that the plaintext stream asks for. Returns whether TLS starts now, or `None` while undecided.
+/// Performs the I/O that a stream requests before TLS. Returns `Some(true)` to start TLS,
+/// `Some(false)` to end the connection, and `None` to keep reading.
 async fn apply_effects(
     socket: &mut TcpStream,
     stream: &S2sStream,

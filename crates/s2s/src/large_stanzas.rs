@@ -13,18 +13,20 @@ use tokio::time::Instant;
 /// Every server accepts stanzas of this size (RFC 6120 §13.12, rule 4).
 pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
 
-/// The stanza size that servers accept in practice. After a stanza above this size is written,
-/// still larger ones wait until the peer has accepted it.
+/// The stanza size that most servers accept. After a stanza above this size is sent, any even
+/// larger stanza is held back until the peer has accepted the first.
 const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
 
-/// Minimum time to keep a copy of a large stanza after writing it, in case the peer rejects it as too large.
+/// Minimum time to keep a copy of a large stanza after writing it, in case the peer rejects it as
+/// too large.
 ///
-/// The time that the peer needs to read the stanza is added, assuming 100 kB per second, the rate of ejabberd's
-/// shaper.
+/// `HOLD_PER_BYTE` adds the time that the peer needs to read the stanza at 100 kB per second, which
+/// is ejabberd's rate limit.
 const BASE_HOLD: Duration = Duration::from_secs(2);
 const HOLD_PER_BYTE: Duration = Duration::from_micros(10);
 
-/// After a peer rejects a stanza as too large, stanzas of at least that size bounce unsent for this long.
+/// How long to remember that a peer rejected a stanza as too large. During this time, stanzas of
+/// that size or larger are bounced without being sent.
 const REFUSAL_TTL: Duration = Duration::from_secs(600);
 
 /// The peer's stanza size limit, as far as it is known.
@@ -32,7 +34,8 @@ const REFUSAL_TTL: Duration = Duration::from_secs(600);
 pub(crate) struct PeerStanzaSizeEstimate {
     /// Size of the largest stanza that was written without the peer refusing it.
     accepted: usize,
-    /// Size of the largest written stanza that the peer may still refuse; 0 if there is none.
+    /// Size of the largest stanza that was sent so recently that the peer may still reject it as
+    /// too large; 0 if there is none.
     held: usize,
     held_until: Option<Instant>,
     /// The smallest stanza size that the peer has refused as too large, and when this knowledge expires.
@@ -63,8 +66,8 @@ impl PeerStanzaSizeEstimate {
         }
     }
 
-    /// Whether copies of the written stanzas are still needed, because the peer may yet reject one as too large. The
-    /// first call after a large stanza starts the waiting period.
+    /// Whether to keep copies of the sent stanzas, because the peer may still reject one as too
+    /// large. The first call after a large stanza was sent starts the timer for keeping them.
     pub(crate) fn is_holding(&mut self, now: Instant) -> bool {
         let hold = BASE_HOLD + HOLD_PER_BYTE * u32::try_from(self.held).unwrap_or(u32::MAX);
         let holds = self.held > 0 && now < *self.held_until.get_or_insert(now + hold);

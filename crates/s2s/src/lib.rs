@@ -122,10 +122,10 @@ pub enum FederationStartError {
     Dns(String),
 }
 
-/// Adapts the `[stream]` limits, which are set for clients, to streams with other servers.
+/// Doubles the stanza size limit of `[stream]`, which is meant for clients, for use on s2s streams.
 ///
-/// A server relays the largest stanzas of its clients with more attributes and more escaping, so it gets twice the
-/// size. Prosody and ejabberd have the same ratio.
+/// A client's stanza grows when its server relays it, through added attributes and escaping.
+/// Prosody and ejabberd also allow twice the size.
 fn server_limits(
     mut stream: rookery_stream::ClientStreamConfig,
 ) -> rookery_stream::ClientStreamConfig {
@@ -190,8 +190,8 @@ impl FederationService {
         }
     }
 
-    /// Starts outbound federation. Call it before any service sends stanzas: a room drops occupants that it cannot
-    /// reach.
+    /// Starts outbound federation. Call it before any other service sends stanzas; otherwise MUC
+    /// rooms would find their remote occupants unreachable and remove them.
     ///
     /// # Errors
     /// If a block list cannot be read or the DNS resolver cannot be created.
@@ -227,8 +227,8 @@ impl FederationService {
         Ok(())
     }
 
-    /// Starts the listeners and returns their addresses; none unless federation is open. Call it after all services
-    /// start.
+    /// Starts the s2s listeners and returns their addresses. Does nothing if `open` has not been
+    /// called. Call it after all services have started.
     ///
     /// # Errors
     /// When an address cannot be listened on.

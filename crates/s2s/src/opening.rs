@@ -125,7 +125,7 @@ impl OutboundNegotiation {
         }
     }
 
-    /// Sets the spelling of the domains on the wire.
+    /// Sets how the two domains are spelled on the stream: in Unicode or in punycode.
     pub(crate) fn with_spelling(self, spelled: DomainPair) -> Self {
         Self {
             wire_domains: spelled,

@@ -34,7 +34,8 @@ pub(crate) struct SendQueuedStanzasRequest {
     pub(crate) ended: oneshot::Sender<OutboundStreamOutcome>,
 }
 
-/// How a stream ended, as reported to the task whose queued stanzas it was sending.
+/// How an s2s stream ended. The task of the outbound queue uses this to decide whether to
+/// reconnect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutboundStreamOutcome {
     /// The queue was empty and this server closed the stream.
@@ -56,9 +57,9 @@ pub(crate) struct StreamSendHalf {
     is_enabling: bool,
     /// Stream management is enabled.
     has_stream_management: bool,
-    /// Since when this server has waited for a stream management response.
+    /// When this server started to wait for the pending stream management response, if any.
     response_pending_since: Option<Instant>,
-    /// Since when this server has waited for a dialback result.
+    /// When this server started to wait for the pending dialback result, if any.
     dialback_pending_since: Option<Instant>,
     /// When stanzas were last written to the stream.
     pub(crate) last_write_at: Instant,
@@ -156,8 +157,8 @@ impl StreamSendHalf {
         }
     }
 
-    /// Handles `<enable/>` on a stream that the peer opened: from now on, the peer acknowledges our
-    /// stanzas. Those written earlier count as delivered.
+    /// Handles `<enable/>` on a bidirectional stream that the peer opened. From now on the peer
+    /// acknowledges our stanzas. Stanzas sent before this get no ack, so they count as delivered.
     pub(crate) fn handle_peer_enable(&mut self, id: Option<&str>) {
         let through = self
             .link(RemoteServerQueue::mark_all_delivered)
@@ -192,7 +193,8 @@ impl StreamSendHalf {
         }
     }
 
-    /// Starts to send on an inbound stream, possibly a resumed one, on which the peer has handled `read` stanzas.
+    /// Starts to send on a bidirectional stream that the peer opened or resumed. `read` is the
+    /// number of our stanzas that the peer has already handled on it.
     pub(crate) fn start_on_inbound_stream(&mut self, inbound: &StreamReceiveHalf, read: u32) {
         let id = inbound.resumable();
         let same = |link: &mut RemoteServerQueue| match &link.resumable {
@@ -321,7 +323,8 @@ impl StreamSendHalf {
         self.end = OutboundStreamOutcome::Progress;
     }
 
-    /// The time at which a large written stanza counts as delivered, unless the peer rejects its size before then.
+    /// Until when the peer may still reject a large stanza that was sent to it. After that time,
+    /// the stanza counts as delivered.
     pub(crate) fn held_until(&self) -> Option<Instant> {
         self.link(|link| link.held_until()).flatten()
     }
@@ -349,7 +352,8 @@ impl StreamSendHalf {
         }
     }
 
-    /// Gives a local domain its own stream, because the peer rejects it on this shared one.
+    /// Moves a local domain to a separate queue and stream, because the peer rejects that domain on
+    /// the stream that the local domains share.
     pub(crate) fn move_to_own_route(&self, pair: &DomainPair) {
         let SendQueuedStanzasRequest { servers, route, .. } = &self.request;
         servers.move_to_own_route(&self.context, route, &pair.local);
@@ -451,12 +455,13 @@ impl StreamSendHalf {
             self.link(|link| link.resumable = None);
         }
         if self.request.ended.send(self.end).is_err() {
-            tracing::debug!("end of an s2s stream not reported to its queue: the node is stopping");
+            tracing::debug!("outbound queue not told that its stream ended: the node is stopping");
         }
     }
 
-    /// Records that the stream was closed gracefully (`is_over`) or broke. `is_missed` means that
-    /// the peer may have more stanzas for us, so this server must reconnect.
+    /// Records in the outbound queue that the stream has ended. `is_over` is true for a graceful
+    /// close. `is_missed` is true if the peer may have more stanzas for us, so that we must
+    /// reconnect.
     pub(crate) fn record_stream_end(&self, is_over: bool, is_missed: bool) {
         self.link(|link| {
             link.needs_resume = is_missed;

@@ -1,4 +1,5 @@
-//! Pairs of a local and a remote domain, authenticated separately (XEP-0220 §2), and the keys of outbound queues.
+//! Domain pairs, and the keys of outbound queues. On an s2s stream, each pair of a local and a
+//! remote domain is authenticated separately (XEP-0220 §2).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,8 @@ impl DomainPair {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct OutboundQueueKey {
     pub(crate) remote: String,
-    /// Set if this local domain needs its own stream, because the peer rejects it on the shared one.
+    /// The only local domain that uses this queue, because the peer rejects it on a shared stream.
+    /// `None` for the queue that all other local domains share.
     pub(crate) dedicated_local: Option<String>,
 }
 

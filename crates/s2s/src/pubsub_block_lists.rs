@@ -20,7 +20,8 @@ use crate::servers::count;
 
 const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 
-/// IQ id of a block list subscription. The ids are fixed, because the response may arrive at any cluster node.
+/// The IQ id of a request to subscribe to a block list. It is a constant, so that whichever cluster
+/// node receives the response can recognise it.
 const SUBSCRIBE: &str = "block-list-subscribe";
 const FIRST_PAGE_ID: &str = "block-list-beginning";
 const NEXT_PAGE_ID: &str = "block-list-rest";
@@ -188,7 +189,7 @@ fn apply_items(list: &mut BlockList, items: &[Element]) {
         if !is_known {
             tracing::debug!(
                 id,
-                "block list item ignored: unknown, malformed or over the limit"
+                "block list update ignored: the entry is malformed or absent, or the list is full"
             );
         }
     }
@@ -281,9 +282,10 @@ pub(crate) async fn refresh_loop(context: Arc<S2sContext>) {
     }
 }
 
-/// Builds the requests that subscribe to a block list and fetch its items.
+/// Builds the IQ requests that subscribe to a block list and fetch its items.
 ///
-/// Normally only the node with the stream to the service sends them. Any node does if it is missing the list.
+/// Returns `None` if another cluster node is responsible for the stream to the pubsub service,
+/// unless this node has waited in vain for the list (`is_missing`).
 fn build_requests(context: &S2sContext, list: &str, is_missing: bool) -> Option<[Stanza; 2]> {
     let (service, node) = list.split_once('/')?;
     let service = Jid::parse(service).ok()?;

@@ -23,8 +23,9 @@ pub(crate) struct OutboundQueues {
 // === impl OutboundQueues ===
 
 impl OutboundQueues {
-    /// The key of the queue for a domain pair. All local domains share one queue per remote domain, except those that
-    /// the peer refuses on the shared stream.
+    /// Returns the key of the outbound queue for a domain pair. Normally there is one queue per
+    /// remote domain. A local domain that the peer refuses on the shared stream has a separate
+    /// queue.
     pub(crate) fn route(&self, DomainPair { local, remote }: DomainPair) -> OutboundQueueKey {
         let only = Some(local);
         let mut route = OutboundQueueKey {
@@ -153,8 +154,8 @@ impl OutboundQueues {
         self.links.iter()
     }
 
-    /// Takes the stanzas out of queues whose remote domain another cluster node now sends to, so that they can be
-    /// rerouted. Queues that have already begun to send are left alone.
+    /// Removes and returns the queued stanzas for remote domains that have moved to another cluster
+    /// node, so that they can be rerouted. Skips queues that have already begun to send.
     pub(crate) fn take_unstarted(
         &mut self,
         has_moved: impl Fn(&str) -> bool,

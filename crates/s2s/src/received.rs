@@ -29,10 +29,11 @@ pub(crate) struct ReceivedStanzaCounts {
     pub(crate) stream_number: u64,
     /// Number of received stanzas that were passed on for routing.
     count: u32,
-    /// How many of the dispatched stanzas, from the first on, are delivered, stored or bounced.
+    /// Number of received stanzas that can be acknowledged: they and all earlier ones are
+    /// delivered, stored or bounced.
     settled: u32,
-    /// Received batches that cannot be acknowledged yet. Each has the stanza count at its end, and
-    /// handles to its unfinished deliveries.
+    /// Batches of received stanzas that cannot be acknowledged yet. Each entry holds the value of
+    /// `count` after that batch, and counters of the batch's unfinished deliveries.
     pending: VecDeque<(u32, Vec<WeakInFlightCounter>)>,
     /// For each unanswered ack request (`<r/>`), the number of stanzas received before it.
     ack_requests: VecDeque<u32>,
@@ -88,7 +89,8 @@ impl ReceivedStanzaCounts {
         true
     }
 
-    /// Records an ack request (XEP-0198 §4). It also covers the `held` stanzas that were read but not yet dispatched.
+    /// Records an ack request from the peer (XEP-0198 §4). `held` is the number of stanzas that
+    /// were read before the request but are not yet routed; the ack must cover them too.
     pub(crate) fn record_ack_request(&mut self, held: usize) {
         let held = u32::try_from(held).unwrap_or(u32::MAX);
         let count = self.count.wrapping_add(held);
@@ -114,7 +116,8 @@ impl ReceivedStanzaCounts {
         Self {
             stream_number: self.stream_number,
             count: self.count,
-            // Count all dispatched stanzas as handled: this node is still running, so it will finish processing them.
+            // Report all routed stanzas as handled, even unfinished ones. The peer need not resend
+            // them, because this node is still running and will finish them.
             settled: self.count,
             ..Self::default()
         }
@@ -124,7 +127,8 @@ impl ReceivedStanzaCounts {
         !self.ack_requests.is_empty()
     }
 
-    /// The count to acknowledge, once all stanzas before an ack request are delivered, stored or bounced.
+    /// Returns the `h` value for the next ack. `None` unless the peer has requested an ack and all
+    /// stanzas received before that request are delivered, stored or bounced.
     pub(crate) fn count_to_acknowledge(&mut self) -> Option<u32> {
         let settled = self.settled();
         // Stanza counts wrap around at 2^32, so compare them by their difference.

@@ -149,7 +149,8 @@ impl fmt::Display for ConnectTarget {
 // === impl SrvRecord ===
 
 impl SrvRecord {
-    /// False for the target `.`, which says that the service is not offered (RFC 6120 §3.2.1).
+    /// Whether the SRV record names a host. The target `.` means that the domain does not offer the
+    /// service (RFC 6120 §3.2.1).
     fn has_target(&self) -> bool {
         self.host != "."
     }
@@ -242,8 +243,8 @@ impl S2sResolver {
         }
         match (targets.refill().await, srv_failure) {
             (Ok(()), _) => Ok(targets),
-            // Report the failed SRV lookup instead of "no server": the records that it would have returned may name
-            // one.
+            // No address was found, but an SRV lookup had failed. Report that DNS error instead of
+            // "no server", because the missing SRV records may have named a server.
             (Err(_), Some(error)) => Err(ServerLookupError::Dns(error)),
             (Err(failure), None) => Err(failure),
         }
@@ -399,8 +400,8 @@ impl S2sResolver {
     }
 }
 
-/// The records for the queried name and its aliases, and whether DNSSEC authenticated all of them. An answer may
-/// also hold unrelated records.
+/// Picks from a DNS answer the records for the queried name and its CNAME aliases, ignoring
+/// unrelated ones. Also returns whether DNSSEC authenticated all the picked records.
 fn relevant_records(found: &Lookup) -> (Vec<&Record>, bool) {
     let mut names = vec![found.query().name().clone()];
     let mut records: Vec<&Record> = Vec::new();

@@ -22,11 +22,13 @@ use crate::servers::{FederationService, FederationState, count};
 const RETRIES: u32 = 8;
 /// Delay before each reconnect attempt but the first.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Back-off after a server could not be reached. Its stanzas bounce at once meanwhile.
+/// How long to pause connection attempts after a remote server could not be reached. During the
+/// pause, stanzas for that server bounce at once.
 const BACK_OFF: Duration = Duration::from_secs(10);
 /// How long to wait for a peer to resume its broken stream. Resending on a new stream instead could cause duplicates.
 const RESUME_WAIT: Duration = Duration::from_secs(3);
-/// How long a server counts as recently reachable.
+/// How long a remote server counts as recently reachable after its stream has ended. Such a server
+/// gets several reconnect attempts instead of one.
 const RECENTLY_REACHABLE_TTL: Duration = Duration::from_secs(60);
 
 // === impl FederationService ===
@@ -117,7 +119,8 @@ impl FederationService {
         };
         let is_separate = self.shared().with(route, |link| link.needs_own_stream) == Some(true);
         let carried = match earlier {
-            // Open a new connection to resume our stream. The peer's `<resumed/>` reports how many stanzas it handled.
+            // Resuming a stream that we opened needs a new connection. First wait for the stanzas
+            // received on the old one to be processed.
             Some(S2sResumptionState::ByUs { received, .. }) => {
                 settled(&received).await;
                 Err(order)
@@ -192,7 +195,8 @@ impl FederationService {
         Ok(true)
     }
 
-    /// Gives a local domain its own stream, because the peer rejects it on the shared one.
+    /// Moves a local domain to a separate queue and stream, because the peer rejects that domain on
+    /// the stream that the local domains share.
     pub(crate) fn move_to_own_route(
         &self,
         context: &Arc<S2sContext>,
@@ -233,10 +237,11 @@ impl FederationService {
 // === impl FederationState ===
 
 impl FederationState {
-    /// Waits a while for new stanzas after a stream has ended. Returns false, and removes the queue, if none came.
+    /// Waits up to `RECENTLY_REACHABLE_TTL` for new stanzas after a stream has ended. If none
+    /// arrive, removes the queue and returns false.
     ///
-    /// While this task lives, the remote server counts as recently reachable. If that server restarts, it then gets
-    /// several reconnect attempts instead of one.
+    /// Waiting keeps the knowledge that the remote server was reachable. If that server is only
+    /// restarting, new stanzas then get several reconnect attempts instead of one.
     async fn wait_for_more_stanzas(&self, route: &OutboundQueueKey, wake: &Arc<Notify>) -> bool {
         let over = Instant::now() + RECENTLY_REACHABLE_TTL;
         while self.with(route, |link| link.is_idle()) == Some(true) {

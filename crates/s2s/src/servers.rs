@@ -40,8 +40,8 @@ pub(crate) struct FederationState {
     pub(crate) settings: ReloadableSettings<FederationConfig>,
     pub(crate) block_lists: Arc<BlockListFiles>,
     pub(crate) queues: Mutex<OutboundQueues>,
-    /// The trigger that closes all s2s streams. It fires only after the node has drained, because clients and rooms
-    /// still send stanzas during the drain.
+    /// Closes all s2s streams at shutdown. It fires only after the node has drained its clients and
+    /// rooms, because they still send stanzas while they are drained.
     drain: DrainTrigger,
     pub(crate) signal: DrainSignal,
 }
@@ -173,7 +173,8 @@ impl DomainService for FederationService {
         Ok(())
     }
 
-    /// Chooses the cluster node that sends to a remote domain. One node sends all its stanzas, to keep their order.
+    /// Chooses the cluster node that sends to a remote domain. All stanzas for that domain go
+    /// through the same node, so that they stay in order.
     fn placement(&self, to: &Jid) -> ServicePlacement {
         BareJid::parse(to.domain()).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
     }
@@ -203,7 +204,8 @@ impl DomainService for FederationService {
                 let suspended = &context.connector.policy.suspended;
                 suspended.suspend(name.as_str(), context.clock.now());
             }
-            // Apply the forwarded block list page, but do not request the next one: the forwarding node does that.
+            // Apply a block list page that another cluster node forwarded. Drop the request for the
+            // next page, because the other node sends it.
             FederationBlockNotice::BlockList(stanza) => {
                 drop(pubsub_block_lists::apply_stanza(context, stanza));
             }

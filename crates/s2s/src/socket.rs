@@ -28,8 +28,8 @@ pub(crate) struct BufferedTlsSocket {
     /// The write buffer.
     out: BytesMut,
     is_flushed: bool,
-    /// A write has failed. Reading continues to the end, because the peer's last acks and its stream error may be
-    /// unread.
+    /// Whether a write has failed. The socket is still read until it closes, because the peer's
+    /// last acks and its stream error may be waiting there.
     is_write_closed: bool,
 }
 

@@ -12,16 +12,17 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::resolver::{ConnectTarget, ServerLookupError};
 
-/// How long to wait for the DNS lookup of a preferred SRV target before connecting to an address that is already
-/// known.
+/// Once an address is known, how long to delay connecting while the DNS lookup of a higher-priority
+/// SRV target is still running.
 pub(crate) const PREFERRED_LOOKUP_WAIT: Duration = Duration::from_secs(1);
-/// How long to wait for DNS lookups of equal or lower priority before connecting to an address that is already known.
+/// Once an address is known, how long to delay connecting while DNS lookups of equal or lower
+/// priority are still running.
 const SPARE_LOOKUP_WAIT: Duration = Duration::from_millis(100);
 
 /// Maximum number of addresses that are tried for one remote domain.
 const MAX_TARGETS: usize = 16;
 
-/// Orders lookups: by the position of the SRV record, then IPv6 before IPv4.
+/// The priority of an address lookup: by the position of its SRV record, then IPv6 before IPv4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct AddressLookupRank {
     pub(crate) record: usize,

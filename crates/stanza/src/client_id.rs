@@ -6,8 +6,8 @@ use std::str::FromStr;
 /// Length of an id in hexadecimal digits.
 const HEX_LEN: usize = 32;
 
-/// Identifies one client installation of an account. It is a one-way derivation of the secret id that the client sends
-/// at login, so it is safe to show.
+/// Identifies one client installation of an account. It is derived by a one-way function from the
+/// secret id that the client sends at login, so it is safe to show.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId([u8; 16]);
 

@@ -37,18 +37,19 @@ pub fn parse(text: &str) -> Option<i64> {
     Some(days * DAY + seconds * 1000 + ms - parse_zone(zone)? * 60_000)
 }
 
-/// `CCYY-MM-DD` to days since 1970-01-01.
+/// Parses `CCYY-MM-DD` into days since 1970-01-01.
 fn parse_date(text: &str) -> Option<i64> {
     let mut parts = text.splitn(3, '-');
     let year = digits(parts.next()?, 4)?;
     let month = digits(parts.next()?, 2)?;
     let day = digits(parts.next()?, 2)?;
     let days = days_from_civil(year, month, day);
-    // An invalid date (2023-02-29, month 13) does not survive the round trip.
+    // Convert the day number back to a date. An invalid date, such as 2023-02-29, comes back
+    // different and is rejected.
     (civil_from_days(days) == (year, month, day)).then_some(days)
 }
 
-/// `hh:mm:ss` to seconds.
+/// Parses `hh:mm:ss` into seconds since midnight.
 fn parse_clock(text: &str) -> Option<i64> {
     let mut parts = text.splitn(3, ':');
     let hour = digits(parts.next()?, 2)?;
@@ -73,7 +74,7 @@ fn parse_fraction(text: &str) -> Option<(i64, &str)> {
     (end > 0).then_some((ms, zone))
 }
 
-/// `Z` or `+hh:mm` or `-hh:mm` to minutes east of UTC.
+/// Parses a time zone (`Z`, `+hh:mm` or `-hh:mm`) into minutes east of UTC.
 fn parse_zone(text: &str) -> Option<i64> {
     if text == "Z" {
         return Some(0);
@@ -90,8 +91,10 @@ fn digits(text: &str, count: usize) -> Option<i64> {
     if all { text.parse().ok() } else { None }
 }
 
-/// Days since 1970-01-01 of a date of the proleptic Gregorian calendar. Years are counted from March, so
-/// that the leap day is the last of its year; 400 of them are 146 097 days.
+/// Converts a date of the proleptic Gregorian calendar to days since 1970-01-01.
+///
+/// The calculation starts each year in March, so that a leap day is the last day of its year. The
+/// calendar repeats every 400 years, which are 146 097 days.
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let month_from_march = (month + 9) % 12;

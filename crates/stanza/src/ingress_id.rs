@@ -1,10 +1,12 @@
 //! Deduplication key of a stanza.
 
-/// Deduplication id, by which a stanza is recognised if it arrives a second time: after a crash, by another route, or
-/// because a store command timed out but still took effect.
+/// An id that identifies a stanza when it arrives a second time, so that the duplicate can be
+/// dropped. Duplicates arise after a crash, through a second route, or when a database write times
+/// out but still takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StanzaDedupId {
-    /// The stream or session that received the stanza. The value is never reused.
+    /// Identifies the stream or session on which the stanza arrived. No other stream or session
+    /// ever gets the same value.
     pub session: u64,
     /// The stanza's sequence number within that session.
     pub count: u64,

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Number of low bits of a message id's sort key that number the messages within one millisecond. On overflow the
-/// counter carries into the timestamp bits, so ids stay ordered.
+/// A message id's sort key is a timestamp in milliseconds followed by a counter of this many bits.
+/// If the counter overflows, it carries into the timestamp, so ids stay ordered.
 const SEQUENCE_BITS: u32 = 20;
-/// Upper limit for the timestamp in a message id, in unix milliseconds (the year 2109). Ids only ever increase, so
-/// without it a clock far in the future could use up all remaining ids.
+/// Upper limit for the timestamp in a message id, in unix milliseconds (the year 2109). Ids never
+/// decrease, so without this limit, a clock set far into the future could use up all remaining ids.
 const MAX_TIME_MS: u64 = 1 << 42;
 /// Length of an id in hexadecimal digits.
 const HEX_LEN: usize = 32;
@@ -30,7 +30,8 @@ pub struct InvalidStoredMessageId;
 // === impl StoredMessageId ===
 
 impl StoredMessageId {
-    /// Returns the id of the log entry after `last`, appended at `now` (unix milliseconds). The salt must be
+    /// Creates the id for a message that is stored at `now` (unix milliseconds). It sorts after
+    /// `last`, the id of the previous message. `salt` is the id's random half and must be
     /// unpredictable.
     pub fn next(last: Option<Self>, now: u64, salt: u64) -> Self {
         let by_time = Self::order_at(now);
@@ -38,7 +39,7 @@ impl StoredMessageId {
         Self { order, salt }
     }
 
-    /// Rebuilds an id from its stored halves.
+    /// Rebuilds an id from its sort key (`order`) and its random half (`salt`).
     pub fn from_halves(order: u64, salt: u64) -> Self {
         Self { order, salt }
     }

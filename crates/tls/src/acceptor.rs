@@ -20,8 +20,8 @@ pub struct ClientTlsAcceptor {
 struct ClientTlsAcceptorState {
     store: Arc<CertificateStore>,
     alpn: Vec<Vec<u8>>,
-    /// Cached rustls configurations. There is one for each certificate that serves as the default
-    /// for clients without SNI.
+    /// Cached rustls configurations, one per fallback certificate. The fallback is the certificate
+    /// that a client gets if it sends no SNI.
     cached_configs: Mutex<Vec<CachedTlsConfig>>,
 }
 
@@ -48,10 +48,9 @@ impl ClientTlsAcceptor {
                 cached_configs: made,
             }),
         };
-        // Warm up with one throwaway TLS session. It generates the session ticket key, and the
-        // crypto library takes tenths of a second for the first random bytes of a process. No
-        // client should wait for that. An error can be ignored, because the first real session
-        // reports it again.
+        // Create and drop one TLS session, so that the first client does not have to wait for the
+        // crypto library's random generator, whose first use takes tenths of a second. An error can
+        // be ignored here, because the first real session reports it again.
         drop(acceptor.session());
         acceptor
     }

@@ -32,7 +32,7 @@ pub(crate) struct CertificateChainAndKey {
 /// Fields parsed from a certificate.
 #[derive(Debug)]
 pub(crate) struct CertificateFields {
-    /// DNS names, in lower case, and addresses of the subject.
+    /// The DNS names (in lower case) and IP addresses that the certificate is issued for.
     pub(crate) names: Vec<String>,
     pub(crate) not_before: ASN1Time,
     pub(crate) not_after: ASN1Time,
@@ -144,7 +144,8 @@ impl CertificateFields {
             .any(|name| name == host || (parent.is_some() && name.strip_prefix("*.") == parent))
     }
 
-    /// Whether this certificate issued `other`, going by names and key identifiers only.
+    /// Whether this certificate is the issuer of `other`. Compares names and key identifiers, and
+    /// does not verify the signature.
     pub(crate) fn has_issued(&self, other: &Self) -> bool {
         let same_key = match (&self.key_id, &other.issuer_key_id) {
             (Some(own), Some(signer)) => own == signer,

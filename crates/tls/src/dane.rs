@@ -22,13 +22,14 @@ pub struct TlsaRecord {
 /// The certificate usage field of a TLSA record (RFC 6698 §2.1.1, RFC 7218 §2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TlsaUsage {
-    /// A CA certificate; PKIX validation must also pass.
+    /// PKIX-TA: the record must match a CA in the chain, and normal PKIX validation must also pass.
     PkixTa,
-    /// The server's certificate; PKIX validation must also pass.
+    /// PKIX-EE: the record must match the server's certificate, and normal PKIX validation must
+    /// also pass.
     PkixEe,
-    /// A CA certificate that serves as the trust anchor.
+    /// DANE-TA: the record must match a CA in the chain, which then serves as the trust anchor.
     DaneTa,
-    /// The server's certificate, without further checks.
+    /// DANE-EE: the record must match the server's certificate; nothing else is checked.
     DaneEe,
 }
 
@@ -95,8 +96,8 @@ impl TlsaRecord {
 // === impl PeerCertificateChain ===
 
 impl PeerCertificateChain {
-    /// Checks that the certificate matches one of the records and, if the usage requires it, one of the names
-    /// (RFC 7673 §4.2).
+    /// Checks the peer's certificate against TLSA records (RFC 7673 §4.2). It must match one
+    /// record, and also be valid for one of `names` if that record's certificate usage requires it.
     ///
     /// # Errors
     /// Fails if there is no certificate or no record matches.

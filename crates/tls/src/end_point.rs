@@ -66,8 +66,8 @@ fn hash_of_signature(algorithm: &AlgorithmIdentifier<'_>) -> Option<SignatureHas
     }
 }
 
-/// The hash function of an RSASSA-PSS signature. Its parameters name one for the message and one for the mask, and
-/// the result is `None` unless they are the same.
+/// The hash function of an RSASSA-PSS signature. Returns `None` if the signature uses different
+/// hash functions for the message and for mask generation.
 fn hash_of_pss(algorithm: &AlgorithmIdentifier<'_>) -> Option<SignatureHashAlgorithm> {
     let Ok(SignatureAlgorithm::RSASSA_PSS(parameters)) = SignatureAlgorithm::try_from(algorithm)
     else {

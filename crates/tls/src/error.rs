@@ -88,7 +88,7 @@ pub enum CertificateError {
     /// The key does not match the certificate.
     #[error(
         "the key in {key} belongs to no certificate in {certificate}: name the key that the certificate was requested with. \
-         Where they belong together, openssl pkey -pubout -in {key} prints the same as \
+         For a matching pair, openssl pkey -pubout -in {key} prints the same as \
          openssl x509 -pubkey -noout -in {certificate}"
     )]
     KeyMismatch {

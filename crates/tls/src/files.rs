@@ -25,10 +25,10 @@ pub(crate) struct FileContents(Vec<Zeroizing<Vec<u8>>>);
 #[derive(Debug)]
 pub(crate) struct ReloadableFileValue<T> {
     paths: Vec<PathBuf>,
-    /// The files' metadata at the last read. The files are not read again while it is unchanged.
+    /// The files' metadata at the last read. While it is unchanged, the files are not read again.
     ///
-    /// `None` forces a read. It is used if the files were modified just before the last read,
-    /// because a second write could then get the same timestamp and go unnoticed.
+    /// `None` forces a read. That is needed if the files were modified just before the last read,
+    /// because a second write could get the same timestamp and go unnoticed.
     stamp: Option<FileMetadataStamp>,
     /// Digest of the contents last read, or `None` if that read failed.
     last_digest: Option<[u8; 32]>,

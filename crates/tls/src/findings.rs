@@ -158,15 +158,16 @@ fn name_mismatch(host: &str, facts: &CertificateFields) -> String {
 
 /// Returns a warning if the chain file lacks the certificate of the leaf's issuer.
 ///
-/// A missing root CA is normal, and the server cannot know which roots clients trust. So the warning is marked as
-/// certain only if the file contains an unrelated CA, or the certificate has a URL for its issuer. That URL indicates
-/// a public CA, which always issues through an intermediate certificate that the file must contain.
+/// That is harmless if the issuer is a root CA that clients trust, which the server cannot know. So
+/// `is_certain` is set in only two cases: the file holds some other CA instead, or the leaf has a
+/// URL for its issuer. Such a URL indicates a public CA, and those always issue through an
+/// intermediate certificate.
 fn missing_issuer_warning(
     path: &Path,
     pair: &CertificateChainAndKey,
 ) -> Option<CertificateWarning> {
     let own = &pair.leaf;
-    // The chain is ordered, so the issuer is either the certificate itself or the next one.
+    // The chain is ordered, so the leaf is either self-signed or issued by the next certificate.
     let mut issuers = std::iter::once(own).chain(pair.rest_of_chain.first());
     if issuers.any(|issuer| issuer.has_issued(own)) {
         return None;

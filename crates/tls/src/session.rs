@@ -99,8 +99,9 @@ impl TlsSession {
             self.take_plaintext(plaintext);
             self.peer_closed |= processed?.peer_has_closed();
         }
-        // After the client's Finished, TLS 1.3 sends only tickets (RFC 8446 §4.6.1), which can be deferred. TLS 1.2
-        // must send its own Finished at once.
+        // When a TLS 1.3 handshake completes, the server's only pending output is session tickets
+        // (RFC 8446 §4.6.1), which can wait. In TLS 1.2 it is the server's Finished message, which
+        // must be sent at once.
         let is_complete = was_handshaking && !self.is_handshaking();
         self.can_defer_output = is_complete && self.version() == "1.3";
         Ok(())
@@ -144,8 +145,8 @@ impl TlsSession {
         self.connection.is_handshaking()
     }
 
-    /// Whether the next input triggers the key exchange and signature, the expensive part of a handshake. In TLS 1.3
-    /// that is only the `ClientHello`, or a requested retry of it (RFC 8446 §4.1.4).
+    /// Whether the next input may trigger the CPU-intensive part of the handshake: key exchange and
+    /// signing. In TLS 1.3 only a `ClientHello` does, including a retried one (RFC 8446 §4.1.4).
     pub fn awaits_key_exchange(&self) -> bool {
         use HandshakeKind::{Full, Resumed};
         let is_through = self.version() == "1.3"

@@ -184,8 +184,9 @@ impl CertificateStore {
         ClientTlsAcceptor::new(Arc::clone(self), alpn)
     }
 
-    /// Reloads changed files for new sessions. Invalid files are reported, logged and counted once, and the previous
-    /// ones stay in use. Blocks on file I/O.
+    /// Reloads the certificate files that have changed; new TLS sessions use them. If a file is
+    /// invalid, the previous certificate stays in use, and the error is reported, logged and
+    /// counted only once. Blocks on file I/O.
     pub fn reload(&self) -> CertificateReloadReport {
         let mut files = self.files.lock();
         let mut report = CertificateReloadReport::default();

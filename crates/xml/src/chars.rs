@@ -18,7 +18,8 @@ pub(crate) fn has_controls_in_xml(text: &str) -> Option<bool> {
     if has_controls && text.bytes().any(|b| b < b' ' && !is_space(b)) {
         return None;
     }
-    // U+FFFE and U+FFFF are the only other illegal characters that a `str` can hold. In UTF-8 both begin with 0xEF.
+    // Apart from control characters, U+FFFE and U+FFFF are the only characters in a `str` that XML
+    // forbids. Both begin with the byte 0xEF in UTF-8.
     if highest >= 0xEF && text.contains(['\u{FFFE}', '\u{FFFF}']) {
         return None;
     }
@@ -45,8 +46,8 @@ pub(crate) fn trim_start(text: &str) -> &str {
     split_before(text, |b| !is_space(b)).1
 }
 
-/// Splits `text` before the first byte for which `stops` is true. To split at a character boundary, `stops` must
-/// match only ASCII bytes, or else all non-ASCII bytes.
+/// Splits `text` before the first byte for which `stops` returns true. `stops` must give the same
+/// result for all non-ASCII bytes, so that the split is at a character boundary.
 pub(crate) fn split_before(text: &str, stops: impl Fn(u8) -> bool) -> (&str, &str) {
     let at = text.bytes().position(stops).unwrap_or(text.len());
     text.split_at_checked(at).unwrap_or((text, ""))

@@ -43,7 +43,8 @@ impl Element {
         Self::from_checked(legal_name(name.into()), legal_namespace(namespace.into()))
     }
 
-    /// An element whose names are known to be legal.
+    /// Creates an empty element without validating `name` and `namespace`, which the caller has
+    /// already checked.
     pub(crate) fn from_checked(name: Cow<'static, str>, namespace: Cow<'static, str>) -> Self {
         Self {
             name,
@@ -202,7 +203,8 @@ impl Element {
             .any(|n| matches!(n, XmlNode::Text(text) if !crate::chars::is_blank(text)))
     }
 
-    /// Replaces a namespace throughout the tree, to convert between the content namespaces of two kinds of stream.
+    /// Replaces the namespace `before` with `after` throughout the tree, for example to convert a
+    /// stanza from `jabber:server` to `jabber:client`.
     #[must_use]
     pub fn with_namespace_replaced(mut self, before: &str, after: &'static str) -> Self {
         if self.namespace == before {
@@ -266,7 +268,7 @@ fn legal_name(name: Cow<'static, str>) -> Cow<'static, str> {
 fn legal_namespace(namespace: Cow<'static, str>) -> Cow<'static, str> {
     match namespace {
         _ if namespace == XMLNS_NAMESPACE => Cow::Borrowed(""),
-        // Static strings are trusted to be URIs.
+        // A borrowed namespace is a constant in our own code, so it needs no URI escaping.
         Cow::Borrowed(_) => legal_text(namespace),
         Cow::Owned(_) => legal_uri(namespace),
     }

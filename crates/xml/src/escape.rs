@@ -7,8 +7,9 @@ use memchr::memchr;
 use crate::chars::is_xml_char;
 use crate::error::XmlError;
 
-/// Appends `text` as character data. `>` is escaped too, so that `]]>` cannot arise, and a carriage
-/// return, which a receiver would turn into a line feed (XML 1.0 §2.11).
+/// Appends `text` as escaped character data. Besides `&` and `<`, this escapes `>`, so that `]]>`
+/// cannot arise. It also escapes carriage returns, which a receiver would otherwise turn into line
+/// feeds (XML 1.0 §2.11).
 ///
 /// The caller must check for illegal characters with [`is_xml_text`](crate::is_xml_text).
 pub fn escape_text(text: &str, out: &mut Vec<u8>) {

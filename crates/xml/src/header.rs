@@ -101,8 +101,9 @@ fn blank(c: char) -> bool {
     u8::try_from(c).is_ok_and(is_space)
 }
 
-/// XML 1.0, production 23: version, then encoding, then standalone; only the first is required.
-/// RFC 6120 §11.5 lets us ignore a standalone declaration, and §11.6 allows no encoding but UTF-8.
+/// Checks the `<?xml ...?>` declaration: `version`, then optionally `encoding` and `standalone`, in
+/// that order (XML 1.0, production 23). `standalone` is ignored, and the encoding must be UTF-8
+/// (RFC 6120 §11.5, §11.6).
 fn check_declaration(declaration: &str) -> Result<(), XmlError> {
     let ill_formed = XmlError::NotWellFormed("malformed XML declaration");
     let mut expected = ["version", "encoding", "standalone"].into_iter();

@@ -18,8 +18,10 @@ pub struct XmlLimits {
     pub max_attributes: usize,
     /// Maximum namespace bindings in scope at once, including those of the stream header.
     pub max_namespaces: usize,
-    /// Maximum bytes of an element or attribute name with its prefix. `usize::MAX` also tells the parser that it is
-    /// rereading stored XML, whose illegal names it then repairs.
+    /// Maximum bytes of an element or attribute name, including its prefix.
+    ///
+    /// `usize::MAX` has a second meaning: the input is XML from the server's own storage, and the
+    /// parser repairs illegal names in it instead of rejecting them.
     pub max_name_bytes: usize,
 }
 

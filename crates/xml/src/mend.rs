@@ -42,7 +42,8 @@ fn end_of_tag(markup: &str) -> Option<usize> {
     })
 }
 
-/// Writes a tag without its closing `>`, which is copied with the following text.
+/// Writes a tag with its names repaired. Omits the closing `>`, which the caller copies together
+/// with the text that follows.
 fn write_tag(tag: &str, out: &mut Vec<u8>) -> Option<()> {
     let (end, tag) = tag.strip_prefix('/').map_or(("", tag), |tag| ("/", tag));
     let (tag, empty) = tag.strip_suffix('/').map_or((tag, ""), |tag| (tag, "/"));

@@ -60,7 +60,8 @@ pub(crate) fn is_name_char(c: char) -> bool {
     u8::try_from(c).is_ok_and(is_ascii_name) || is_in(&LETTERS, c) || is_in(&OTHERS, c)
 }
 
-/// Whether `c` is in one of the ranges, which are given by their first and last characters, in order.
+/// Whether `c` is in one of the ranges. `ranges` is a sorted, flat list of the first and last
+/// character of each range.
 fn is_in(ranges: &[u16], c: char) -> bool {
     let Ok(c) = u16::try_from(u32::from(c)) else {
         return false;

@@ -27,7 +27,8 @@ pub(crate) struct NamespaceScope<'a> {
     bindings: SmallVec<[NamespaceBinding<'a>; 4]>,
     /// The prefixes that the stanza has used so far and that are declared in the stream header, not in the stanza.
     pub(crate) borrowed: SmallVec<[&'a str; 2]>,
-    /// Whether a descendant inherits its default namespace from the stanza's own tag or from the stream header.
+    /// Whether an element inside the stanza uses a default namespace that is declared on the
+    /// stanza's own tag or in the stream header.
     pub(crate) inherits_default: bool,
 }
 
@@ -82,7 +83,7 @@ impl StreamNamespaces {
     }
 }
 
-/// Namespaces may have this many bytes even if `max_name_bytes` is lower.
+/// A namespace name may always be this many bytes long, even if `max_name_bytes` is lower.
 const NAMESPACE_BYTES: usize = 256;
 
 // === impl NamespaceScope ===
@@ -124,7 +125,7 @@ impl<'a> NamespaceScope<'a> {
         Ok(())
     }
 
-    /// Drops the declarations made deeper than `depth`.
+    /// Removes the namespace declarations of elements nested deeper than `depth`, which have ended.
     pub(crate) fn leave(&mut self, depth: usize) {
         while self
             .bindings
@@ -205,7 +206,8 @@ impl<'a> NamespaceScope<'a> {
     }
 }
 
-/// Namespaces in XML 1.0 §3: the reserved prefixes and names, and no undeclaring of prefixes.
+/// Checks a namespace declaration (Namespaces in XML 1.0 §3). It must not rebind the reserved `xml`
+/// and `xmlns` prefixes or their namespaces, or undeclare a prefix, and its value must be a URI.
 fn check_declaration(prefix: &str, namespace: &str) -> Result<(), XmlError> {
     match (prefix, namespace) {
         ("xml", XML_NAMESPACE) | ("", "") => Ok(()),
@@ -219,8 +221,9 @@ fn check_declaration(prefix: &str, namespace: &str) -> Result<(), XmlError> {
     }
 }
 
-/// Whether a namespace has only characters of a URI or IRI. Some parsers join namespace and name with a non-URI
-/// character (ElementTree uses `}`), and close the stream if a namespace contains it.
+/// Whether a namespace has only characters that a URI or IRI allows. Others break some client
+/// parsers, which use such a character internally to separate namespace and name (`}` in Python's
+/// ElementTree).
 pub(crate) fn is_uri(namespace: &str) -> bool {
     // Check sixteen bytes at a time. The last chunk may overlap the one before.
     let is_part = |some: &[u8; 16]| some.iter().fold(0, |found, &b| found | illegal_in_uri(b)) == 0;

@@ -74,7 +74,7 @@ fn build(mut reader: StrictXmlReader<'_>) -> Result<Element, XmlError> {
     }
 }
 
-/// The element that a start tag begins. Its names have been checked by the reader.
+/// Creates an empty element from a start tag. The reader has already validated the tag's names.
 fn element(tag: &mut XmlStartTag<'_>) -> Element {
     let mut element = Element::from_checked(
         owned(Cow::Borrowed(tag.name)),

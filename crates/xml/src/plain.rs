@@ -26,7 +26,8 @@ pub fn write_normalised(
     let mut tag = XmlStartTag::default();
     // Names of the elements that are open.
     let mut open = Vec::new();
-    // The last start tag still lacks its `>`, because it may turn out to be empty.
+    // Whether the last start tag written still lacks its `>`. If its element turns out to be empty,
+    // the tag is closed with `/>` instead.
     let mut is_empty = false;
     loop {
         let token = reader.advance(&mut tag)?;

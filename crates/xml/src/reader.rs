@@ -40,7 +40,8 @@ pub(crate) struct StrictXmlReader<'a> {
 /// One token of XML: a tag, text, or the end of the input.
 #[derive(Debug)]
 pub(crate) enum XmlReaderToken<'a> {
-    /// A start tag; it is in the [`XmlStartTag`] that [`StrictXmlReader::advance`] was given.
+    /// A start tag. [`StrictXmlReader::advance`] stores its name and attributes in the
+    /// [`XmlStartTag`] that the caller passed.
     Start,
     /// An end tag, or the end of an empty element.
     End,
@@ -203,7 +204,8 @@ fn text(piece: &str) -> Result<XmlReaderToken<'_>, XmlError> {
     Ok(XmlReaderToken::Text(piece))
 }
 
-/// Maps a quick-xml error at `rest` to restricted XML or XML that is not well-formed.
+/// Converts a quick-xml error to an `XmlError`. `rest` is the input from the failed token on,
+/// and shows whether the cause is XML that XMPP forbids, such as a comment.
 fn to_xml_error(error: &Error, rest: &str) -> XmlError {
     let markup = rest.as_bytes().strip_prefix(b"<!");
     if let Some(&[b'-', b'-', ..]) = markup {

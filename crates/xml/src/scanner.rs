@@ -163,7 +163,8 @@ impl FrameScanner {
         }
     }
 
-    /// Consumes one significant byte, or a run of bytes that do not affect framing.
+    /// Advances the scanner by one byte of markup, or skips ahead over bytes that cannot end the
+    /// frame, such as text. Returns the frame if it is now complete.
     fn step(
         &mut self,
         next: u8,
@@ -219,7 +220,8 @@ impl FrameScanner {
         window.get(..self.position).unwrap_or(window)
     }
 
-    /// Scans text. Any is allowed inside an element, but only white space between elements.
+    /// Scans text up to the next `<`. Inside a stanza any text is allowed, but outside only white
+    /// space.
     fn text(&mut self, next: u8, rest: &[u8]) -> Result<(), XmlError> {
         if !self.open.is_empty() {
             if self.skip_to(memchr(b'<', rest), rest).is_some() {
@@ -235,7 +237,8 @@ impl FrameScanner {
             (0x00 | 0xFE | 0xFF, ScannerPhase::Header) => {
                 return Err(XmlError::UnsupportedEncoding);
             }
-            // This also rejects a UTF-8 byte order mark, which counts as text (RFC 6120 §11.6).
+            // Text before the stream header is an error. That includes a UTF-8 byte order mark
+            // (RFC 6120 §11.6).
             (_, ScannerPhase::Header) => {
                 return Err(XmlError::NotWellFormed("text before the stream header"));
             }
@@ -354,8 +357,9 @@ impl FrameScanner {
             return Ok(Some(ScannedFrame::Header { len }));
         }
         if !is_empty {
-            // A first-level tag with the stream element's name is a second stream header. Report it
-            // now: as a stanza it would never end, and would block all later input.
+            // A top-level tag with the same name as the stream element is a second stream header.
+            // Report it now. If it were scanned as a stanza, it would never end and would swallow
+            // all later input.
             if self.open.is_empty() && name.of(window) == self.root.as_slice() {
                 return Ok(Some(ScannedFrame::Header { len }));
             }

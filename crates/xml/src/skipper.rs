@@ -16,7 +16,7 @@ pub struct ElementSkipper {
 enum SkipperState {
     #[default]
     Text,
-    /// After `<`.
+    /// The skipper has just read the `<` that begins a tag or CDATA section.
     Markup,
     /// In a start tag, outside of quotes.
     StartTag {
@@ -27,7 +27,8 @@ enum SkipperState {
     EndTag,
     /// After `<!`, with the rest of `[CDATA[` still to come.
     Section(&'static [u8]),
-    /// In a CDATA section, after this many `]`.
+    /// In a CDATA section. Holds the number of consecutive `]` just read, to detect the closing
+    /// `]]>`.
     CData(u8),
 }
 

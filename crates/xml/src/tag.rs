@@ -14,7 +14,8 @@ use crate::names::split_qname;
 use crate::namespaces::NamespaceScope;
 use crate::top::{NamespaceDeclaration, ResolvedAttribute};
 
-/// Up to this many attributes are checked for duplicates pair by pair; more are sorted first.
+/// With up to this many attributes, duplicate names are found by comparing all pairs. Longer lists
+/// are sorted instead.
 const MAX_PAIRWISE_NAMES: usize = 16;
 
 /// A start tag that has been checked, with its names resolved.
@@ -56,7 +57,8 @@ pub(crate) struct RawAttribute<'a> {
 // === impl XmlStartTag ===
 
 impl<'a> XmlStartTag<'a> {
-    /// Reads the start tag of an element at `depth`. Its declarations enter the scope.
+    /// Parses the start tag of an element at `depth`, and adds its namespace declarations to
+    /// `scope`.
     pub(crate) fn read(
         &mut self,
         name: &'a str,
@@ -180,7 +182,7 @@ impl<'a> AttributeParser<'a> {
         }
     }
 
-    /// XML 1.0, productions 40 and 41: white space, name, equals sign, value in quotes.
+    /// Parses one attribute: a name, an equals sign and a quoted value (XML 1.0, production 41).
     #[inline]
     fn read(&mut self, begun: &'a str) -> Result<RawAttribute<'a>, XmlError> {
         let (key, after) = split_before(begun, |b| b == b'=' || is_space(b));
@@ -263,7 +265,7 @@ fn equals_and_quote(text: &str) -> Result<(u8, &str), XmlError> {
     }
 }
 
-/// `text` without its first bytes, which are ASCII.
+/// Returns `text` without its first `bytes` bytes, which must be ASCII.
 fn skip(text: &str, bytes: usize) -> &str {
     text.get(bytes..).unwrap_or_default()
 }

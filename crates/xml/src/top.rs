@@ -31,11 +31,11 @@ pub struct ShallowParsedStanza<'a> {
     pub has_text: bool,
     /// Prefixes that are used in names anywhere in the stanza and bound by the stream header.
     pub borrowed_prefixes: SmallVec<[&'a str; 2]>,
-    /// Whether the stanza's inner XML keeps its meaning if it is copied under a rebuilt start tag.
-    /// The rebuilt tag has no prefix, has `namespace` as its default namespace, and repeats the
+    /// Whether the stanza's content can be forwarded byte for byte inside a newly written start
+    /// tag. That tag has no prefix, has `namespace` as its default namespace, and repeats the
     /// prefixes in `declarations`.
     ///
-    /// False if unprefixed elements in the content inherit another default namespace. Prefixes from
+    /// False if unprefixed child elements would then end up in a different namespace. Prefixes from
     /// the stream header (`borrowed_prefixes`) do not affect this flag.
     pub is_self_contained: bool,
     /// Whether the stanza has rare syntax that some clients reject, and that

@@ -12,7 +12,8 @@ impl Element {
     /// Elements are written without prefixes: each one whose namespace differs from its parent's
     /// declares it as the default namespace. Prefixes are declared for attributes that need one.
     pub fn write(&self, default_namespace: &str, out: &mut Vec<u8>) {
-        // The xml namespace cannot be the default, so its elements use the built-in prefix.
+        // The reserved XML namespace must not be declared as a default namespace, so its elements
+        // are written with the built-in prefix `xml:`.
         let reserved = self.namespace == XML_NAMESPACE;
         let prefix = if reserved { "xml:" } else { "" };
         let inner = if reserved {
@@ -52,7 +53,8 @@ impl Element {
                 "" => write_attribute(out, "", &attribute.name, &attribute.value),
                 XML_NAMESPACE => write_attribute(out, "xml:", &attribute.name, &attribute.value),
                 namespace => {
-                    // The first attribute in a namespace declares its prefix: a0, a1, ...
+                    // Generate a prefix (`a0`, `a1`, ...) for the attribute's namespace. Only the
+                    // first attribute in that namespace declares it.
                     let first = self.first_in(namespace).unwrap_or(at);
                     let number = first.to_string();
                     if first == at {
@@ -76,7 +78,8 @@ impl Element {
     }
 }
 
-/// Writes ` prefixname='value'`. A prefix must include its colon.
+/// Writes a space and then the attribute with its escaped value. `prefix` is put directly before
+/// `name`, so it must include any colon.
 fn write_attribute(out: &mut Vec<u8>, prefix: &str, name: &str, value: &str) {
     put(out, &[" ", prefix, name, "='"]);
     escape_attribute(value, out);

@@ -43,8 +43,9 @@ impl ActorFuture<ComponentConnection> for ComponentConnectionDriver {
             ctx.stop();
             return Poll::Ready(());
         }
-        // Close this connection if a newer one has replaced it. Do so after reading, which may complete the handshake,
-        // and before writing, because the queued stanzas then belong to the newer connection.
+        // Close this connection if the component has opened a newer one. Check after reading, which
+        // may have completed the handshake. Check before writing, because the queued stanzas must
+        // go to the newer connection.
         connection.close_if_replaced(cx);
         let wrote_first = connection.output.unwritten() >= MAX_UNWRITTEN_BYTES;
         let written = connection.poll_write(cx);
@@ -68,7 +69,8 @@ impl ActorFuture<ComponentConnection> for ComponentConnectionDriver {
 }
 
 impl ComponentConnectionDriver {
-    /// Sets the timer to the next deadline and runs what is due. Ready when the closing deadline has passed.
+    /// Sets the timer to the connection's next deadline, and handles expired timeouts. Returns
+    /// `Ready` if the connection has run out of time to close.
     fn poll_timer(
         &mut self,
         connection: &mut ComponentConnection,
@@ -85,8 +87,8 @@ impl ComponentConnectionDriver {
                 return Poll::Pending;
             };
             let timer = match &mut self.timer {
-                // Reuse the timer if it fires no later than the deadline. If it fires too early, it
-                // is set again then.
+                // Keep the existing timer unless it would fire after the deadline. If it fires
+                // early, this loop sets a new one.
                 Some(timer) if timer.deadline() <= deadline => timer,
                 timer => timer.insert(Box::pin(tokio::time::sleep_until(deadline))),
             };

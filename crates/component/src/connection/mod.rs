@@ -62,7 +62,8 @@ struct ComponentConnection {
 /// The write buffer of a connection.
 #[derive(Debug, Default)]
 struct ComponentWriteBuffer {
-    /// Number of bytes written to the socket before the first byte of `buffer`.
+    /// Total bytes that the connection wrote to the socket before it started on the current
+    /// `buffer`.
     before: u64,
     buffer: Vec<u8>,
     /// Number of bytes at the start of `buffer` that have been written to the socket.
@@ -225,7 +226,7 @@ impl ComponentConnection {
         (self.listener.inlet).submit(stanzas.into_iter().map(|it| (it, None)).collect(), permit);
     }
 
-    /// Answers a faulty stanza with an error, unless it is itself a response or an error.
+    /// Answers an invalid stanza with an error. IQ results and error stanzas get no answer.
     fn refuse(&mut self, fault: &InvalidStanza) {
         let Some(component) = self.component.as_deref() else {
             return;
@@ -303,7 +304,8 @@ impl ComponentConnection {
         }
     }
 
-    /// Whether backpressure allows reading now.
+    /// Whether to read from the socket now. False while the write buffer is full, or too many of
+    /// the component's stanzas are still being processed.
     fn may_read(&self, cx: &TaskContext<'_>) -> bool {
         self.output.unwritten() < MAX_UNWRITTEN_BYTES && self.credit.available(cx.waker())
     }
@@ -319,7 +321,8 @@ impl ComponentConnection {
                 self.drive(|stream, now, effects| stream.receive(&[], now, effects));
                 continue;
             }
-            // When closing, input is read and discarded, because unread data would cause a TCP reset.
+            // While the connection is closing, ignore backpressure and keep reading: closing a
+            // socket with unread input causes a TCP reset.
             if !matches!(self.phase, ComponentConnectionPhase::Flushing(_)) && !self.may_read(cx) {
                 return Poll::Pending;
             }

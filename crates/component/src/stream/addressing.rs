@@ -1,8 +1,8 @@
 //! Checks the addresses of a component's stanzas (XEP-0114 §3).
 //!
-//! A gateway builds JIDs from user names in another network. Any fault that such a name can cause rejects only that
-//! stanza. A foreign sender domain or a missing address closes the stream, as it does between servers
-//! (RFC 6120 §8.1.1.2, §8.1.2.2).
+//! A gateway builds JIDs from user names in another network, and these may be malformed. Such a
+//! stanza is rejected, but the stream stays open. A missing address, or a sender outside the
+//! component's domain, closes the stream (RFC 6120 §8.1.1.2, §8.1.2.2).
 
 use rookery_stanza::{Condition, InvalidStanza, Jid, Stanza, StanzaError, StreamCondition};
 
@@ -11,7 +11,7 @@ use rookery_stanza::{Condition, InvalidStanza, Jid, Stanza, StanzaError, StreamC
 pub(super) enum AddressingError {
     /// The `from` address contains a user name with a `/` that the component did not escape (XEP-0106).
     UnescapedSender,
-    /// The stream is closed with this condition.
+    /// The address error is fatal: close the stream with this stream error condition.
     Stream(StreamCondition),
 }
 

@@ -65,11 +65,11 @@ pub(crate) struct ComponentStream {
     /// The stream id, which must be unguessable.
     id: String,
     peer_header: Option<AcceptedComponentHeader>,
-    /// Whether unprocessed input may remain in the buffer, because the last call to `receive` reached its limit of
-    /// actions.
+    /// Whether the last call to `receive` stopped early, at `MAX_EFFECTS_PER_CALL`, so that input
+    /// may be left in the buffer.
     has_more: bool,
-    /// When the component last sent input or was last sent a keepalive. Until the handshake, this
-    /// is the time at which it connected.
+    /// The time from which the next timeout is counted. Before the handshake, this is when the
+    /// component connected. Afterwards it is the last input or the last keepalive sent.
     since: Instant,
 }
 
@@ -191,7 +191,8 @@ impl ComponentStream {
         self.since.checked_add(Duration::from_secs(seconds))
     }
 
-    /// Whether buffered input may remain, which [`receive`](Self::receive) processes when called with no bytes.
+    /// Whether unprocessed input may be left in the buffer. To process it, call
+    /// [`receive`](Self::receive) with an empty slice.
     pub(crate) fn has_more(&self) -> bool {
         self.has_more && self.state != ComponentStreamState::Closed
     }
@@ -352,8 +353,8 @@ impl ComponentStream {
         }
     }
 
-    /// Parses a stanza into an element tree and re-serialises it in `jabber:client`. This slow path
-    /// is needed if the stanza redeclares the content namespace or has a malformed `from`.
+    /// Slow path: parses a stanza into an element tree and converts it to `jabber:client`. Used if
+    /// the stanza declares `jabber:component:accept` itself, or has a malformed `from`.
     fn parse_as_declared(&self, bytes: &[u8]) -> Result<Stanza, StanzaParseError> {
         let Some(AcceptedComponentHeader {
             header: greeting, ..
@@ -443,7 +444,7 @@ impl ComponentStream {
     }
 }
 
-/// Whether a child of the stanza declares the content namespace explicitly.
+/// Whether a child of the stanza explicitly declares the namespace `jabber:component:accept`.
 fn declares_content_namespace(stanza: &Stanza) -> bool {
     let mut names = stanza.names().iter();
     names.any(|name| name.namespace() == ACCEPT)

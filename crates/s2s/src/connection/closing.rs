@@ -28,8 +28,8 @@ impl S2sConnection {
         self.close_by = Some(self.context.clock.now() + FINAL_ACK_TIMEOUT);
     }
 
-    /// Closes the stream if its scheduled close is due, or detaches the stream from an outbound
-    /// queue that no longer needs it. Returns whether either happened.
+    /// Closes the stream if its scheduled close is due. Also stops sending for the outbound queue
+    /// if that queue no longer needs this stream. Returns true if it did either.
     pub(super) fn close_if_due(&mut self, effects: &mut Vec<S2sStreamEffect>) -> bool {
         if let Some(outbound) = self
             .outbound
@@ -46,8 +46,8 @@ impl S2sConnection {
             .outbound
             .as_ref()
             .is_none_or(StreamSendHalf::is_all_acknowledged);
-        // Acknowledge all received stanzas before closing, if possible. Prosody bounces unacknowledged stanzas when a
-        // stream ends, and its rooms then remove the recipients.
+        // Try to acknowledge all received stanzas before closing. Otherwise Prosody bounces the
+        // unacknowledged ones, and its MUC rooms then kick our users.
         let now = self.context.clock.now();
         let is_acknowledged =
             |by| by + FINAL_PROCESSING_WAIT <= now + FINAL_ACK_TIMEOUT || self.inbound.is_settled();
@@ -98,7 +98,8 @@ impl S2sConnection {
         }
     }
 
-    /// The earliest time at which a timeout, a keepalive or a poll of this connection is due.
+    /// When the connection's timer must next fire: for a timeout, for a keepalive, or to check
+    /// whether received stanzas can be acknowledged.
     pub(super) fn next_timer(&self) -> Instant {
         let now = self.context.clock.now();
         if self.inbound.has_ack_request() || self.close_by.is_some() && !self.inbound.is_settled() {
@@ -155,7 +156,8 @@ impl S2sConnection {
             || self.deadline.or(self.close_by).is_some()
             || !self.socket.is_fully_flushed()
         {
-            // The connection is about to send an ack, to close or to write anyway, so it needs no keepalive.
+            // Send no keepalive: the connection is about to write an ack or other data, or to
+            // close.
         } else if self.idle_at() <= now && is_read && self.close_by.is_none() {
             self.schedule_close();
         } else {
@@ -167,8 +169,8 @@ impl S2sConnection {
     /// Cleans up after the stream has closed or its connection has broken.
     pub(super) async fn end(mut self) -> S2sConnectOutcome {
         self.withdraw_offer();
-        // Close the channel on which outbound queues ask this stream to send. A queue that has just
-        // picked this stream then looks for another one at once.
+        // Drop the channel for send requests. If an outbound queue has just chosen this stream, its
+        // request then fails at once, and it looks for another stream.
         self.send_requests = None;
         let is_over = self.final_bytes.is_some();
         if let Some(mut outbound) = self.outbound.take() {
@@ -193,7 +195,8 @@ impl S2sConnection {
             self.socket.queue_write(acknowledgement.as_bytes());
             self.socket.queue_write(&last);
         } else if !self.inbound.has_stream_management {
-            // Without stream management, the peer will not resend the stanzas already read, so dispatch them now.
+            // Route the buffered stanzas now. Without stream management the peer will not resend
+            // them, so they would be lost.
             self.inbound.finish().await;
         }
         self.inbound.record_stream_end(&self.stream, is_over);

@@ -82,7 +82,7 @@ impl S2sConnection {
         connection
     }
 
-    /// Creates an outbound connection that sends the stanzas of the outbound queue that the request `order` names.
+    /// Creates an outbound connection. `order` identifies the queue whose stanzas it will send.
     pub(crate) fn opened(
         context: &Arc<S2sContext>,
         socket: BufferedTlsSocket,
@@ -231,7 +231,7 @@ impl S2sConnection {
                     tracing::debug!(
                         domain = pair.remote,
                         ?verdict,
-                        "the peer refused to authenticate a local domain"
+                        "the remote server refused to authenticate one of our domains"
                     );
                     if let Some(outbound) = &self.outbound {
                         outbound.move_to_own_route(&pair);
@@ -259,7 +259,8 @@ impl S2sConnection {
             .or(self.socket.peer)
     }
 
-    /// Logs a failure, with what is wrong with the certificate of a peer that has not authenticated.
+    /// Logs a stream failure. If the peer has not authenticated, adds why its certificate was not
+    /// accepted.
     fn log_failure(&self, cause: &str) {
         let domain = self.stream.peer();
         let unproven = self.identity.as_ref().zip(domain);
@@ -324,7 +325,8 @@ impl S2sConnection {
         self.socket.queue_write(&answer);
     }
 
-    /// Dispatches received stanzas, acknowledges those that are delivered, stored or bounced, and writes queued ones.
+    /// Moves stanzas in both directions: routes the received ones, acknowledges those that are
+    /// fully processed, and writes the queued ones.
     fn exchange(&mut self) {
         if !self.inbound.dispatch() {
             self.has_ended = true;
@@ -339,7 +341,8 @@ impl S2sConnection {
         }
     }
 
-    /// Makes an inbound bidirectional stream (XEP-0288) available to our outbound queues, once the peer is using it.
+    /// Lets our outbound queues send on this inbound bidirectional stream (XEP-0288). Does nothing
+    /// until the peer has sent a stanza or enabled stream management.
     fn offer_for_sending(&mut self) {
         let is_free = !self.is_offered && self.outbound.is_none() && self.close_by.is_none();
         if !is_free || !self.stream.is_bidirectional() || !self.inbound.has_begun() {

@@ -18,8 +18,7 @@ use crate::received::ReceivedStanzaCounts;
 /// Approximate size of one write.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// After this many stream errors that one stanza seems to have caused, that stanza is bounced
-/// instead of resent.
+/// A stanza is bounced instead of resent once it is suspected of causing this many stream errors.
 const MAX_STREAM_ERRORS_PER_STANZA: u32 = 2;
 
 /// Maximum number of written stanzas kept for resending, in case the peer closes the stream because one is too large.
@@ -30,7 +29,8 @@ const MAX_HELD_BYTES: usize = 2 * 1024 * 1024;
 /// The stream management ack request (XEP-0198 §4).
 pub(crate) const ACK_REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
 
-/// The id of a resumable stream, and which side would resume it.
+/// What is needed to resume a broken stream (XEP-0198). The server that opened the stream is the
+/// one to resume it.
 #[derive(Clone, Debug)]
 pub(crate) enum S2sResumptionState {
     /// This server opened the stream for the domain `local`; `received` counts the stanzas received on it.
@@ -39,7 +39,7 @@ pub(crate) enum S2sResumptionState {
         local: String,
         received: Arc<Mutex<ReceivedStanzaCounts>>,
     },
-    /// The peer opened the stream.
+    /// The peer opened the stream. Holds the stream's resumption id.
     ByThem(String),
 }
 
@@ -72,8 +72,8 @@ pub(crate) struct RemoteServerQueue {
     pub(crate) backoff_reason: Option<UnreachableReason>,
     /// The local domains that have sent stanzas through this queue.
     local_domains: BTreeSet<String>,
-    /// Whether this server must open its own stream, because the peer's bidirectional streams are
-    /// not authenticated for all the local domains that use this queue.
+    /// Whether this server must open a stream itself. That is needed if the bidirectional streams
+    /// that the peer opened are not authenticated for every local domain in this queue.
     pub(crate) needs_own_stream: bool,
     /// The stream is bidirectional.
     pub(crate) is_bidirectional: bool,
@@ -85,13 +85,13 @@ pub(crate) struct RemoteServerQueue {
     pub(crate) close_when_empty: bool,
     /// Number of stream errors from the peer that the first unacknowledged stanza may have caused.
     stream_error_count: u32,
-    /// How many of the next stanzas each get their own ack request. It is set after a stream error,
-    /// so that the acks show which resent stanza causes the error.
+    /// Number of upcoming stanzas that each get their own ack request. After a stream error, this
+    /// is set to the number of resent stanzas, so that the acks reveal which one causes the error.
     suspect_count: usize,
     /// Whether the current stream has stream management.
     pub(crate) has_stream_management: bool,
-    /// Number of stanzas in `sent` that are fully written to the socket. Their copies are kept in case the peer
-    /// rejects one as too large.
+    /// Number of stanzas at the front of `sent` that are completely written to the socket. They are
+    /// kept only in case the peer rejects one as too large.
     flushed: usize,
     large: PeerStanzaSizeEstimate,
     /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
@@ -158,7 +158,9 @@ impl RemoteServerQueue {
         self.wake.notify_one();
     }
 
-    /// Serialises the next batch of stanzas from authenticated domains. They are kept until acknowledged.
+    /// Serialises the next batch of queued stanzas, skipping those whose sender domain is not yet
+    /// authenticated on the stream. The serialised stanzas are kept until the peer acknowledges
+    /// them.
     pub(crate) fn write(
         &mut self,
         is_authenticated: impl Fn(&str) -> bool,
@@ -197,8 +199,9 @@ impl RemoteServerQueue {
                 self.large.record_written(size);
             }
             if is_response(&outward.stanza) {
-                // Stop counting a written response against its sender's in-flight limit. Otherwise two servers that
-                // send each other many requests could deadlock, each waiting for the other's acks.
+                // Release a response's flow-control permit now instead of when the peer
+                // acknowledges it. Otherwise two servers that send each other many requests could
+                // both stop reading, each waiting for the other's acks.
                 outward.permit = None;
             }
             self.sent.push_back(outward);
@@ -210,7 +213,8 @@ impl RemoteServerQueue {
         piece
     }
 
-    /// The sender domain of the oldest queued stanza, or else any local domain that has used this queue.
+    /// The local domain that sent the oldest queued stanza. If the queue is empty, any local domain
+    /// that has used it.
     pub(crate) fn first_sender(&self) -> Option<String> {
         let mut all = self.sent.iter().chain(&self.waiting);
         let first = all.next().map(|outward| sender(outward).to_owned());
@@ -292,15 +296,17 @@ impl RemoteServerQueue {
         self.release_flushed()
     }
 
-    /// Records that all written stanzas were flushed, on a stream without stream management. Returns the stanzas that
-    /// now count as delivered: none while the peer may still refuse a large one.
+    /// On a stream without stream management, records that the socket has been flushed. Returns the
+    /// sent stanzas, which now count as delivered. Returns none yet if the peer may still reject
+    /// one of them as too large.
     pub(crate) fn flush(&mut self, now: Moment) -> Vec<ServiceStanza> {
         let has_room = self.sent.len() <= MAX_HELD_STANZAS && self.bytes <= MAX_HELD_BYTES;
         if !has_room || self.close_when_empty || !self.large.is_holding(now) {
             return self.mark_all_delivered();
         }
         for outward in self.sent.iter_mut().skip(self.flushed) {
-            // Release the sender's in-flight allowance, so that keeping the stanza does not slow the sender down.
+            // Release the flow-control permit, so that the copy kept here does not throttle the
+            // sender.
             outward.permit = None;
         }
         self.flushed = self.sent.len();
@@ -320,7 +326,8 @@ impl RemoteServerQueue {
         self.large.held_until()
     }
 
-    /// Attaches a stream on which the peer has already handled `read` stanzas. Unacknowledged stanzas are sent again.
+    /// Starts to use a new or resumed stream, and queues the unacknowledged stanzas for resending.
+    /// `read` is the number of our stanzas that the peer has already handled on that stream.
     pub(crate) fn attach_stream(&mut self, resumable: Option<S2sResumptionState>, read: u32) {
         self.acknowledged = read;
         self.close_when_empty = false;
@@ -337,9 +344,11 @@ impl RemoteServerQueue {
         }
     }
 
-    /// Finds the stanza whose size made the peer close the stream. `None` if it cannot be identified.
+    /// Handles a stream error about size: removes the largest unacknowledged stanza, which must
+    /// have caused it. Returns `None` if the cause cannot be identified.
     ///
-    /// Returns that stanza and the ones before it, which the peer has processed. The later ones are queued again.
+    /// Returns that stanza, and the earlier ones, which the peer has processed. The later ones are
+    /// queued for resending.
     pub(crate) fn take_too_large(
         &mut self,
         now: Moment,
@@ -368,7 +377,8 @@ impl RemoteServerQueue {
         self.take_first()
     }
 
-    /// Removes the first unacknowledged stanza. This rules out resumption: the two sides' stanza counts would differ.
+    /// Removes the first unacknowledged stanza. The stream can then no longer be resumed, because
+    /// our stanza count would differ from the peer's.
     fn take_first(&mut self) -> Option<ServiceStanza> {
         self.send_again();
         (self.stream_error_count, self.resumable) = (0, None);
@@ -389,8 +399,8 @@ impl RemoteServerQueue {
     /// Removes all stanzas, so that they can be rerouted to the cluster node that now sends to this remote domain.
     /// Removes none if this node has already begun to send them.
     pub(crate) fn take_unstarted(&mut self) -> Vec<ServiceStanza> {
-        // Reroute only if every stanza still has its flow-control permit. A stanza without one was
-        // already written to a stream, and its sender has no copy left to resend.
+        // Reroute only if every stanza still holds its flow-control permit. A permit is released
+        // when its stanza is written to a stream, after which the sender keeps no copy to resend.
         let is_unstarted = self.peer.is_none()
             && self.resumable.is_none()
             && self.sent.is_empty()
@@ -402,8 +412,10 @@ impl RemoteServerQueue {
         std::mem::take(&mut self.waiting).into()
     }
 
-    /// Removes and returns the unwritten stanzas that entered the server before this time. Equally old stanzas that
-    /// were already written stay in the queue, but stop counting against their senders' in-flight limits.
+    /// Removes and returns the unsent stanzas that entered the server earlier than `before`.
+    ///
+    /// Equally old stanzas that only await an ack are kept, but no longer count towards their
+    /// sender's limit of unprocessed stanzas.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
         let overdue = ServiceStanza::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
         self.subtract_bytes(&overdue);

@@ -15,7 +15,7 @@ const MAX_VERIFICATIONS: usize = 8;
 /// Maximum number of domain pairs that a peer may authenticate on one stream.
 const MAX_PAIRS: usize = 1000;
 
-/// A peer's dialback request to send as the domain `remote`.
+/// A peer's request to be authenticated as the domain `remote` by dialback (`<db:result/>`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DialbackRequest {
     pub(crate) remote: String,
@@ -68,7 +68,8 @@ impl S2sStream {
         effects.push(S2sStreamEffect::Send(failure.into()));
     }
 
-    /// Records that the peer has authenticated as `remote` towards `local`.
+    /// Records that the peer has authenticated, and may send stanzas from the domain `remote` to
+    /// our domain `local`.
     fn mark_authenticated(
         &mut self,
         remote: String,

@@ -42,8 +42,8 @@ pub(crate) enum S2sStreamEffect {
     Stanza(Stanza),
     /// A stanza that is rejected without closing the stream.
     Fault(Box<InvalidStanza>),
-    /// Log that a received stanza was rejected for this reason. Counting and answering the stanza
-    /// is a separate effect.
+    /// Log this reason for rejecting a received stanza. The error reply is requested by a separate
+    /// effect.
     Rejected(String),
     /// The stream or an authentication attempt failed for this reason, which the operator should see.
     Failed(String),
@@ -377,8 +377,9 @@ impl S2sStream {
             }
             // XEP-0288 §2.1: a request for a bidirectional stream counts only after TLS.
             ("bidi", bidi::NAMESPACE) if !self.is_open() => {
-                // Stay one-directional if the peer wrote our domain in punycode. Our stanzas have their `from` in
-                // Unicode, so the peer would refuse them as coming from an unauthenticated domain.
+                // Refuse a bidirectional stream if the peer wrote our domain in punycode. Our
+                // stanzas spell `from` in Unicode, which the peer would take for a different,
+                // unauthenticated domain.
                 self.is_bidirectional =
                     self.certificate_check.is_some() && greeting.wire_to == greeting.to;
                 self.max_stanza_size = header::max_stanza_size(&element);

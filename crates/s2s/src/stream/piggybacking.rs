@@ -17,10 +17,12 @@ impl S2sStream {
             || self.is_bidirectional && self.pairs.contains(local, remote)
     }
 
-    /// Piggybacks another local domain by sending a dialback key. False if the domain needs a stream of its own.
+    /// Sends a dialback key to authenticate one more local domain on this stream (piggybacking).
+    /// Returns false if the domain needs a stream of its own instead.
     ///
-    /// Only bidirectional streams are shared. On a shared one-way stream, Prosody sends all replies to the domain that
-    /// opened the stream, and they are lost if that domain has no DNS records.
+    /// Only bidirectional streams are shared. With a shared one-way stream, Prosody sends all
+    /// replies to the domain that opened the stream, and they are lost if that domain has no DNS
+    /// records.
     pub(crate) fn request_piggyback(
         &mut self,
         pair: &DomainPair,

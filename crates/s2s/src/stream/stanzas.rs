@@ -27,7 +27,7 @@ impl S2sStream {
             return Err(StreamCondition::BadFormat.into());
         };
         if !self.receives_stanzas() {
-            tracing::debug!("stanza on a unidirectional outgoing stream ignored");
+            tracing::debug!("ignored a stanza that the peer sent on our send-only s2s stream");
             return Ok(());
         }
         match greeting.stanza(bytes.clone(), self.framing.limits()) {
@@ -72,9 +72,9 @@ impl S2sStream {
             _ if !is_stanza(head) => return Err(stream_error(cause)),
             // RFC 6120 §13.12, rule 4: a stanza over a limit may be answered with a stanza error.
             _ if cause.is_over_limit() => Condition::PolicyViolation,
-            // Reject only the stanza (RFC 6120 §11.3, rule 4). `ILLEGAL_NAME` includes some XML
-            // names that the fifth edition of XML 1.0 allows, but that would break clients'
-            // parsers.
+            // Reject the stanza but keep the stream open (RFC 6120 §11.3, rule 4). The peer may not
+            // be at fault: `ILLEGAL_NAME` also covers names that are valid in XML 1.0 (fifth
+            // edition) but break clients' parsers.
             XmlError::UnboundPrefix | XmlError::BadNamespace(_) | XmlError::ILLEGAL_NAME => {
                 Condition::NotAcceptable
             }
@@ -93,7 +93,8 @@ impl S2sStream {
         effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
         let envelope = RejectedStanzaHeader::read(head).ok_or(StreamCondition::BadFormat)?;
-        // Only the start of an oversized stanza is kept, so a huge attribute may have cut off `from` or `to`.
+        // For an oversized stanza, `head` holds only the first bytes. If `from` or `to` is missing,
+        // it may merely lie beyond them, so do not treat that as a stream error.
         let is_cut_off = head.len() >= self.framing.limits().max_stanza_bytes
             && (envelope.stanza.from.is_none() || envelope.stanza.to.is_none());
         if !is_cut_off {
@@ -106,7 +107,8 @@ impl S2sStream {
             let stanza = if !is_cut_off && envelope.gets_error_reply() {
                 envelope.stanza
             } else {
-                // Use an error stanza as a placeholder, so that the stanza is counted but gets no reply.
+                // This stanza must be counted for acks but not answered. Substitute an error
+                // stanza, because those never get a reply.
                 Stanza::message(MessageType::Error)
             };
             S2sStreamEffect::Fault(Box::new(InvalidStanza { stanza, error }))
@@ -127,9 +129,9 @@ impl S2sStream {
     /// Checks that the sender's domain is authenticated on this stream, and that the recipient's
     /// domain is local (RFC 6120 §8.1.1.2, §8.1.2.2).
     ///
-    /// Any local recipient domain is accepted, as in Prosody and ejabberd. When several local
-    /// domains share our outbound stream, Prosody sends the replies to all of them over its stream
-    /// to the first one.
+    /// The recipient may be in any local domain, not only the one that the peer authenticated to,
+    /// as in Prosody and ejabberd. Prosody relies on that: when several local domains share our
+    /// outbound stream, it sends the replies for all of them over a single stream.
     fn check(&self, stanza: &Stanza) -> Result<(), StreamError> {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {
             return Err(StreamCondition::ImproperAddressing.into());

@@ -21,15 +21,15 @@ impl BareJid {
         })
     }
 
-    /// Parses and prepares an address that has no resourcepart.
+    /// Parses and normalises a JID that has no resourcepart.
     ///
     /// # Errors
-    /// As for [`Jid::parse`]; and when there is a resourcepart.
+    /// Fails if [`Jid::parse`] fails, or if the JID has a resourcepart.
     pub fn parse(text: &str) -> Result<Self, JidError> {
         Self::try_from(Jid::parse(text)?)
     }
 
-    /// Prepares the parts and builds an address from them.
+    /// Normalises the localpart and domainpart, and builds a bare JID from them.
     ///
     /// # Errors
     /// As for [`Jid::parse`].
@@ -37,7 +37,8 @@ impl BareJid {
         Jid::from_parts(local, domain, None).map(Self)
     }
 
-    /// Wraps text that is already prepared, such as that from [`as_str`](Self::as_str), without validating it.
+    /// Wraps an already normalised JID, such as the result of [`as_str`](Self::as_str), without
+    /// validating it.
     pub fn from_prepared(text: &str) -> Self {
         let at = |offset: usize| u16::try_from(offset).unwrap_or(u16::MAX);
         let bare = at(text.len());

@@ -46,7 +46,7 @@ pub enum JidPartProblem {
 
 /// Why a string is not a valid JID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the {part} {fault}")]
+#[error("the JID's {part} {fault}")]
 pub struct JidError {
     /// The part of the JID that is invalid.
     pub part: JidPart,
@@ -81,19 +81,20 @@ impl JidPart {
     }
 }
 
-/// An address, bare (`local@domain` or `domain`) or full (with a resourcepart), prepared.
+/// A normalised JID, either bare (`local@domain` or `domain`) or full (with a resourcepart).
 ///
-/// Clones and [`bare`](Self::bare) share the text. Ordering and hashing use the text, so a map keyed by addresses
-/// can be queried with a prepared `&str`.
+/// Clones and [`bare`](Self::bare) share the text. Ordering and hashing use the text, so a map
+/// keyed by JIDs can be queried with a normalised `&str`.
 #[derive(Clone)]
 pub struct Jid {
-    /// The address text. It may continue past `end` when a bare address shares the text of a full one.
+    /// The JID as text. A bare JID may share the string of a full JID; only the part before `end`
+    /// then belongs to it.
     text: Arc<str>,
-    /// Where the domainpart begins; 0 when there is no localpart.
+    /// Byte offset in `text` at which the domainpart begins; 0 if there is no localpart.
     domain: u16,
-    /// Where the domainpart ends.
+    /// Byte offset in `text` at which the domainpart, and so the bare JID, ends.
     bare: u16,
-    /// Where the address ends.
+    /// Byte offset in `text` at which the JID ends.
     end: u16,
 }
 
@@ -126,7 +127,7 @@ impl Jid {
         Self::parse(&path.ok()?).ok()
     }
 
-    /// Prepares the parts and builds an address from them.
+    /// Normalises the given parts and builds a JID from them.
     ///
     /// # Errors
     /// As for [`parse`](Self::parse).
@@ -150,7 +151,8 @@ impl Jid {
         )
     }
 
-    /// Wraps prepared text, given the offsets at which its domainpart begins and ends.
+    /// Creates a JID from normalised text, given the offsets at which its domainpart begins and
+    /// ends.
     fn of(text: Arc<str>, domain: usize, bare: usize) -> Result<Self, JidError> {
         // The offsets always fit in a `u16`, because a JID has three parts of at most 1023 octets.
         let at = |offset: usize| {
@@ -247,8 +249,8 @@ impl Jid {
     }
 }
 
-/// Splits at the first `separator`, which is ASCII. Addresses are short, so a plain byte loop is faster than a
-/// search with setup cost.
+/// Splits `text` at the first `separator`, an ASCII byte. JIDs are short, so a plain loop is faster
+/// here than an optimised string search.
 fn split_at(text: &str, separator: u8) -> Option<(&str, &str)> {
     let at = text.bytes().position(|byte| byte == separator)?;
     Some((text.get(..at)?, text.get(at + 1..)?))

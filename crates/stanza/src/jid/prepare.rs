@@ -23,8 +23,8 @@ const MAX_DOMAIN: usize = 253;
 /// Maximum length of a domain label, in octets (RFC 1034 §3.1).
 const MAX_LABEL: usize = 63;
 
-/// Fast path: true if the parts are already prepared, being ASCII and, except for the resourcepart, lower case.
-/// False means that full preparation is needed, not that they are invalid.
+/// Fast path: whether the JID parts are plain ASCII that normalisation would not change. False does
+/// not mean that they are invalid, only that they need the full normalisation.
 pub(super) fn is_already_prepared(
     local: Option<&str>,
     domain: &str,
@@ -85,7 +85,7 @@ pub(super) fn resourcepart(text: &str) -> Result<Cow<'_, str>, JidError> {
 
 /// Prepares a domainpart (RFC 7622 §3.2): a name, whose A-labels become U-labels, or an IP address.
 pub(super) fn domainpart(text: &str) -> Result<Cow<'_, str>, JidError> {
-    // §3.2: a final dot is removed before anything else is done.
+    // RFC 7622 §3.2: strip a trailing dot from the domain before any other step.
     let domain = text.strip_suffix('.').unwrap_or(text);
     check_length(domain, JidPart::Domain)?;
     if let Some(address) = domain.strip_prefix('[') {
@@ -155,9 +155,9 @@ fn precis<Profile: PrecisFastInvocation>(text: &str) -> Option<String> {
     None
 }
 
-/// Applies the PRECIS profile (RFC 7622) to text that the older stringprep rules (RFC 6122) have
-/// normalised, so that parsing the JID again does not change it. Returns the text unchanged if
-/// PRECIS rejects it.
+/// Applies PRECIS (RFC 7622) to the output of the stringprep fallback (RFC 6122). Without this,
+/// parsing the resulting JID a second time could change it. Returns the text unchanged if PRECIS
+/// rejects it.
 fn reapply_precis<Profile: PrecisFastInvocation>(prepared: String) -> String {
     precis::<Profile>(&prepared).unwrap_or(prepared)
 }
@@ -173,9 +173,8 @@ fn nodeprep(text: &str) -> Option<String> {
     }
 }
 
-/// Applies Resourceprep (RFC 6122 Appendix B). Characters that are newer than its tables are
-/// accepted if current Unicode assigns them, as RFC 3454 §7 allows for queries. This permits new
-/// emoji in nicknames.
+/// Applies Resourceprep (RFC 6122 Appendix B), but also accepts characters that were added to
+/// Unicode after version 3.2, such as emoji in nicknames. RFC 3454 §7 allows that for "queries".
 fn resourceprep(text: &str) -> Option<String> {
     let prepared: String = text
         .chars()
@@ -229,7 +228,8 @@ fn check_length(text: &str, part: JidPart) -> Result<(), JidError> {
     }
 }
 
-/// Checks that a name has only NR-LDH labels (RFC 7622 §3.2.1, RFC 5890 §2.3.1) and keeps the limits of DNS.
+/// Checks that an ASCII domain is within the DNS length limits, and that its labels have only
+/// letters, digits and inner hyphens (RFC 7622 §3.2.1, RFC 5890 §2.3.1).
 fn check_ascii_domain(domain: &str) -> Result<(), JidError> {
     let is_ldh = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     for label in domain.split('.') {
@@ -247,7 +247,7 @@ fn check_ascii_domain(domain: &str) -> Result<(), JidError> {
     Ok(())
 }
 
-/// True for a label in the ASCII form of IDNA (RFC 5890 §2.3.2.1).
+/// Whether a domain label is in punycode (`xn--`): an A-label of RFC 5890 §2.3.2.1.
 fn is_a_label(label: &str) -> bool {
     label
         .get(..4)

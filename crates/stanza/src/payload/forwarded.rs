@@ -10,8 +10,8 @@ use rookery_xml::Element;
 pub struct ForwardedStanza {
     /// When the forwarding entity received the stanza.
     pub delay: Option<DelayedDelivery>,
-    /// The stanza as serialised by [`Stanza::write`]; it is copied without parsing. Empty if it was removed from an
-    /// archive (XEP-0313 §3.2).
+    /// The forwarded stanza, serialised by [`Stanza::write`] and copied without parsing. Empty for
+    /// a message that was deleted from an archive (XEP-0313 §3.2).
     pub stanza: Bytes,
 }
 
@@ -62,7 +62,8 @@ impl ForwardedStanza {
         self.write_around(&self.stanza, out);
     }
 
-    /// Like `write`, but first normalises an archived stanza: older versions stored XML that some clients reject.
+    /// Like `write`, but first normalises the XML of the archived stanza. Older server versions
+    /// stored XML that some clients reject.
     pub(crate) fn write_archived(&self, out: &mut Vec<u8>) {
         self.write_around(&Stanza::normalise_stored(&self.stanza), out);
     }

@@ -56,7 +56,7 @@ pub struct PageBounds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResultSetError {
     /// A value is not a non-negative number.
-    #[error("{0} in the result set element is not a number")]
+    #[error("'{0}' in the result set management <set/> is not a number")]
     NotANumber(&'static str),
     /// A child of `<set/>` occurs twice.
     #[error("<{0}/> is given twice in the result set element")]

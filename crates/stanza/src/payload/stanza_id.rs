@@ -47,7 +47,8 @@ impl StanzaId {
             .with_attribute("by", self.by.as_str().to_owned())
     }
 
-    /// Adds a `<stanza-id/>` to a message, with the id under which the account `by` stores it in its message log.
+    /// Appends a `<stanza-id/>` to a message. `by` is the JID that archives the message, and `row`
+    /// is the message's id in that archive.
     pub fn add(stanza: &mut Stanza, row: StoredMessageId, by: &BareJid) {
         stanza.add_written(ns::STANZA_ID, Self::NAME, |out| {
             // Neither the id nor an account's address needs escaping (RFC 7622 §3.3.1), and writing to a `Vec`
@@ -91,9 +92,9 @@ impl StanzaId {
         })
     }
 
-    /// Removes each `<stanza-id/>` whose `by` is `owner`, because only `owner` may add those (§3,
-    /// rule 2). Ids from other entities are kept (rule 3). The payload is parsed only if it has a
-    /// `<stanza-id/>`.
+    /// Removes each `<stanza-id/>` that claims to come from `owner`, because a sender must have
+    /// forged it (XEP-0359 §3, rule 2). Ids from other entities are kept (rule 3). The payload is
+    /// parsed only if it has a `<stanza-id/>`.
     pub fn remove_forged(stanza: &mut Stanza, owner: &BareJid) {
         if !stanza.has(Self::NAME, ns::STANZA_ID) {
             return;
@@ -137,7 +138,8 @@ fn id(element: &Element, name: &str) -> Result<Box<str>, StanzaIdError> {
     Ok(id.into())
 }
 
-/// Returns the `by` address, prepared so that different spellings compare equal (§3, rule 7).
+/// Parses the `by` attribute as a normalised JID, so that different spellings compare equal
+/// (XEP-0359 §3, rule 7).
 fn assigned_by(element: &Element) -> Option<Jid> {
     Jid::parse(element.attribute("by")?).ok()
 }

@@ -266,8 +266,9 @@ impl Stanza {
         }
     }
 
-    /// Reassembles a stanza that was parsed elsewhere from its extra [attributes](Self::attributes), its
-    /// [payload](Self::payload) and the [names](Self::names) of its children.
+    /// Builds a stanza from parts that were already parsed: its non-standard
+    /// [attributes](Self::attributes), its [payload](Self::payload) and the [names](Self::names) of
+    /// its children.
     pub fn of_parts(
         kind: StanzaType,
         attributes: Bytes,

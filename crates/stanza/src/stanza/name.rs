@@ -40,7 +40,8 @@ const KNOWN_NAMES: &[&str] = &[
 pub struct PayloadName {
     namespace: Cow<'static, str>,
     name: Cow<'static, str>,
-    /// Where the child begins and ends in the payload; a stanza is smaller than 4 GiB.
+    /// Byte offset of the child in the payload. A `u32` suffices, because a stanza is smaller than
+    /// 4 GiB.
     start: u32,
     end: u32,
 }
@@ -84,7 +85,8 @@ impl PayloadName {
         self.start as usize..self.end as usize
     }
 
-    /// Returns the name with its range shifted, after `removed` bytes before it were deleted.
+    /// Returns a copy whose byte range starts `removed` bytes earlier, for use after preceding
+    /// children were deleted from the payload.
     pub(super) fn moved_back(&self, removed: usize) -> Self {
         let removed = u32::try_from(removed).unwrap_or(u32::MAX);
         Self {

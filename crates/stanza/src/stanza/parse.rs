@@ -11,7 +11,7 @@ use rookery_xml::{
 };
 use std::ops::Range;
 
-/// Why bytes are not a stanza. All but [`Stanza`](Self::Stanza) end the stream.
+/// Why a stanza could not be parsed. Every variant except [`Stanza`](Self::Stanza) ends the stream.
 #[derive(Debug, thiserror::Error)]
 pub enum StanzaParseError {
     /// The XML is not well-formed, or is restricted in XMPP.
@@ -42,9 +42,11 @@ pub struct InvalidStanza {
 }
 
 impl InvalidStanza {
-    /// Builds the error reply, or `None` if the stanza must not be answered (RFC 6120 §8.3.1, rule 8).
+    /// Builds the error reply, or `None` if the stanza must not be answered (RFC 6120 §8.3.1, rule
+    /// 8).
     ///
-    /// A malformed recipient address is not echoed as the sender (rule 2); the caller then sets `from`.
+    /// If the stanza's `to` was malformed, the reply has no `from` (rule 2), and the caller must
+    /// set one.
     pub fn reply(&self) -> Option<Stanza> {
         self.stanza.error_reply(&self.error)
     }
@@ -70,8 +72,8 @@ impl Stanza {
         }
         let written = Element::parse(&frame, namespaces, limits)?.to_bytes(ns::CLIENT);
         if written.len() > limits.max_stanza_bytes {
-            // Rewriting copied namespace declarations from the stream header into the stanza, which
-            // made it exceed the size limit.
+            // The stanza now exceeds the size limit, because rewriting it added the namespace
+            // declarations that it used from the stream header.
             return Err(XmlError::TooLarge.into());
         }
         // Reparse without limits: the original passed them, and rewriting only added namespace declarations.
@@ -163,8 +165,8 @@ impl<'a> RawStanzaAttributes<'a> {
     }
 }
 
-/// Builds a stanza from its parsed top level, after normalising unusual XML syntax such as CDATA.
-/// The stanza must not depend on namespace prefixes from the stream header.
+/// Builds a `Stanza` from the shallow parse `top`, after normalising unusual XML syntax such as
+/// CDATA. The stanza must not use namespace prefixes declared in the stream header.
 fn read_normalised(
     frame: &Bytes,
     top: &ShallowParsedStanza<'_>,
@@ -177,8 +179,8 @@ fn read_normalised(
     read(&again, &read_outline(&again, namespaces, &NO_LIMITS)?)
 }
 
-/// Builds a stanza from its parsed top level. The stanza must not depend on namespace prefixes from
-/// the stream header.
+/// Builds a `Stanza` from the shallow parse `top`. The stanza must not use namespace prefixes
+/// declared in the stream header.
 fn read(frame: &Bytes, top: &ShallowParsedStanza<'_>) -> Result<Stanza, StanzaParseError> {
     let attributes = RawStanzaAttributes::of(top);
     let (kind, known_type) = kind(top, attributes.type_name)?;

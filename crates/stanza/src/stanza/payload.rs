@@ -5,7 +5,8 @@ use super::{PayloadName, Stanza};
 use crate::ns;
 use rookery_xml::{Element, StreamNamespaces, XmlError, XmlLimits};
 
-/// Limits for XML that has passed the limits of its stream before, or that this server wrote.
+/// Disables all XML limits. For XML that was already checked when it arrived, or that this server
+/// generated.
 pub(super) const NO_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: usize::MAX,
     max_depth: usize::MAX,
@@ -65,7 +66,8 @@ impl Stanza {
             .collect())
     }
 
-    /// Parses a child that uses no declarations from the stanza's own tag.
+    /// Parses one child into an element tree. The child must not use namespace prefixes that the
+    /// stanza's start tag declares.
     fn read(&self, child: &PayloadName) -> Result<Element, XmlError> {
         let bytes = self.payload().get(child.range()).unwrap_or_default();
         Element::parse(bytes, &content_namespaces(), &NO_LIMITS)

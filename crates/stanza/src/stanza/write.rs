@@ -56,7 +56,7 @@ impl Stanza {
     }
 }
 
-/// Appends an attribute. `opening` is everything before its value.
+/// Appends an attribute. `opening` is the text before the value, such as ` to='`.
 fn attribute(opening: &str, value: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(opening.as_bytes());
     escape_attribute(value, out);

@@ -147,7 +147,10 @@ fn bare_jid_shares_the_buffer_of_its_full_jid() {
     assert_eq!(bare.to_jid().with_resource("chamber").unwrap().bare(), bare);
     assert!(Arc::ptr_eq(&full.text, &bare.as_jid().text));
     let refused = BareJid::parse("juliet@example.com/balcony").unwrap_err();
-    assert_eq!(refused.to_string(), "the resourcepart is not allowed here");
+    assert_eq!(
+        refused.to_string(),
+        "the JID's resourcepart is not allowed here"
+    );
 }
 
 #[test]

@@ -10,7 +10,7 @@ use rookery_xml::Element;
 pub struct MamQuery {
     /// The client's id for matching results to this query (§4).
     pub query_id: Option<Box<str>>,
-    /// A node of a pubsub service (§6.1.3).
+    /// The pubsub node whose archive is queried, if any (XEP-0313 §6.1.3).
     pub node: Option<Box<str>>,
     /// Only messages exchanged with this address (§4.1.1).
     pub with: Option<Jid>,
@@ -222,7 +222,8 @@ pub fn form() -> Element {
         .with_field(field(AFTER_ID, FormFieldType::TextSingle))
         .with_field(field(INCLUDE_GROUPCHAT, FormFieldType::Boolean))
         .to_element();
-    // An open list: any id is allowed, not only listed options (XEP-0122 §3.2).
+    // Mark the `ids` list field as `<open/>`, so that clients may submit any id although the field
+    // lists no options (XEP-0122 §3.2).
     let open = Element::new("validate", ns::DATA_VALIDATION)
         .with_attribute("datatype", "xs:string")
         .with_child(Element::new("open", ns::DATA_VALIDATION));

@@ -169,7 +169,8 @@ impl DataForm {
         }
     }
 
-    /// An empty form of a registered kind: its first field is the hidden `FORM_TYPE` (XEP-0068 §4.2).
+    /// Creates a form whose only field is the hidden `FORM_TYPE`, with the value `kind`
+    /// (XEP-0068 §4.2).
     pub fn of_kind(form_type: FormType, kind: impl Into<Cow<'static, str>>) -> Self {
         let kind = FormField::new(FORM_TYPE)
             .with_type(FormFieldType::Hidden)
@@ -195,8 +196,8 @@ impl DataForm {
         self
     }
 
-    /// Returns the form's `FORM_TYPE`. The field counts only if it is hidden or the form is submitted (XEP-0068
-    /// §4.1, §4.3).
+    /// Returns the value of the `FORM_TYPE` field. The field is ignored unless it has the type
+    /// `hidden` or the form has the type `submit` (XEP-0068 §4.1, §4.3).
     pub fn kind(&self) -> Option<&str> {
         let field = self.field(FORM_TYPE)?;
         let counts =
@@ -238,8 +239,9 @@ impl DataForm {
     /// # Errors
     /// The form has no known type (XEP-0004 §3.1) or is in the wrong namespace, or there are several.
     pub fn child_of(parent: &Element) -> Result<Option<Self>, MalformedForm> {
-        // Treat an `<x/>` in another namespace as a form if it has a `type` or fields, so that it
-        // is rejected instead of ignored. The `<x/>` of other protocols (XEP-0066) has neither.
+        // An `<x/>` that has a `type` or fields but the wrong namespace also counts as a form, so
+        // that it is rejected instead of ignored. Unrelated `<x/>` elements, such as that of
+        // XEP-0066, have neither.
         let is_form = |child: &&Element| {
             let has_fields = || child.children().any(|it| it.name() == "field");
             child.is("x", ns::DATA_FORMS)
@@ -267,7 +269,8 @@ impl DataForm {
     }
 }
 
-/// Builds a result table (XEP-0004 §3.4) of a registered kind. `columns` holds the name and label of each column.
+/// Builds a result table (XEP-0004 §3.4) whose `FORM_TYPE` is `kind`. `columns` holds the name and
+/// label of each column.
 pub fn table(
     kind: &'static str,
     title: &'static str,
@@ -349,8 +352,8 @@ impl FormField {
         self.values.first().map(|value| &**value)
     }
 
-    /// The first value of a `boolean` field, in either notation (XEP-0004 §3.3). `None` when there is none
-    /// or it is anything else.
+    /// Parses the field's first value as a boolean: `1`, `true`, `0` or `false` (XEP-0004 §3.3).
+    /// Returns `None` for a missing or different value.
     pub fn boolean(&self) -> Option<bool> {
         match self.value()? {
             "1" | "true" => Some(true),
