@@ -107,7 +107,7 @@ impl ClientOutputQueue {
     pub(crate) fn flushed(&mut self) -> FlushedOutput {
         self.passed_bytes = 0;
         let taken = std::mem::take(&mut self.in_transport);
-        let rows = taken.iter().filter_map(|delivery| delivery.custody.row());
+        let rows = taken.iter().filter_map(|delivery| delivery.recovery.row());
         FlushedOutput {
             bytes: taken.iter().map(|delivery| delivery.stanza.size()).sum(),
             rows: rows.collect(),
@@ -169,7 +169,7 @@ mod tests {
     fn message(id: &str, row: Option<u64>) -> ClientOutputItem {
         let stanza = Stanza::message(MessageType::Chat).with_id(id);
         ClientOutputItem::Delivery(SessionDelivery {
-            custody: row.map_or(StanzaRecoveryMode::Session, |row| {
+            recovery: row.map_or(StanzaRecoveryMode::Session, |row| {
                 StanzaRecoveryMode::Log(id_of(row))
             }),
             ..SessionDelivery::from(stanza)

@@ -59,7 +59,10 @@ pub(crate) fn metrics_reference() -> Result<String, CliError> {
         help,
     } in all_metrics()?
     {
-        let labels: Vec<String> = labels.iter().map(label_text).collect();
+        let labels: Vec<String> = labels
+            .iter()
+            .map(|(label, values)| label_text(label, values))
+            .collect();
         let line = writeln!(
             text,
             "| `{name}` | {kind} | {} | {help} |",
@@ -205,7 +208,7 @@ pub(crate) fn all_metrics() -> Result<Vec<MetricInfo>, CliError> {
     Ok(rows)
 }
 
-fn label_text((label, values): &(&'static str, Vec<&'static str>)) -> String {
+fn label_text(label: &str, values: &[&str]) -> String {
     if values.is_empty() {
         return format!("`{label}`");
     }

@@ -25,7 +25,7 @@ pub struct SessionDelivery {
     /// The stanza for the client.
     pub stanza: Stanza,
     /// How the stanza is recovered if the client does not get it.
-    pub custody: StanzaRecoveryMode,
+    pub recovery: StanzaRecoveryMode,
     /// When the server read the stanza, or the request that it answers. Used to measure delivery
     /// latency; `None` if the stanza was stored or held back before delivery.
     pub since: Option<Instant>,
@@ -134,7 +134,7 @@ impl From<Stanza> for SessionDelivery {
     fn from(stanza: Stanza) -> Self {
         Self {
             stanza,
-            custody: StanzaRecoveryMode::Session,
+            recovery: StanzaRecoveryMode::Session,
             since: None,
         }
     }

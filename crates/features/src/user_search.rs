@@ -14,7 +14,7 @@ use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError, ns};
 use rookery_storage::record::VersionedRecord as _;
-use rookery_storage::{AccountDataStore, AccountRecord, SearchTerm};
+use rookery_storage::{AccountDataStore, SearchTerm};
 use rookery_telemetry::Counter;
 use rookery_xml::Element;
 use schemars::JsonSchema;
@@ -121,7 +121,10 @@ impl UserSearchFeature {
             let found = store.find_data(&host, vcard::KIND, terms, limit).await;
             let found = found.map_err(|error| to_stanza_error(&error))?;
             let mut users = Vec::new();
-            for (account, vcard) in found.iter().filter_map(user) {
+            for (account, record) in &found {
+                let Ok(StoredElement(vcard)) = StoredElement::from_record(&record.value) else {
+                    continue;
+                };
                 let is_public = vcard4::is_public(&*store, account).await;
                 if is_public.map_err(|error| to_stanza_error(&error))? {
                     users.push((account, vcard));
@@ -151,12 +154,6 @@ pub(crate) fn terms(vcard: &Element) -> Vec<SearchTerm> {
 fn fold(text: &str) -> String {
     let lower = text.trim().nfkc().flat_map(char::to_lowercase);
     lower.nfkc().take(MAX_TERM_CHARS).collect()
-}
-
-/// Decodes a search hit into the account and its vCard.
-fn user((account, datum): &(BareJid, AccountRecord)) -> Option<(&BareJid, Element)> {
-    let vcard = StoredElement::from_record(&datum.value).ok()?;
-    Some((account, vcard.0))
 }
 
 /// Builds the search results as legacy `<item/>` elements (§2).

@@ -356,7 +356,7 @@ async fn development_accounts_are_contacts_and_share_a_room() {
     let passwords = accounts.split_whitespace().skip(1).step_by(2);
     let users = [("alice", "bob"), ("bob", "alice")];
     for ((user, contact), password) in users.into_iter().zip(passwords) {
-        let login = Client::log_in(address, &trust, (user, "localhost"), password, "test");
+        let login = Client::log_in(address, &trust, user, "localhost", password, "test");
         let mut client = login.await.unwrap();
         let mut get = async |payload: &str| {
             let request = format!("<iq type='get' id='q'>{payload}</iq>");

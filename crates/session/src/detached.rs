@@ -252,7 +252,7 @@ impl SessionActor {
         }
         self.shared.stream_management.ended.of(why).increment();
         let session = self.session.id().0;
-        tracing::debug!(session, ?why, "detached session ended");
+        tracing::debug!(session, ?why, "session ended before its client resumed it");
         self.finish(Vec::new(), ctx);
     }
 
@@ -373,7 +373,7 @@ impl SessionActor {
 
 /// Whether the stanza can trigger a push notification: it is a message, and not a copy such as a carbon.
 fn is_message(delivery: &SessionDelivery) -> bool {
-    matches!(delivery.stanza.kind, StanzaType::Message(_)) && !delivery.custody.is_copy()
+    matches!(delivery.stanza.kind, StanzaType::Message(_)) && !delivery.recovery.is_copy()
 }
 
 impl Handler<SessionTakeoverRequest> for SessionActor {

@@ -173,7 +173,7 @@ fn needs_rerouting(delivery: &SessionDelivery) -> bool {
         StanzaType::Iq(kind) => kind.is_request(),
         StanzaType::Presence(_) => false,
     };
-    is_wanted && !delivery.custody.is_copy()
+    is_wanted && !delivery.recovery.is_copy()
 }
 
 // === impl DetachedSessionEndReason ===

@@ -22,7 +22,7 @@ impl LastDeliveredMessageIds {
         delivery: &SessionDelivery,
         has_rooms: impl Fn(&str) -> bool,
     ) -> bool {
-        match delivery.custody {
+        match delivery.recovery {
             StanzaRecoveryMode::RepeatedCopy(row) if self.account >= Some(row) => true,
             // Record the id, but never drop these. An old id proves a duplicate only for a carbon
             // that was resent after a crash. Other messages can just be late: rerouted from another
@@ -51,7 +51,7 @@ mod tests {
     #[test]
     fn a_repeated_carbon_is_dropped_after_its_message_and_an_older_message_is_not() {
         let mut positions = LastDeliveredMessageIds::default();
-        let custodies = [
+        let modes = [
             StanzaRecoveryMode::Log(row(2)),
             StanzaRecoveryMode::RepeatedCopy(row(2)),
             StanzaRecoveryMode::Log(row(1)),
@@ -59,9 +59,9 @@ mod tests {
             StanzaRecoveryMode::RepeatedCopy(row(3)),
             StanzaRecoveryMode::Copy(Some(row(1))),
         ];
-        let dropped = custodies.map(|custody| {
+        let dropped = modes.map(|recovery| {
             let delivery = SessionDelivery {
-                custody,
+                recovery,
                 ..Stanza::message(MessageType::Chat).into()
             };
             positions.is_duplicate(&delivery, |_| false)

@@ -179,7 +179,7 @@ impl SavedSession {
     pub(crate) fn unconfirmed_rows(&self) -> Vec<StoredMessageId> {
         let sent = self.management.unacknowledged().map(|one| &one.delivery);
         let waiting = self.inactive.iter().flatten();
-        let rows = sent.chain(waiting).filter_map(|it| it.custody.row());
+        let rows = sent.chain(waiting).filter_map(|it| it.recovery.row());
         rows.collect()
     }
 }
@@ -219,7 +219,7 @@ mod tests {
         for number in 1..=messages {
             let message = Stanza::message(MessageType::Chat).with_id(number.to_string());
             let mut delivery = SessionDelivery::from(message);
-            delivery.custody = StanzaRecoveryMode::Log(StoredMessageId::from_halves(number, 9));
+            delivery.recovery = StanzaRecoveryMode::Log(StoredMessageId::from_halves(number, 9));
             management.sent(&delivery, 1000 + number);
         }
         management.detach(1_000_000);

@@ -307,13 +307,14 @@ impl Client {
     pub async fn log_in(
         address: SocketAddr,
         trust: &TestTlsConnector,
-        account: (&str, &str),
+        user: &str,
+        host: &str,
         password: &str,
         resource: &str,
     ) -> Result<Self, ClientError> {
         let mut client = Self::connect(address).await?;
         client
-            .secure_and_bind(trust, account, password, resource)
+            .secure_and_bind(trust, user, host, password, resource)
             .await?;
         Ok(client)
     }
@@ -322,11 +323,11 @@ impl Client {
     pub async fn secure_and_bind(
         &mut self,
         trust: &TestTlsConnector,
-        account: (&str, &str),
+        user: &str,
+        host: &str,
         password: &str,
         resource: &str,
     ) -> Result<(), ClientError> {
-        let (user, host) = account;
         self.open(host).await?;
         self.start_tls(trust, host).await?;
         self.open(host).await?;

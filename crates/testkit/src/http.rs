@@ -49,7 +49,8 @@ pub async fn exchange(address: SocketAddr, request: &[u8]) -> io::Result<RawHttp
 /// The connection breaks, or the response is not HTTP.
 pub async fn request(
     address: SocketAddr,
-    (method, path): (&str, &str),
+    method: &str,
+    path: &str,
     headers: &str,
     body: &[u8],
 ) -> io::Result<RawHttpResponse> {

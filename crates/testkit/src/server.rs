@@ -244,7 +244,8 @@ impl Server {
         Client::log_in(
             self.c2s,
             &trust,
-            (user, "localhost"),
+            user,
+            "localhost",
             Self::PASSWORD,
             resource,
         )

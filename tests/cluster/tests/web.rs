@@ -52,7 +52,7 @@ async fn log_in(node: &Server) -> String {
     // the URL.
     let first = format!("<?xml version='1.0'?>\n<body {BODY} rid='1' to='localhost' wait='10'/>\n");
     let https = "X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\n";
-    let begun = http::request(node.http, ("POST", "/http-bind/"), https, first.as_bytes());
+    let begun = http::request(node.http, "POST", "/http-bind/", https, first.as_bytes());
     let begun = begun.await.unwrap().text();
     let sid = begun.split("sid='").nth(1).unwrap().split('\'').next();
     let sid = format!("sid='{}'", sid.unwrap());
@@ -127,10 +127,10 @@ async fn upload_is_served_by_all_nodes_and_deleted_with_its_account_xep_0363() {
         let url = url.attribute("url").unwrap().to_owned();
         url.get(url.find("/upload/").unwrap()..).unwrap().to_owned()
     };
-    let put = http::request(first.http, ("PUT", &path("put")), "", b"hello").await;
+    let put = http::request(first.http, "PUT", &path("put"), "", b"hello").await;
     assert_eq!(put.unwrap().status, 201);
     let get = async |node: &Server| -> RawHttpResponse {
-        let got = http::request(node.http, ("GET", &path("get")), "", b"").await;
+        let got = http::request(node.http, "GET", &path("get"), "", b"").await;
         got.unwrap()
     };
     for node in [first, second] {

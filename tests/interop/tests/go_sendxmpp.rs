@@ -73,7 +73,7 @@ async fn finds_the_upload_service_and_sends_a_file_xep_0363() {
     let message = juliet.hear().await.unwrap();
     let url = message.child("body", "jabber:client").unwrap().text();
     let path = url.get(url.find("/upload/").unwrap()..).unwrap().trim();
-    let download = http::request(fixture.server.http, ("GET", path), "", b"").await;
+    let download = http::request(fixture.server.http, "GET", path, "", b"").await;
     assert_eq!(download.unwrap().text(), "Shall I compare thee");
 }
 

@@ -123,7 +123,7 @@ async fn sends_a_file_to_a_friend_xep_0363() {
         .find("/upload/")
         .unwrap_or_else(|| panic!("{message:?}"));
     let path = url.get(from..).unwrap();
-    let got = http::request(fixture.server.http, ("GET", path), "", b"").await;
+    let got = http::request(fixture.server.http, "GET", path, "", b"").await;
     assert_eq!(got.unwrap().text(), "With love's light wings");
     romeo.write("/quit\r");
     romeo.end();

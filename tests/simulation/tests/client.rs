@@ -175,7 +175,7 @@ impl Client {
             ToClient::Stanza(delivery, _) => {
                 self.receive(&delivery.stanza, to_server);
                 if let Some(stream) = &mut self.stream
-                    && delivery.custody.row().is_some()
+                    && delivery.recovery.row().is_some()
                 {
                     stream.last = Some(delivery);
                 }

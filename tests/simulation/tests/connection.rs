@@ -190,7 +190,7 @@ impl Connection {
             return;
         };
         session.budget.release(delivery.stanza.size());
-        if let Some(row) = delivery.custody.row() {
+        if let Some(row) = delivery.recovery.row() {
             send_to_session(&session.address, MessagesWrittenToSocket(vec![row]));
         }
     }

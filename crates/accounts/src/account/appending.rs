@@ -225,7 +225,7 @@ impl Account {
                 self.send_carbons(
                     MessageToCarbonCopy {
                         message: &stanza,
-                        custody: StanzaRecoveryMode::Copy(None),
+                        recovery: StanzaRecoveryMode::Copy(None),
                     },
                     treatment,
                     ConversationSide::Sender,
@@ -375,7 +375,7 @@ impl Account {
             ..
         } = append;
         self.owed.last = self.owed.last.max(Some(row));
-        let custody = if is_repeat {
+        let recovery = if is_repeat {
             StanzaRecoveryMode::RepeatedCopy(row)
         } else {
             StanzaRecoveryMode::Copy(Some(row))
@@ -392,7 +392,7 @@ impl Account {
                 if self.wants_carbons() {
                     let message = &own(self);
                     let (side, out) = (ConversationSide::Sender, step.next_effects());
-                    let source = MessageToCarbonCopy { message, custody };
+                    let source = MessageToCarbonCopy { message, recovery };
                     self.send_carbons(source, treatment, side, &[], out);
                 }
                 if let ActionAfterLogAppend::Forward(_) = plan {
@@ -418,7 +418,7 @@ impl Account {
                     gets_it.extend(self.next_offline_recipient());
                 }
                 let (message, out) = (&own, step.next_effects());
-                let source = MessageToCarbonCopy { message, custody };
+                let source = MessageToCarbonCopy { message, recovery };
                 self.send_received_carbons(source, treatment, &gets_it, cx, out);
                 // A message that awaits delivery may cause a push notification. So may one that was
                 // only archived, because the offline storage was full.

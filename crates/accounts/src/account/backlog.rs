@@ -117,7 +117,7 @@ impl AccountSession {
         }
         let delivery = SessionDelivery {
             stanza,
-            custody: StanzaRecoveryMode::Log(row),
+            recovery: StanzaRecoveryMode::Log(row),
             since: None,
         };
         self.deliver(delivery, step.next_effects());

@@ -22,7 +22,7 @@ pub(super) struct MessageToCarbonCopy<'a> {
     pub(super) message: &'a Stanza,
     /// How the carbons are treated if they are not delivered: as copies that may be lost. Also
     /// records whether the original message was resent after a crash.
-    pub(super) custody: StanzaRecoveryMode,
+    pub(super) recovery: StanzaRecoveryMode,
 }
 
 impl Account {
@@ -45,7 +45,7 @@ impl Account {
         };
         step.effects.0.retain(|effect| match effect {
             AccountEffect::Deliver(session, delivery) => {
-                !matches!(delivery.custody, StanzaRecoveryMode::Copy(Some(row)) if has(*session, row))
+                !matches!(delivery.recovery, StanzaRecoveryMode::Copy(Some(row)) if has(*session, row))
             }
             _ => true,
         });
@@ -93,7 +93,7 @@ impl Account {
         but: &[SessionId],
         out: &mut AccountEffects,
     ) {
-        let MessageToCarbonCopy { message, custody } = source;
+        let MessageToCarbonCopy { message, recovery } = source;
         let wants = |session: &AccountSession| {
             session.follows(ns::CARBONS)
                 && !but.contains(&session.key.id)
@@ -120,7 +120,7 @@ impl Account {
             let stanza = copy.clone().with_to(session.key.jid.clone());
             session.deliver(
                 SessionDelivery {
-                    custody,
+                    recovery,
                     ..as_copy(stanza)
                 },
                 out,
@@ -133,7 +133,7 @@ impl Account {
 pub(super) fn as_copy(stanza: Stanza) -> SessionDelivery {
     SessionDelivery {
         stanza,
-        custody: StanzaRecoveryMode::Copy(None),
+        recovery: StanzaRecoveryMode::Copy(None),
         since: None,
     }
 }

@@ -29,7 +29,7 @@ impl Account {
         self.send_received_carbons(
             MessageToCarbonCopy {
                 message: &stanza,
-                custody: StanzaRecoveryMode::Copy(None),
+                recovery: StanzaRecoveryMode::Copy(None),
             },
             treatment,
             to,

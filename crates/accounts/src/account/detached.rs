@@ -30,7 +30,7 @@ impl Account {
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
         let messages = waiting.into_iter().filter_map(|delivery| {
-            let row = delivery.custody.row();
+            let row = delivery.recovery.row();
             // The message needs no push notification if another client has received or confirmed it meanwhile.
             let waits = match row {
                 Some(row) => self.sessions.have_row(row) || self.owed.unseen.contains(&row),

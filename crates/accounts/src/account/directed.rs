@@ -41,7 +41,7 @@ impl DirectedPresence {
     }
 }
 
-fn name((session, to): &(Jid, Jid)) -> String {
+fn record_name(session: &Jid, to: &Jid) -> String {
     format!("{}\n{to}", session.resource().unwrap_or_default())
 }
 
@@ -60,7 +60,7 @@ impl Account {
             return;
         }
         let directed = (session.clone(), to.clone());
-        let name = name(&directed);
+        let name = record_name(session, to);
         if self.directed.0.insert(directed) {
             let mut writes = self.take_ended(session);
             writes.push(AccountRecordWrite::Put {
@@ -112,7 +112,7 @@ impl Account {
             let (from, to) = directed;
             let stays = from != session || shared.is_some_and(|it| it.contains(to));
             if !stays {
-                let (kind, name) = (DIRECTED, name(directed));
+                let (kind, name) = (DIRECTED, record_name(&directed.0, &directed.1));
                 writes.push(AccountRecordWrite::Remove { kind, name });
             }
             stays

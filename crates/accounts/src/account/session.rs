@@ -137,7 +137,7 @@ impl AccountSession {
             return;
         };
         match delivery.stanza.kind {
-            _ if delivery.custody != StanzaRecoveryMode::Session => {}
+            _ if delivery.recovery != StanzaRecoveryMode::Session => {}
             StanzaType::Iq(kind) if kind.is_request() => refuse_request(delivery.stanza, out),
             StanzaType::Message(_) | StanzaType::Iq(_) if held.has_room(&delivery) => {
                 held.bytes += delivery.stanza.size();
@@ -194,7 +194,7 @@ impl AccountSession {
     /// Buffers stanzas that the session could not accept, so that they are rerouted once it has unbound.
     pub(crate) fn hold_rejected(&mut self, batch: Vec<SessionDelivery>, out: &mut AccountEffects) {
         let held = self.held.get_or_insert_default();
-        let is_missed = |delivery: &SessionDelivery| !delivery.custody.is_copy();
+        let is_missed = |delivery: &SessionDelivery| !delivery.recovery.is_copy();
         for delivery in batch.into_iter().filter(is_missed) {
             if delivery.stanza.is_request() {
                 refuse_request(delivery.stanza, out);

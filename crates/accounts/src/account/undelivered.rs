@@ -22,7 +22,7 @@ impl Account {
         // Skip a stored message that the client of another session has confirmed in the meantime.
         let is_owed = |row: &StoredMessageId| ended.is_none_or(|it| it.unconfirmed.contains(*row));
         let row = |delivery: &SessionDelivery| {
-            let row = delivery.custody.row().filter(is_owed)?;
+            let row = delivery.recovery.row().filter(is_owed)?;
             Some((delivery.stanza.clone(), Some(row)))
         };
         let rows: Vec<_> = returned.iter().filter_map(row).collect();
@@ -45,7 +45,7 @@ impl Account {
         step: &mut AccountActionsAndWrites,
     ) {
         let stanza = delivery.stanza;
-        match delivery.custody {
+        match delivery.recovery {
             StanzaRecoveryMode::Session => {}
             // The message is still in the message log, and will be read from there again.
             StanzaRecoveryMode::Log(row) => {

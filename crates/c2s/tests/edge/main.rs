@@ -266,7 +266,7 @@ fn logged_messages_are_confirmed_once_written_to_the_socket() {
     let port = fixture.port();
     let rows = [3, 4].map(|order| StoredMessageId::from_halves(order, 0));
     let deliveries = rows.map(|row| SessionDelivery {
-        custody: StanzaRecoveryMode::Log(row),
+        recovery: StanzaRecoveryMode::Log(row),
         ..chat("m", 5)
     });
     port.deliver(deliveries.into()).unwrap();

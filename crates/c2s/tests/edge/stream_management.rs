@@ -28,7 +28,7 @@ pub(crate) fn row(order: u64) -> StoredMessageId {
 
 pub(crate) fn owed(id: &str, order: u64) -> SessionDelivery {
     SessionDelivery {
-        custody: StanzaRecoveryMode::Log(row(order)),
+        recovery: StanzaRecoveryMode::Log(row(order)),
         ..message(id)
     }
 }

@@ -247,8 +247,6 @@ impl LeaseRenewalReplies {
     }
 }
 
-// === impl super ===
-
 impl super::ClusterLeaseState {
     /// Records this node's own vote for renewing its lease, and returns whether it is in favour.
     fn grant_own_lease(&self, own: NodeProcessId) -> bool {

@@ -41,7 +41,7 @@ impl CsiStanzaUrgency {
         let Some(from) = &stanza.from else {
             return Self::High;
         };
-        if delivery.custody.row().is_some() {
+        if delivery.recovery.row().is_some() {
             return Self::High;
         }
         match stanza.kind {

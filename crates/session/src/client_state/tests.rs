@@ -126,7 +126,7 @@ fn stanzas_are_important_unless_known_to_be_deferrable() {
 #[test]
 fn owed_messages_are_never_buffered() {
     let mut chat_state = delivery(COMPOSING);
-    chat_state.custody = StanzaRecoveryMode::Log(StoredMessageId::from_halves(7, 7));
+    chat_state.recovery = StanzaRecoveryMode::Log(StoredMessageId::from_halves(7, 7));
     let passed = inactive().deliver(vec![chat_state], &ClientStateConfig::default());
     assert_eq!(passed.send.len(), 1);
 }
@@ -273,7 +273,7 @@ fn written(sender: u8, shape: StanzaShape, id: usize) -> SessionDelivery {
     let xml = format!("<{name} from='{sender}@capulet.lit/x' id='{id}'{kind}>{payload}</{name}>");
     let mut delivery = delivery(&xml);
     if shape == StanzaShape::Owed {
-        delivery.custody = StanzaRecoveryMode::Log(StoredMessageId::from_halves(id as u64, 0));
+        delivery.recovery = StanzaRecoveryMode::Log(StoredMessageId::from_halves(id as u64, 0));
     }
     delivery
 }
@@ -355,7 +355,7 @@ proptest! {
             };
             prop_assert!(arrived.iter().any(|later| same(&later)), "{missing:?}");
             let momentary = missing.stanza.names().iter().all(|name| name.name() == "active");
-            prop_assert!(momentary && missing.custody.row().is_none(), "{missing:?}");
+            prop_assert!(momentary && missing.recovery.row().is_none(), "{missing:?}");
         }
     }
 }

@@ -238,7 +238,7 @@ impl SessionActor {
         let left = managed.map_or(0, |managed| managed.core.unacknowledged_size().0);
         let metrics = &self.shared.stream_management;
         metrics.unacknowledged_changed(left + stanzas.len(), left);
-        let rows = stanzas.iter().filter_map(|one| one.delivery.custody.row());
+        let rows = stanzas.iter().filter_map(|one| one.delivery.recovery.row());
         let rows: Vec<_> = rows.collect();
         if !rows.is_empty() {
             self.confirm(rows, ctx);
@@ -402,7 +402,7 @@ fn prepare_for_rerouting(
     delivery.since = None;
     let is_message = matches!(delivery.stanza.kind, StanzaType::Message(_));
     let is_noted =
-        delivery.custody.row().is_some() || delivery.stanza.has(DelayedDelivery::NAME, ns::DELAY);
+        delivery.recovery.row().is_some() || delivery.stanza.has(DelayedDelivery::NAME, ns::DELAY);
     let host = bound.and_then(|bound| Jid::from_parts(None, bound.domain(), None).ok());
     if let (true, false, Some(host)) = (is_message, is_noted, host) {
         let sent = i64::try_from(sent).unwrap_or(i64::MAX);

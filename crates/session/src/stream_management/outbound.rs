@@ -256,12 +256,12 @@ impl UnacknowledgedQueue {
     /// (RFC 6120 §8.2.3).
     pub fn on_iq_response(&mut self, answer: &Stanza) {
         let asked = |one: &&mut UnacknowledgedStanza| {
-            let (stanza, custody) = (&one.delivery.stanza, one.delivery.custody);
+            let (stanza, recovery) = (&one.delivery.stanza, one.delivery.recovery);
             let is_request = matches!(stanza.kind, StanzaType::Iq(kind) if kind.is_request());
-            is_request && !custody.is_copy() && stanza.id == answer.id && stanza.from == answer.to
+            is_request && !recovery.is_copy() && stanza.id == answer.id && stanza.from == answer.to
         };
         if let Some(request) = self.queue.iter_mut().find(asked) {
-            request.delivery.custody = StanzaRecoveryMode::Copy(None);
+            request.delivery.recovery = StanzaRecoveryMode::Copy(None);
         }
     }
 
@@ -324,7 +324,7 @@ impl UnacknowledgedQueue {
 impl UnacknowledgedStanza {
     /// Whether the stanza is a stored message, whose delivery must be confirmed to the store.
     fn is_awaited(&self) -> bool {
-        self.delivery.custody.row().is_some()
+        self.delivery.recovery.row().is_some()
     }
 }
 

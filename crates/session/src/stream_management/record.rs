@@ -153,12 +153,12 @@ impl UnackedStanzaProto {
     pub(crate) fn of(delivery: &SessionDelivery, sent: u64) -> Self {
         let mut xml = Vec::with_capacity(delivery.stanza.size());
         delivery.stanza.write(&mut xml);
-        let row = delivery.custody.row();
+        let row = delivery.recovery.row();
         Self {
             xml,
             order: row.map(StoredMessageId::order),
             salt: row.map_or(0, StoredMessageId::salt),
-            copy: delivery.custody.is_copy(),
+            copy: delivery.recovery.is_copy(),
             sent,
         }
     }
@@ -171,7 +171,7 @@ impl TryFrom<UnackedStanzaProto> for UnacknowledgedStanza {
         let stanza = Stanza::parse_trusted(message.xml.into())
             .map_err(|_| RecordDecodeError::Field("cannot parse a queued stanza"))?;
         let mut delivery = SessionDelivery::from(stanza);
-        delivery.custody = match message.order {
+        delivery.recovery = match message.order {
             Some(order) => {
                 StanzaRecoveryMode::Log(StoredMessageId::from_halves(order, message.salt))
             }

@@ -183,7 +183,7 @@ impl ResultMessageSink for QueryResultSender {
 fn copy(stanza: Stanza) -> SessionDelivery {
     SessionDelivery {
         stanza,
-        custody: StanzaRecoveryMode::Copy(None),
+        recovery: StanzaRecoveryMode::Copy(None),
         since: None,
     }
 }

@@ -49,8 +49,8 @@ impl FollowUpQueue {
         self.0.is_empty()
     }
 
-    /// Returns the deliveries for an ended session to the home of its account. Their senders are not acknowledged
-    /// until the home has taken them and dropped `permit`.
+    /// Queues stanzas that could not be delivered to a session, to be handed back to its account. `permit` delays the
+    /// acknowledgement to their senders until then.
     pub(super) fn undelivered(
         &mut self,
         account: &BareJid,

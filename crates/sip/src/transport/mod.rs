@@ -33,7 +33,7 @@ use framing::ParsedMessage;
 pub(crate) use proxy::SipProxy;
 pub(crate) use server::serve;
 
-/// Maximum listeners and connections.
+/// Maximum number of SIP listeners and connections together. Each has one task.
 const MAX_SOCKET_TASKS: usize = 1024;
 
 /// Capacity of the queue of received SIP messages that have not been checked yet. While it is full,

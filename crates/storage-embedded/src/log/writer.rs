@@ -77,7 +77,8 @@ impl MessageLogWriter {
             }
             let mut group = CommitGroup::default();
             let began = Instant::now();
-            self.add(&mut group, first);
+            let (job, ticket) = first;
+            self.add(&mut group, job, ticket);
             while group.permits.len() < self.batch && self.journal.staged() < self.batch_bytes {
                 let next = match self.jobs.next_now() {
                     None if group.may_wait() => match self
@@ -90,7 +91,7 @@ impl MessageLogWriter {
                     next => next,
                 };
                 match next {
-                    Some(job) => self.add(&mut group, job),
+                    Some((job, ticket)) => self.add(&mut group, job, ticket),
                     None => break,
                 }
             }
@@ -139,7 +140,7 @@ impl MessageLogWriter {
     }
 
     /// Adds a job to the commit group. Commits the group first if the job depends on its changes.
-    fn add(&mut self, group: &mut CommitGroup, (job, ticket): (LogWriteJob, WriteQueuePermit)) {
+    fn add(&mut self, group: &mut CommitGroup, job: LogWriteJob, ticket: WriteQueuePermit) {
         self.metrics.queued_writes.add(-1);
         if job.needs_prior_commit() {
             self.commit(std::mem::take(group));

@@ -45,13 +45,13 @@ impl HttpFixture {
     }
 
     async fn put(&self, path: &str, body: &[u8]) -> RawHttpResponse {
-        http::request(self.server.http, ("PUT", path), "", body)
+        http::request(self.server.http, "PUT", path, "", body)
             .await
             .unwrap()
     }
 
     async fn get(&self, path: &str, headers: &str) -> RawHttpResponse {
-        http::request(self.server.http, ("GET", path), headers, b"")
+        http::request(self.server.http, "GET", path, headers, b"")
             .await
             .unwrap()
     }
@@ -123,7 +123,7 @@ async fn a_slot_accepts_one_file_of_the_announced_size_and_type_xep_0363() {
     assert_eq!(fixture.put(&put, b"hello").await.status, 201);
     assert_eq!(fixture.put(&put, b"other").await.status, 409);
     assert_eq!(fixture.get(&get, "").await.text(), "hello");
-    let head = http::request(fixture.server.http, ("HEAD", &get), "", b"");
+    let head = http::request(fixture.server.http, "HEAD", &get, "", b"");
     let head = head.await.unwrap();
     assert_eq!(head.header("content-length"), Some("5"));
     assert!(head.body.is_empty());
@@ -222,7 +222,7 @@ async fn an_incomplete_request_times_out() {
 async fn an_oversized_bosh_request_gets_terminate_with_a_cors_header() {
     let fixture = HttpFixture::start().await;
     let body = vec![b' '; 2 << 20];
-    let answer = http::request(fixture.server.http, ("POST", "/http-bind"), "", &body);
+    let answer = http::request(fixture.server.http, "POST", "/http-bind", "", &body);
     let answer = answer.await.unwrap();
     assert!(answer.text().contains("type='terminate'"), "{answer:?}");
     assert_eq!(answer.header("access-control-allow-origin"), Some("*"));
@@ -231,7 +231,7 @@ async fn an_oversized_bosh_request_gets_terminate_with_a_cors_header() {
 #[tokio::test]
 async fn the_index_page_answers_head_requests() {
     let fixture = HttpFixture::start().await;
-    let page = http::request(fixture.server.http, ("HEAD", "/"), "", b"");
+    let page = http::request(fixture.server.http, "HEAD", "/", "", b"");
     let page = page.await.unwrap();
     assert_eq!((page.status, page.body.len()), (200, 0));
 }
@@ -260,7 +260,7 @@ async fn an_empty_address_disables_the_http_listener() {
         ..ServerOptions::default()
     };
     let server = Server::start(options).await.unwrap();
-    let refused = http::request(server.http, ("GET", "/"), "", b"").await;
+    let refused = http::request(server.http, "GET", "/", "", b"").await;
     assert!(refused.is_err());
     let up = server.metric("rookery_listener_up{listener=\"websocket\"}");
     assert_eq!(up.await.unwrap(), Some(0.0));

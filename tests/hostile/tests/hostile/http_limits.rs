@@ -82,7 +82,7 @@ async fn behind_a_proxy_the_limit_applies_to_each_client() {
 async fn a_large_body_is_refused_before_login_without_waiting_for_its_end() {
     let server = start(&[]).await;
     let first = format!("<body {BODY} rid='1' to='localhost'/>");
-    let created = http::request(server.http, ("POST", "/http-bind"), "", first.as_bytes());
+    let created = http::request(server.http, "POST", "/http-bind", "", first.as_bytes());
     let created = created.await.unwrap().text();
     let sid = created.split("sid='").nth(1).unwrap().split('\'').next();
     let padding = " ".repeat(70_000);

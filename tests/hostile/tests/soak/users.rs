@@ -138,7 +138,7 @@ async fn slow_reader(server: &Server, user: &str) -> Result<Client, ClientError>
     let mut client = Client::connect_narrow(server.c2s, 64 * 1024).await?;
     let trust = server.trust(&[])?;
     client
-        .secure_and_bind(&trust, (user, "localhost"), Server::PASSWORD, "slow")
+        .secure_and_bind(&trust, user, "localhost", Server::PASSWORD, "slow")
         .await?;
     client.become_available(0).await?;
     Ok(client)

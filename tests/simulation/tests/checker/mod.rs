@@ -311,7 +311,7 @@ impl Checker {
             hazards.push(Hazard::HandedWhileBinding);
         }
         self.log_event(|| {
-            let row = delivery.custody.row();
+            let row = delivery.recovery.row();
             format!("   {to:?} is handed {}, {row:?}", inspect::brief(stanza))
         });
         self.finish_move(to);
@@ -337,7 +337,7 @@ impl Checker {
             self.seen.entry(to).or_default().record_row(row);
         }
         let is_delayed = stanza.has("delay", ns::DELAY);
-        if let Some(row) = delivery.custody.row() {
+        if let Some(row) = delivery.recovery.row() {
             if !is_delayed {
                 self.handed_original(&account, number, to);
             } else if self.is_addressee(&account, row, to) {
@@ -365,7 +365,7 @@ impl Checker {
     /// Records a delivery to a session that has ended without its home knowing yet. That session
     /// still counts as the message's first addressee.
     fn handed_to_ended(&mut self, to: StreamId, delivery: &SessionDelivery) -> Vec<Hazard> {
-        if let (Some(account), Some(row)) = (self.ended.get(&to), delivery.custody.row()) {
+        if let (Some(account), Some(row)) = (self.ended.get(&to), delivery.recovery.row()) {
             self.addressees
                 .entry((account.clone(), row))
                 .or_insert_with(|| vec![to]);

@@ -186,7 +186,7 @@ impl rookery_delivery::AccountHomes for InstrumentedHomes {
         if self.is_busy(session) {
             return Err(AccountMailboxFull(undelivered));
         }
-        let rows = undelivered.iter().filter_map(|one| one.custody.row());
+        let rows = undelivered.iter().filter_map(|one| one.recovery.row());
         let rows: Vec<StoredMessageId> = rows.collect();
         let hazards = self.context.checker().ends(StreamId(session.id.0), &rows);
         self.context.record_all(hazards);

@@ -189,7 +189,7 @@ impl InstrumentedHandler {
                 PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch))
                     if context.has(Mutant::LoseCopyBetweenNodes) =>
                 {
-                    batch.retain(|it| !it.custody.is_copy() || !happens());
+                    batch.retain(|it| !it.recovery.is_copy() || !happens());
                 }
                 PeerMessage::Stanzas(RoutedPayload::One(stanza, _))
                     if context.has(Mutant::LoseBetweenNodes)

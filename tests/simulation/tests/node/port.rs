@@ -69,7 +69,7 @@ impl InstrumentedPort {
         }
         if self.has(Mutant::CopyToRecipient) && self.carbons {
             let fresh = |one: &&SessionDelivery| {
-                one.custody.row().is_some() && !one.stanza.has("delay", ns::DELAY)
+                one.recovery.row().is_some() && !one.stanza.has("delay", ns::DELAY)
             };
             let copies: Vec<_> = batch
                 .iter()
@@ -88,7 +88,7 @@ impl InstrumentedPort {
         let copy = copy.into_message(&self.session.jid.bare(), kind);
         SessionDelivery {
             stanza: copy.with_to(self.session.jid.clone()),
-            custody: StanzaRecoveryMode::Copy(None),
+            recovery: StanzaRecoveryMode::Copy(None),
             since: None,
         }
     }
@@ -110,7 +110,7 @@ impl InstrumentedPort {
                 if let Some(row) =
                     inspect::carbon(&one.stanza).and_then(|_| inspect::row_in(one.stanza.payload()))
                 {
-                    one.custody = StanzaRecoveryMode::Log(row);
+                    one.recovery = StanzaRecoveryMode::Log(row);
                 }
             }
         }
@@ -138,7 +138,7 @@ impl SessionDeliverySink for InstrumentedPort {
         self.mutate_in_home(&mut batch);
         self.observe(&batch);
         self.mutate_in_session(&mut batch);
-        let rows = batch.iter().filter_map(|one| one.custody.row()).collect();
+        let rows = batch.iter().filter_map(|one| one.recovery.row()).collect();
         let answers = batch.iter().map(|one| &one.stanza);
         let answers =
             answers.filter(|it| matches!(it.kind, StanzaType::Iq(kind) if !kind.is_request()));

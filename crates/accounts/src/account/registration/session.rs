@@ -108,11 +108,15 @@ fn write_backlog(backlog: &SessionBacklog) -> BacklogRecord {
     BacklogRecord {
         own: own(false),
         had: own(true),
-        unlogged: backlog.unlogged.iter().map(write_unlogged).collect(),
+        unlogged: backlog
+            .unlogged
+            .iter()
+            .map(|(before, message)| write_unlogged(*before, message))
+            .collect(),
     }
 }
 
-fn write_unlogged((before, message): &(Option<StoredMessageId>, Stanza)) -> UnstoredMessageRecord {
+fn write_unlogged(before: Option<StoredMessageId>, message: &Stanza) -> UnstoredMessageRecord {
     UnstoredMessageRecord {
         before: before.map(MessageLogIdRecord::from),
         xml: durable::write(message),

@@ -97,7 +97,7 @@ fn a_message_carries_its_row_id_and_forged_stanza_ids_are_removed_by_xep0359_s3(
     let [row] = &archive(&server, "juliet@example.com")[..] else {
         panic!("one row")
     };
-    assert_eq!(message.custody.row(), Some(row.id));
+    assert_eq!(message.recovery.row(), Some(row.id));
     assert_eq!(id(message, "juliet@example.com"), Some(row.id.to_string()));
     assert_eq!(id(message, "romeo@example.com"), None, "forged id removed");
 }
@@ -118,7 +118,7 @@ fn an_unconfirmed_message_is_redelivered_with_the_same_id_and_a_delay() {
     assert!(again[0].stanza.has("delay", ns::DELAY));
     server.confirm(
         JULIET,
-        again.iter().filter_map(|d| d.custody.row()).collect(),
+        again.iter().filter_map(|d| d.recovery.row()).collect(),
     );
     server.crash("juliet@example.com");
     server.login_and_keep(JULIET);
@@ -136,7 +136,7 @@ fn one_of_several_resources_confirms_for_all() {
         messages(&mut server, CHAMBER),
     );
     assert_eq!((one.len(), other.len()), (1, 1));
-    server.confirm(CHAMBER, vec![other[0].custody.row().unwrap()]);
+    server.confirm(CHAMBER, vec![other[0].recovery.row().unwrap()]);
     assert_eq!(server.owed("juliet@example.com").len(), 0);
     server.disconnect(JULIET, one);
     assert_eq!(messages(&mut server, CHAMBER).len(), 0, "already confirmed");
@@ -220,7 +220,7 @@ fn new_messages_queue_behind_the_backlog_but_reach_other_resources_at_once() {
     assert_eq!(got.len(), 64, "a page");
     let other = messages(&mut server, CHAMBER);
     assert_eq!(other.len(), 1);
-    let rows = |got: &[SessionDelivery]| got.iter().filter_map(|d| d.custody.row()).collect();
+    let rows = |got: &[SessionDelivery]| got.iter().filter_map(|d| d.recovery.row()).collect();
     server.confirm(CHAMBER, rows(&other));
     assert_eq!(
         server.owed("juliet@example.com").len(),
@@ -248,7 +248,7 @@ fn a_backlog_takeover_skips_messages_that_the_resource_already_has() {
         let [new] = &messages(&mut server, CHAMBER)[..] else {
             panic!("one message")
         };
-        let row = new.custody.row().unwrap();
+        let row = new.recovery.row().unwrap();
         if has_it {
             server.confirm(CHAMBER, vec![row]);
         }
@@ -260,7 +260,7 @@ fn a_backlog_takeover_skips_messages_that_the_resource_already_has() {
             if page.is_empty() {
                 break;
             }
-            let rows: Vec<_> = page.iter().filter_map(|one| one.custody.row()).collect();
+            let rows: Vec<_> = page.iter().filter_map(|one| one.recovery.row()).collect();
             assert!(!rows.contains(&row), "delivered twice");
             count += rows.len();
             server.confirm(CHAMBER, rows);
@@ -301,7 +301,7 @@ fn a_confirmed_message_is_not_redelivered_if_persisting_the_confirmation_fails()
     server.send(ROMEO, &chat("juliet@example.com", "1"));
     server.send(ROMEO, &chat("juliet@example.com", "2"));
     let got = messages(&mut server, JULIET);
-    let rows: Vec<_> = got.iter().filter_map(|one| one.custody.row()).collect();
+    let rows: Vec<_> = got.iter().filter_map(|one| one.recovery.row()).collect();
     let juliet = bare("juliet@example.com");
     let account = &mut server.accounts.get_mut(&juliet).unwrap().account;
     account.confirmations_failed(vec![rows[0]]);
@@ -314,7 +314,7 @@ fn a_confirmed_message_is_not_redelivered_if_persisting_the_confirmation_fails()
     server.login_and_keep(JULIET);
     let again = messages(&mut server, JULIET);
     assert_eq!(again.len(), 1);
-    assert_eq!(again[0].custody.row(), Some(rows[1]));
+    assert_eq!(again[0].recovery.row(), Some(rows[1]));
     let account = &mut server.accounts.get_mut(&juliet).unwrap().account;
     account.confirmations_persisted(&rows);
     assert!(!account.has_unpersisted_confirmations());
@@ -331,7 +331,7 @@ fn without_archive_or_acks_a_message_is_logged_only_when_the_recipient_is_offlin
         let [got] = &messages(&mut server, JULIET)[..] else {
             panic!("one message")
         };
-        assert_eq!(got.custody.row().is_some(), promised);
+        assert_eq!(got.recovery.row().is_some(), promised);
         let returned = vec![got.clone()];
         server.disconnect(JULIET, returned);
         let juliet = bare("juliet@example.com");

@@ -36,7 +36,7 @@ fn copies(server: &mut TestServer, client: &str) -> Vec<(CarbonDirection, String
     let copy = |delivery: &SessionDelivery| {
         let child = delivery.stanza.children().unwrap().into_iter().next()?;
         let copy = CarbonPayload::parse(&child).ok()?;
-        assert!(delivery.custody.is_copy(), "a carbon may be dropped");
+        assert!(delivery.recovery.is_copy(), "a carbon may be dropped");
         assert_eq!(delivery.stanza.to.as_ref().unwrap().as_str(), client);
         let from = delivery.stanza.from.as_ref().unwrap();
         assert!(

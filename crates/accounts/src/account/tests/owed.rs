@@ -39,7 +39,7 @@ fn owed_count(server: &TestServer) -> usize {
 fn rows(deliveries: &[SessionDelivery]) -> Vec<StoredMessageId> {
     let rows = deliveries
         .iter()
-        .filter_map(|delivery| delivery.custody.row());
+        .filter_map(|delivery| delivery.recovery.row());
     rows.collect()
 }
 

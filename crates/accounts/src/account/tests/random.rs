@@ -235,7 +235,7 @@ impl ActionRunner {
             }
             ClientAction::Read(client) => {
                 let deliveries = self.read(&client);
-                let rows: Vec<_> = deliveries.iter().filter_map(|d| d.custody.row()).collect();
+                let rows: Vec<_> = deliveries.iter().filter_map(|d| d.recovery.row()).collect();
                 if !rows.is_empty() {
                     self.server.confirm(&client, rows);
                 }

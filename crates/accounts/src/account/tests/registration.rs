@@ -144,7 +144,7 @@ fn confirmed_messages_are_not_redelivered_by_the_next_home() {
         "<message to='romeo@example.com/orchard'><body>1</body></message>",
     );
     let handed = server.deliveries(ORCHARD);
-    let row = handed[0].custody.row().unwrap();
+    let row = handed[0].recovery.row().unwrap();
     let mut sessions = server.registrations("romeo@example.com");
     server.unload("romeo@example.com");
     for session in &mut sessions {

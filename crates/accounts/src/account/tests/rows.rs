@@ -50,7 +50,7 @@ fn actions() -> impl Strategy<Value = Vec<MessageAction>> {
 
 /// The body number and row id of an owed message. Asserts that its stanza id is the row id.
 fn row(delivery: &SessionDelivery) -> Option<(usize, StoredMessageId)> {
-    let row = delivery.custody.row()?;
+    let row = delivery.recovery.row()?;
     let xml = write(&delivery.stanza);
     let (_, body) = xml.split_once("<body>")?;
     assert!(xml.contains(&format!("id='{row}'")), "{xml}");
@@ -189,7 +189,7 @@ impl DeliveryChecker {
         self.apply(MessageAction::Disconnect(client.clone()));
         self.apply(MessageAction::Connect(client.clone(), 0));
         let again = self.server.deliveries(&client);
-        let is_row = |delivery: &SessionDelivery| delivery.custody.row().is_some();
+        let is_row = |delivery: &SessionDelivery| delivery.recovery.row().is_some();
         assert!(!again.iter().any(is_row), "nothing is redelivered");
     }
 }

@@ -200,7 +200,7 @@ fn a_session_that_is_about_to_end_does_not_get_the_backlog() {
 }
 
 fn rows(deliveries: &[SessionDelivery]) -> Vec<StoredMessageId> {
-    let rows = deliveries.iter().filter_map(|one| one.custody.row());
+    let rows = deliveries.iter().filter_map(|one| one.recovery.row());
     rows.collect()
 }
 

@@ -213,7 +213,7 @@ fn deliveries(
     let delivery = |delivery: wire::Delivery| {
         Ok(SessionDelivery {
             stanza: stanza(delivery.stanza)?,
-            custody: match (delivery.row, delivery.copy) {
+            recovery: match (delivery.row, delivery.copy) {
                 (Some(owed), _) => StanzaRecoveryMode::Log(row(owed)),
                 (None, true) => match delivery.copied.map(row) {
                     Some(copied) if delivery.repeated => StanzaRecoveryMode::RepeatedCopy(copied),

@@ -93,7 +93,7 @@ fn rows() -> BoxedStrategy<StoredMessageId> {
 
 /// Generates deliveries with ages of up to a million microseconds.
 fn deliveries(now: Instant) -> BoxedStrategy<Vec<SessionDelivery>> {
-    let custodies = prop_oneof![
+    let modes = prop_oneof![
         Just(StanzaRecoveryMode::Session),
         Just(StanzaRecoveryMode::Copy(None)),
         Just(StanzaRecoveryMode::Copy(Some(
@@ -104,10 +104,10 @@ fn deliveries(now: Instant) -> BoxedStrategy<Vec<SessionDelivery>> {
         )),
         rows().prop_map(StanzaRecoveryMode::Log),
     ];
-    let delivery = (stanzas(), custodies, option::of(0..1_000_000_u64));
-    let delivery = delivery.prop_map(move |(stanza, custody, age)| SessionDelivery {
+    let delivery = (stanzas(), modes, option::of(0..1_000_000_u64));
+    let delivery = delivery.prop_map(move |(stanza, recovery, age)| SessionDelivery {
         stanza,
-        custody,
+        recovery,
         since: age.map(|age| before(now, age)),
     });
     vec(delivery, 0..4).boxed()
@@ -323,7 +323,7 @@ fn golden_bytes_are_written_and_read() {
     };
     let delivery = SessionDelivery {
         stanza: stanza("<presence/>"),
-        custody: StanzaRecoveryMode::Log(StoredMessageId::from_halves(3, 4)),
+        recovery: StanzaRecoveryMode::Log(StoredMessageId::from_halves(3, 4)),
         since: Some(before(now, 9)),
     };
     let peer_messages: [(PeerMessage, &[u8]); 5] = [

@@ -205,14 +205,14 @@ impl PeerMessageEncoder {
     fn deliveries(&mut self, batch: &[SessionDelivery]) -> wire::Deliveries {
         let delivery = |delivery: &SessionDelivery| wire::Delivery {
             stanza: Some(self.stanza(&delivery.stanza)),
-            row: delivery.custody.row().map(row),
-            copy: delivery.custody.is_copy(),
-            copied: match delivery.custody {
+            row: delivery.recovery.row().map(row),
+            copy: delivery.recovery.is_copy(),
+            copied: match delivery.recovery {
                 StanzaRecoveryMode::Copy(copied) => copied.map(row),
                 StanzaRecoveryMode::RepeatedCopy(copied) => Some(row(copied)),
                 StanzaRecoveryMode::Session | StanzaRecoveryMode::Log(_) => None,
             },
-            repeated: matches!(delivery.custody, StanzaRecoveryMode::RepeatedCopy(_)),
+            repeated: matches!(delivery.recovery, StanzaRecoveryMode::RepeatedCopy(_)),
             age: delivery.since.map(|since| self.age(since)),
         };
         wire::Deliveries {

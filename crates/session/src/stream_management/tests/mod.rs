@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 use super::*;
 
-/// A message whose id is `number`. With a `position`, it is in the custody of the log.
+/// A message whose id is `number`. With a `position`, it is stored in the message log.
 fn delivery(number: u64, position: Option<u64>) -> SessionDelivery {
     let mut delivery =
         SessionDelivery::from(Stanza::message(MessageType::Chat).with_id(number.to_string()));
-    delivery.custody = position.map_or(StanzaRecoveryMode::Session, |order| {
+    delivery.recovery = position.map_or(StanzaRecoveryMode::Session, |order| {
         StanzaRecoveryMode::Log(StoredMessageId::from_halves(order, 0))
     });
     delivery
@@ -426,7 +426,7 @@ fn an_answered_iq_request_is_not_bounced_when_the_session_ends_rfc6120_s8_2_3() 
     let left = management.into_unacknowledged();
     let missed = left
         .iter()
-        .map(|one| !one.delivery.custody.is_copy())
+        .map(|one| !one.delivery.recovery.is_copy())
         .collect::<Vec<_>>();
     assert_eq!(missed, [false, true, true]);
 }

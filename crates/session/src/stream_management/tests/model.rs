@@ -20,7 +20,7 @@ use super::{delivery, enabled};
 /// One step of a run.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// The server sends a stanza; `awaited` if it is in the custody of the log.
+    /// The server sends a stanza; `awaited` if it is stored in the message log.
     Send { awaited: bool },
     /// The server ends a batch.
     Flush,

@@ -184,7 +184,7 @@ impl AccountHomeRouter<'_> {
         batch: Vec<SessionDelivery>,
         permit: Option<FlowControlPermit>,
     ) -> Vec<QueuedInput> {
-        let is_sent = |delivery: &SessionDelivery| match delivery.custody {
+        let is_sent = |delivery: &SessionDelivery| match delivery.recovery {
             StanzaRecoveryMode::Session => true,
             StanzaRecoveryMode::Copy(_) | StanzaRecoveryMode::RepeatedCopy(_) => {
                 self.local

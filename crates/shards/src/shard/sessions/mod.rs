@@ -79,7 +79,7 @@ impl ShardSessions {
             }
             Some(port) => {
                 let may_return = port.is_suspended || !port.is_local();
-                if may_return && delivery.custody.row().is_none() || delivery.stanza.is_request() {
+                if may_return && delivery.recovery.row().is_none() || delivery.stanza.is_request() {
                     // The stanza is not in the message log and may have to be resent. Keep its
                     // flow-control permit, which delays the acknowledgement to its sender.
                     port.permits.extend(permit.cloned());

@@ -135,10 +135,10 @@ impl ShardSessions {
         }
     }
 
-    /// Puts a batch from another node into the outgoing batch of a session.
+    /// Queues stanzas for a local session that were sent by its account on another node.
     ///
-    /// If the session has ended, the batch goes back with `permit`. The sending node is then acknowledged only after
-    /// it has the batch again, so it can still answer the requests in it if this node crashes.
+    /// If the session has ended, they are sent back with `permit`, which delays this node's acknowledgement until they
+    /// have arrived. So the other node can still answer the IQ requests among them if this node crashes.
     pub(in crate::shard) fn deliver_all(
         &mut self,
         account: &BareJid,
@@ -149,7 +149,7 @@ impl ShardSessions {
     ) {
         if let Some(port) = self.ports.get_mut(&session) {
             let known = port.cached_state.get_or_insert_default();
-            for row in batch.iter().filter_map(|delivery| delivery.custody.row()) {
+            for row in batch.iter().filter_map(|delivery| delivery.recovery.row()) {
                 known.unconfirmed.add(row);
             }
             if port.outgoing.is_empty() {

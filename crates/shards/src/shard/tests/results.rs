@@ -118,7 +118,7 @@ impl SlowReaderPort {
 impl SessionDeliverySink for SlowReaderPort {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
-        assert!(batch.iter().all(|it| it.custody.is_copy()));
+        assert!(batch.iter().all(|it| it.recovery.is_copy()));
         self.queued.fetch_add(bytes, Ordering::Relaxed);
         self.taken.lock().extend(batch);
         Ok(())

@@ -149,7 +149,8 @@ pub(super) async fn who_never_reads_is_let_go(servers: &TestServers, source: IpA
     let mut slow = Client::connect_narrow(server.c2s, 16 * 1024).await?;
     slow.secure_and_bind(
         &server.trust(&[])?,
-        ("slow", "localhost"),
+        "slow",
+        "localhost",
         Server::PASSWORD,
         "slow",
     )
