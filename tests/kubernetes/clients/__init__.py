@@ -1,1 +1,1 @@
-"""XMPP clients that resume their streams and account for every message."""
+"""XMPP clients that resume their streams and account for every message, and a mock SIP proxy."""

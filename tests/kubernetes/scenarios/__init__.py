@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from context import Context
 
-from scenarios import backup, certificates, faults, install, scaling, updates
+from scenarios import backup, certificates, faults, install, scaling, sip, updates
 
 
 @dataclass(frozen=True)
@@ -30,6 +30,7 @@ SCENARIOS = {
     "rotate-certificates": Scenario(certificates.rotate),
     "backup-ha": Scenario(backup.ha),
     "backup-default": Scenario(backup.default),
+    "sip": Scenario(sip.gateway),
     "scale-up": Scenario(scaling.one_to_three),
     "upgrade-after-scale": Scenario(scaling.upgrade_after_scale),
     "scale": Scenario(scaling.up_and_down, nodes=5),

@@ -18,9 +18,9 @@ def rolling_restart(context: Context) -> None:
     """Runs `kubectl rollout restart`."""
     release = context.three_pods()
     with context.step("rolling restart", Expect()):
-        before = _pod_uids(release)
+        before = pod_uids(release)
         release.kubectl("rollout", "restart", STATEFULSET)
-        _wait_for_replacement(release, before)
+        wait_for_replacement(release, before)
 
 
 def with_pod_down(context: Context) -> None:
@@ -29,31 +29,31 @@ def with_pod_down(context: Context) -> None:
     # The controller updates the lowest ordinal last, so it would take another pod first.
     victim = f"{NAME}-0"
     zone = context.node_of(victim).zone
-    before = _pod_uids(release)
+    before = pod_uids(release)
     with cordoned([node for node in context.nodes if node.zone == zone]):
         with context.step("one pod is pending", Expect(pods=2, down=1)):
             release.kubectl("delete", "pod", victim, timeout=90)
         with context.step("the update waits", Expect(pods=2, down=1)):
-            running = _pod_uids(release) & before
+            running = pod_uids(release) & before
             release.kubectl("rollout", "restart", STATEFULSET)
             throughout(
-                lambda: require(running <= _pod_uids(release), "a second pod was deleted"), BLOCKED_UPDATE_SECONDS
+                lambda: require(running <= pod_uids(release), "a second pod was deleted"), BLOCKED_UPDATE_SECONDS
             )
     with context.step("the update finishes", Expect()):
-        _wait_for_replacement(release, before)
+        wait_for_replacement(release, before)
 
 
 def helm_rollback(context: Context) -> None:
     """Runs `helm upgrade` with a changed pod template, and `helm rollback`."""
     release = context.three_pods()
     with context.step("helm upgrade", Expect()):
-        before = _pod_uids(release)
+        before = pod_uids(release)
         release.upgrade(f"podAnnotations.revision=r{secrets.token_hex(4)}")
-        _wait_for_replacement(release, before)
+        wait_for_replacement(release, before)
     with context.step("helm rollback", Expect()):
-        before = _pod_uids(release)
+        before = pod_uids(release)
         release.helm("rollback", NAME)
-        _wait_for_replacement(release, before)
+        wait_for_replacement(release, before)
 
 
 def from_previous(context: Context) -> None:
@@ -61,23 +61,23 @@ def from_previous(context: Context) -> None:
     release = context.install(HA, f"image.tag={PREVIOUS_TAG}", chart=context.settings.previous_chart)
     # The previous server reaches a new pod only by its name, so the pod may have to wait for the DNS cache to expire.
     with context.step("upgrade", Expect(slow_start=True)):
-        before = _pod_uids(release)
+        before = pod_uids(release)
         release.upgrade(f"image.tag={CURRENT_TAG}")
-        _wait_for_replacement(release, before)
+        wait_for_replacement(release, before)
     # The previous server hangs when it restarts under a DNS name, which rules out `helm rollback`.
     with context.step("roll back", Expect()):
-        before = _pod_uids(release)
+        before = pod_uids(release)
         values = f"image.tag={PREVIOUS_TAG}", f"extraInitContainers[0].image=localhost/{BUSYBOX}"
         release.upgrade(*values, file=CHART / "values-rollback.yaml")
-        _wait_for_replacement(release, before)
+        wait_for_replacement(release, before)
 
 
-def _pod_uids(release: Release) -> set[str]:
+def pod_uids(release: Release) -> set[str]:
     """Returns the UIDs of the pods that are not being deleted."""
     metadata = [pod["metadata"] for pod in release.pods().values()]
     return {each["uid"] for each in metadata if "deletionTimestamp" not in each}
 
 
-def _wait_for_replacement(release: Release, before: set[str]) -> None:
+def wait_for_replacement(release: Release, before: set[str]) -> None:
     release.wait_for_rollout()
-    require(before.isdisjoint(_pod_uids(release)), "the update did not replace every pod")
+    require(before.isdisjoint(pod_uids(release)), "the update did not replace every pod")
