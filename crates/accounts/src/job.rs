@@ -9,7 +9,7 @@ use rookery_storage::message_log::{
     MessageIdAssigner, MessageLog, MessageLogPaging as _, MessageRowHeader, NewMessageRow,
 };
 use rookery_storage::{
-    AccountRecordUpdate, EntityOpenOutcome, RosterUpdate, StoreAndMessageLog, StoreError,
+    AccountOrServiceOpenResult, AccountRecordUpdate, RosterUpdate, StoreAndMessageLog, StoreError,
     WriteFencingToken, removal,
 };
 use tokio::sync::watch;
@@ -196,11 +196,11 @@ pub async fn open_account(
     account: &BareJid,
     fence: WriteFencingToken,
     kinds: &[&'static str],
-) -> Result<(EntityOpenOutcome, UnconfirmedMessageSummary), StoreError> {
+) -> Result<(AccountOrServiceOpenResult, UnconfirmedMessageSummary), StoreError> {
     let kinds = [kinds, &[removal::REMOVED_CONTACT_KIND, DIRECTED]].concat();
     let opening = entities.open(account, fence, &kinds).await?;
     let owed_summary = match &opening {
-        EntityOpenOutcome::Found(_, tail) if tail.owed > 0 => {
+        AccountOrServiceOpenResult::Found(_, tail) if tail.owed > 0 => {
             read_owed_summary(&*entities.log, account, tail.owed).await?
         }
         _ => UnconfirmedMessageSummary::default(),

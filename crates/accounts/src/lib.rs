@@ -18,10 +18,10 @@ mod tombstones;
 
 pub use account::{
     Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEffects, AccountHome,
-    AccountInput, AccountInputBatch, AccountNextAction, AccountPanic, AccountWrite,
+    AccountInput, AccountInputBatch, AccountNextAction, AccountPanic, AccountWriteAndActions,
     ActionsAwaitingStore, CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob,
     InputOrigin, InputQueue, IqResult, QueuedInput, ResourceBindRequest, SharedAccountContext,
-    StoreJobFollowUp, StoreJobResults, UnconfirmedMessageIds, UnconfirmedMessageSummary,
+    StoreJobResults, UnconfirmedMessageIds, UnconfirmedMessageSummary, WorkAfterStoreJobs,
     decode_legacy_sessions, messages, removal_notice, stamp_resent_message,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};

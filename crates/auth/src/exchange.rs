@@ -55,7 +55,7 @@ enum SaslExchangeState {
     /// Waiting for the client's first message. In all supported mechanisms, the client sends first (RFC 4422 §3).
     AwaitingFirstMessage,
     /// Waiting for the account's SCRAM keys from the store.
-    AwaitingKeys(ClaimedIdentity, MechanismAwaitingKeys),
+    AwaitingKeys(ClaimedIdentity, SaslLoginAwaitingScramKeys),
     /// Waiting for the client's FAST tokens from the store.
     AwaitingTokens(ClaimedIdentity, hashed_token::HashedTokenProof),
     /// Waiting for the result of the password check.
@@ -73,7 +73,7 @@ enum SaslExchangeState {
 /// The mechanism and client data of a SASL login that is waiting for the store to return the
 /// account's SCRAM keys.
 #[derive(Debug)]
-enum MechanismAwaitingKeys {
+enum SaslLoginAwaitingScramKeys {
     Scram(Box<ScramAwaitingKeys>),
     Plain(plain::PlaintextPassword),
     External,
@@ -220,8 +220,10 @@ impl SaslExchange {
             return SaslStepOutcome::Failure(SaslCondition::MalformedRequest.into());
         };
         match pending {
-            MechanismAwaitingKeys::Scram(scram) => self.challenge(context, claim, *scram, found),
-            MechanismAwaitingKeys::Plain(plain::PlaintextPassword(password)) => {
+            SaslLoginAwaitingScramKeys::Scram(scram) => {
+                self.challenge(context, claim, *scram, found)
+            }
+            SaslLoginAwaitingScramKeys::Plain(plain::PlaintextPassword(password)) => {
                 self.state = SaslExchangeState::Verifying(claim);
                 let ScramKeyLookupResult {
                     keys,
@@ -235,7 +237,7 @@ impl SaslExchange {
                     account_exists: known,
                 })
             }
-            MechanismAwaitingKeys::External => {
+            SaslLoginAwaitingScramKeys::External => {
                 self.success_or_not_authorized(&claim, found.account_exists)
             }
         }
@@ -303,7 +305,7 @@ impl SaslExchange {
                 Ok(self.request_keys(
                     ClaimedIdentity::from_account(account),
                     None,
-                    MechanismAwaitingKeys::External,
+                    SaslLoginAwaitingScramKeys::External,
                 ))
             }
             (SaslMechanism::Anonymous, _) => {
@@ -318,7 +320,7 @@ impl SaslExchange {
                 claim.authorize(message.authzid.as_deref())?;
                 let password = password::prepare(&message.password.0, SaslprepMode::Query)
                     .map_err(|_| SaslCondition::NotAuthorized)?;
-                let pending = MechanismAwaitingKeys::Plain(plain::PlaintextPassword(password));
+                let pending = SaslLoginAwaitingScramKeys::Plain(plain::PlaintextPassword(password));
                 Ok(self.request_keys(claim, None, pending))
             }
         }
@@ -360,7 +362,7 @@ impl SaslExchange {
         Ok(self.request_keys(
             claim,
             Some(hash),
-            MechanismAwaitingKeys::Scram(Box::new(scram)),
+            SaslLoginAwaitingScramKeys::Scram(Box::new(scram)),
         ))
     }
 
@@ -392,7 +394,7 @@ impl SaslExchange {
         &mut self,
         claim: ClaimedIdentity,
         hash: Option<ScramHash>,
-        pending: MechanismAwaitingKeys,
+        pending: SaslLoginAwaitingScramKeys,
     ) -> SaslStepOutcome {
         self.state = SaslExchangeState::AwaitingKeys(claim.clone(), pending);
         SaslStepOutcome::FindKeys(ScramKeyRequest { claim, hash })

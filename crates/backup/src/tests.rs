@@ -11,7 +11,7 @@ use rookery_storage::{
     AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, ScramCredentials,
     ScramKeys, StoreError, WriteFencingToken,
 };
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 
 use crate::{
     BackupError, BackupHeader, BackupReader, BackupSource, BackupSummary, RestoreScope,
@@ -63,7 +63,7 @@ impl MemoryBackend {
     }
 
     async fn message(&self, name: &str, count: u64, purpose: MessageStoragePurpose) {
-        let message = UnnumberedMessageRow {
+        let message = MessageRowWithoutId {
             ingress: StanzaDedupId { session: 1, count },
             received: 1_700_000_000_000 + count,
             origin: None,

@@ -34,10 +34,10 @@ use tokio_rustls::TlsAcceptor;
 /// Length of the number that each connection sends first, in bytes: seven digits and a newline.
 const NUMBER: usize = 8;
 
-trait Bytes: AsyncRead + AsyncWrite + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Unpin> Bytes for T {}
+trait AsyncByteStream: AsyncRead + AsyncWrite + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Unpin> AsyncByteStream for T {}
 
-type Connection = Box<dyn Bytes>;
+type Connection = Box<dyn AsyncByteStream>;
 
 /// State shared by all connections. They all run on one thread, to minimise the CPU cost.
 struct Relay {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::{ClientNetwork, IpRateLimiter, ReloadableSettings};
+use rookery_lifecycle::{ClientIpPrefix, IpRateLimiter, ReloadableSettings};
 use tokio::time::Instant;
 
 use crate::config::ClientConnectionLimits;
@@ -32,7 +32,7 @@ struct ClientConnectionLimiterState {
     short_of_memory: AtomicBool,
     draining: AtomicBool,
     // Connection counts by client network. Bounded: there is at most one entry per open connection.
-    networks: Mutex<HashMap<ClientNetwork, SubnetConnectionCounts>>,
+    networks: Mutex<HashMap<ClientIpPrefix, SubnetConnectionCounts>>,
     rate_limiter: Mutex<IpRateLimiter>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct ClientConnectionSlot {
     shared: Arc<ClientConnectionLimiterState>,
     // The client's network (IPv4 address or IPv6 /64), if this connection counts against its
     // limits.
-    network: Option<ClientNetwork>,
+    network: Option<ClientIpPrefix>,
     // The connection's slot in the limit on concurrent logins, held until the client has authenticated.
     login_permit: Option<ConcurrentLoginSlot>,
 }
@@ -126,7 +126,7 @@ impl ClientConnectionLimiter {
         {
             return Err(ConnectionRejectReason::AddressRate);
         }
-        let network = ClientNetwork::of(address);
+        let network = ClientIpPrefix::of(address);
         shared.add_to_network(network, &limits)?;
         permit.network = Some(network);
         Ok(permit)
@@ -139,7 +139,7 @@ impl ClientConnectionLimiterState {
     /// Adds a connection to its network's count, unless the network has reached a limit.
     fn add_to_network(
         &self,
-        network: ClientNetwork,
+        network: ClientIpPrefix,
         limits: &ClientConnectionLimits,
     ) -> Result<(), ConnectionRejectReason> {
         let mut networks = self.networks.lock();

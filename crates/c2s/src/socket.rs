@@ -16,11 +16,11 @@ const READ_AHEAD_BYTES: usize = 4096;
 #[derive(Debug)]
 pub(crate) enum ClientSocket {
     Tcp(TcpStream),
-    Pipe(Box<HttpListenerPipe>),
+    Pipe(Box<InMemoryHttpClientSocket>),
 }
 
 #[derive(Debug)]
-pub(crate) struct HttpListenerPipe {
+pub(crate) struct InMemoryHttpClientSocket {
     /// Bytes that were read ahead to test readability.
     read_ahead: Vec<u8>,
     /// This connection's end of the in-memory pipe to the HTTP listener.
@@ -31,7 +31,7 @@ pub(crate) struct HttpListenerPipe {
 #[derive(Debug)]
 pub(crate) enum UnregisteredSocket {
     Tcp(std::net::TcpStream),
-    Pipe(Box<HttpListenerPipe>),
+    Pipe(Box<InMemoryHttpClientSocket>),
 }
 
 // === impl ClientSocket ===
@@ -121,7 +121,7 @@ impl UnregisteredSocket {
 impl From<DuplexStream> for UnregisteredSocket {
     fn from(stream: DuplexStream) -> Self {
         let seen = Vec::new();
-        Self::Pipe(Box::new(HttpListenerPipe {
+        Self::Pipe(Box::new(InMemoryHttpClientSocket {
             read_ahead: seen,
             stream,
         }))

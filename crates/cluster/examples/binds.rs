@@ -27,7 +27,7 @@ const NODES: u64 = 3;
 
 /// The benchmark parameters, which are the same for every node process.
 #[derive(Clone, Copy)]
-struct Load {
+struct BindBenchmarkParams {
     seconds: u64,
     sessions: u64,
     rate: u64,
@@ -36,7 +36,7 @@ struct Load {
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let number = |at: usize, default| arguments.get(at).map_or(Ok(default), |text| text.parse());
-    let load = Load {
+    let load = BindBenchmarkParams {
         seconds: number(0, 10)?,
         sessions: number(1, 2000)?,
         rate: number(2, 0)?,
@@ -51,9 +51,9 @@ fn main() -> Result<()> {
 }
 
 /// Starts the nodes at the same time, and prints their output.
-fn all(load: Load) -> Result<()> {
+fn all(load: BindBenchmarkParams) -> Result<()> {
     let founder = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let Load {
+    let BindBenchmarkParams {
         seconds,
         sessions,
         rate,
@@ -91,7 +91,7 @@ fn all(load: Load) -> Result<()> {
 }
 
 /// Runs a node whose sessions bind and unbind.
-async fn run(load: Load, listen: &str, founder: &str) -> Result<()> {
+async fn run(load: BindBenchmarkParams, listen: &str, founder: &str) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let listener = TcpListener::bind(listen).await?;
     let is_founder = listener.local_addr()?.to_string() == founder;
@@ -107,7 +107,11 @@ async fn run(load: Load, listen: &str, founder: &str) -> Result<()> {
     std::future::pending().await
 }
 
-async fn measure(load: Load, node: u64, proposals: &ProposalQueue) -> Result<String> {
+async fn measure(
+    load: BindBenchmarkParams,
+    node: u64,
+    proposals: &ProposalQueue,
+) -> Result<String> {
     let begin = Instant::now();
     let end = begin + Duration::from_secs(load.seconds);
     let changes = AtomicU64::new(0);
@@ -127,7 +131,7 @@ async fn measure(load: Load, node: u64, proposals: &ProposalQueue) -> Result<Str
 
 /// Runs one session, and returns its bind latencies in microseconds.
 async fn come_and_go(
-    load: Load,
+    load: BindBenchmarkParams,
     node: u64,
     session: u64,
     proposals: &ProposalQueue,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
-use rookery_lifecycle::{Clock, Lease, NodeWaitStatus, TaskScope};
+use rookery_lifecycle::{Clock, Lease, StartStopProgressReporter, TaskScope};
 use rookery_routing::{
     ClusterRoutingTable, MemberId, NodeProcessId, ProtocolVersionRange, RoutingCommand,
     RoutingCommandResult,
@@ -76,7 +76,7 @@ pub struct ClusterNodeSettings {
     /// Time limit for becoming able to serve clients, counted from registration with the cluster. Start-up then fails.
     pub join_timeout: Duration,
     /// Where start-up reports the step that it is waiting for.
-    pub wait: NodeWaitStatus,
+    pub wait: StartStopProgressReporter,
 }
 
 /// Announces this node's address in the store, and returns the directory that discovers its peers.

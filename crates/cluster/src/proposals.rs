@@ -37,7 +37,7 @@ pub trait ReplicatedLog: Send + Sync + fmt::Debug {
 #[derive(Clone, Debug)]
 pub struct ProposalQueue {
     queue: mpsc::Sender<QueuedProposal>,
-    background: Arc<BackgroundRouteChanges>,
+    background: Arc<RouteChangeRetryQueue>,
 }
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ struct QueuedProposal {
 /// Each either removes a table entry (at most one change per entry) or records that an external
 /// component has connected.
 #[derive(Debug, Default)]
-struct BackgroundRouteChanges {
+struct RouteChangeRetryQueue {
     changes: Mutex<Vec<RouteChange>>,
     has_changes: Notify,
 }
@@ -86,7 +86,7 @@ impl ProposalQueue {
         scope: &TaskScope,
     ) -> Result<Self, TaskSpawnError> {
         let (queue, waiting) = mpsc::channel(MAX_QUEUED_CHANGES);
-        let background = Arc::<BackgroundRouteChanges>::default();
+        let background = Arc::<RouteChangeRetryQueue>::default();
         scope.spawn("proposals", run(log, by, waiting, Arc::clone(&background)))?;
         Ok(Self { queue, background })
     }
@@ -119,9 +119,9 @@ impl ProposalQueue {
     }
 }
 
-// === impl BackgroundRouteChanges ===
+// === impl RouteChangeRetryQueue ===
 
-impl BackgroundRouteChanges {
+impl RouteChangeRetryQueue {
     /// Moves as many changes into `batch` as fit.
     fn take(&self, batch: &mut Vec<QueuedProposal>) {
         let mut changes = self.changes.lock();
@@ -152,7 +152,7 @@ async fn run(
     log: Arc<dyn ReplicatedLog>,
     by: NodeProcessId,
     mut waiting: mpsc::Receiver<QueuedProposal>,
-    background: Arc<BackgroundRouteChanges>,
+    background: Arc<RouteChangeRetryQueue>,
 ) {
     let mut batch = Vec::with_capacity(MAX_BATCH_CHANGES);
     loop {

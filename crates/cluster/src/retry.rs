@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_lifecycle::NodeWaitStatus;
+use rookery_lifecycle::StartStopProgressReporter;
 use tokio::time::Instant;
 
 /// Backoff after the first failed attempt. It doubles after each further failure.
@@ -10,10 +10,10 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Backoff state of one start-up step. The node's [`NodeWaitStatus`] shows the step and why its last attempt failed.
+/// Backoff state of one start-up step. The node's [`StartStopProgressReporter`] shows the step and why its last attempt failed.
 #[derive(Debug)]
 pub(crate) struct StartupRetry {
-    status: NodeWaitStatus,
+    status: StartStopProgressReporter,
     since: Instant,
     pause: Duration,
 }
@@ -22,7 +22,7 @@ pub(crate) struct StartupRetry {
 
 impl StartupRetry {
     /// Begins a start-up step. `target` is the text that follows "waiting for" in the node's status.
-    pub(crate) fn new(status: &NodeWaitStatus, target: &'static str) -> Self {
+    pub(crate) fn new(status: &StartStopProgressReporter, target: &'static str) -> Self {
         status.begin(target);
         Self {
             status: status.clone(),
@@ -52,7 +52,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn backoff_is_bounded_and_the_status_has_the_last_reason() {
-        let status = NodeWaitStatus::default();
+        let status = StartStopProgressReporter::default();
         let mut retry = StartupRetry::new(&status, "the store");
         let mut last = Duration::ZERO;
         for attempt in 0..100 {

@@ -95,7 +95,7 @@ impl ConfigKeys {
             definitions: schema.get("$defs"),
             sections: Vec::new(),
         };
-        let top = SectionContext {
+        let top = ConfigSectionAttributes {
             path: String::new(),
             repeated: false,
             reload: reload_annotation(&schema).unwrap_or_default(),
@@ -281,7 +281,7 @@ struct ConfigSchemaWalker<'a> {
 
 /// The configuration section being traversed: its path, whether it is an array of tables, and
 /// whether its keys are reloadable by default.
-struct SectionContext {
+struct ConfigSectionAttributes {
     path: String,
     repeated: bool,
     reload: bool,
@@ -290,7 +290,7 @@ struct SectionContext {
 // === impl ConfigSchemaWalker ===
 
 impl<'a> ConfigSchemaWalker<'a> {
-    fn section(&mut self, at: SectionContext, schema: &'a Value, defaults: &Value) {
+    fn section(&mut self, at: ConfigSectionAttributes, schema: &'a Value, defaults: &Value) {
         let place = self.sections.len();
         let mut section = ConfigSection {
             description: text(schema),
@@ -317,7 +317,7 @@ impl<'a> ConfigSchemaWalker<'a> {
             let own =
                 reload_annotation(property).or_else(|| reload_annotation(items.unwrap_or(target)));
             let reload = own.unwrap_or(section.is_reloadable);
-            let place = |repeated| SectionContext {
+            let place = |repeated| ConfigSectionAttributes {
                 path: path.clone(),
                 repeated,
                 reload,

@@ -143,7 +143,7 @@ pub struct ListenersConfig {
     /// The file transfer proxy.
     pub relay: rookery_relay::RelayConfig,
     /// The historical Proxy Accept Socket Service.
-    pub pass: rookery_relay::PassConfig,
+    pub pass: rookery_relay::ProxyAcceptSocketConfig,
     /// HTTP for operators.
     pub ops: rookery_web::OpsListenerConfig,
 }

@@ -9,7 +9,7 @@ use std::time::Instant;
 use futures_util::task::AtomicWaker;
 use rookery_telemetry::TraceSpan;
 
-use crate::settlement::CompletedStanzaNumbers;
+use crate::settlement::FinishedStanzaSeqNumbers;
 
 /// Counts the stanzas, and their bytes, that one connection has in flight inside the server.
 ///
@@ -40,7 +40,7 @@ pub struct StanzaAndByteCount {
 pub struct FlowControlPermit {
     held: Arc<CreditGuard>,
     /// Observers to notify when the last clone of this permit is dropped.
-    observers: Option<Arc<PermitAttachmentList>>,
+    observers: Option<Arc<PermitDropActionList>>,
 }
 
 /// Counts the stanzas in flight to one account, room or domain.
@@ -57,13 +57,13 @@ pub struct WeakInFlightCounter(Weak<()>);
 
 /// An entry in the linked list of things to notify or release when a flow-control permit is dropped.
 #[derive(Debug)]
-struct PermitAttachmentList {
-    observer: PermitAttachment,
+struct PermitDropActionList {
+    observer: PermitDropAction,
     next: Option<Arc<Self>>,
 }
 
 #[derive(Debug)]
-enum PermitAttachment {
+enum PermitDropAction {
     /// A guard that reports the stanzas' sequence numbers as processed when it is dropped, so that
     /// they can be acknowledged to the client or node that sent them.
     Numbered(StanzaCompletionGuard),
@@ -78,7 +78,7 @@ enum PermitAttachment {
 /// When dropped, reports that the stanzas with these sequence numbers are delivered, stored or bounced.
 #[derive(Debug)]
 struct StanzaCompletionGuard {
-    settlements: Arc<CompletedStanzaNumbers>,
+    settlements: Arc<FinishedStanzaSeqNumbers>,
     numbers: Range<u64>,
     is_awaited: bool,
 }
@@ -154,11 +154,11 @@ impl FlowControlPermit {
     /// them to its client.
     pub fn is_awaited(&self) -> bool {
         let mut observers = self.observers.as_deref();
-        while let Some(PermitAttachmentList { observer, next }) = observers {
+        while let Some(PermitDropActionList { observer, next }) = observers {
             let is_awaited = match observer {
-                PermitAttachment::Numbered(numbered) => numbered.is_awaited,
-                PermitAttachment::InFlight { .. } | PermitAttachment::Traced(_) => false,
-                PermitAttachment::Merged(permits) => permits.iter().any(Self::is_awaited),
+                PermitDropAction::Numbered(numbered) => numbered.is_awaited,
+                PermitDropAction::InFlight { .. } | PermitDropAction::Traced(_) => false,
+                PermitDropAction::Merged(permits) => permits.iter().any(Self::is_awaited),
             };
             if is_awaited {
                 return true;
@@ -171,8 +171,8 @@ impl FlowControlPermit {
     /// The span of the stanzas, if they are traced.
     pub fn span(&self) -> Option<&TraceSpan> {
         let mut observers = self.observers.as_deref();
-        while let Some(PermitAttachmentList { observer, next }) = observers {
-            if let PermitAttachment::Traced(span) = observer {
+        while let Some(PermitDropActionList { observer, next }) = observers {
+            if let PermitDropAction::Traced(span) = observer {
                 return Some(span);
             }
             observers = next.as_deref();
@@ -184,7 +184,7 @@ impl FlowControlPermit {
     #[must_use]
     pub fn traced(self, span: Option<TraceSpan>) -> Self {
         match span {
-            Some(span) => self.observed_by(PermitAttachment::Traced(span)),
+            Some(span) => self.observed_by(PermitDropAction::Traced(span)),
             None => self,
         }
     }
@@ -202,7 +202,7 @@ impl FlowControlPermit {
     #[must_use]
     pub fn report_when_settled(
         self,
-        settlements: &Arc<CompletedStanzaNumbers>,
+        settlements: &Arc<FinishedStanzaSeqNumbers>,
         numbers: Range<u64>,
     ) -> Self {
         self.numbered(settlements, numbers, true)
@@ -216,7 +216,7 @@ impl FlowControlPermit {
     #[must_use]
     pub fn for_peer_message(
         self,
-        settlements: &Arc<CompletedStanzaNumbers>,
+        settlements: &Arc<FinishedStanzaSeqNumbers>,
         number: u64,
         is_awaited: bool,
     ) -> Self {
@@ -226,7 +226,7 @@ impl FlowControlPermit {
     /// Adds the stanzas to an in-flight counter until the permit is dropped.
     #[must_use]
     pub fn counted_on(self, way: &InFlightCounter) -> Self {
-        self.observed_by(PermitAttachment::InFlight {
+        self.observed_by(PermitDropAction::InFlight {
             _counted: way.clone(),
         })
     }
@@ -236,8 +236,8 @@ impl FlowControlPermit {
     #[must_use]
     pub fn leave_route(self) -> Self {
         match self.observers.as_deref() {
-            Some(PermitAttachmentList {
-                observer: PermitAttachment::InFlight { .. },
+            Some(PermitDropActionList {
+                observer: PermitDropAction::InFlight { .. },
                 next,
             }) => Self {
                 observers: next.clone(),
@@ -254,28 +254,28 @@ impl FlowControlPermit {
         if permits.is_empty() {
             return Some(last);
         }
-        Some(last.observed_by(PermitAttachment::Merged(permits)))
+        Some(last.observed_by(PermitDropAction::Merged(permits)))
     }
 
     fn numbered(
         self,
-        settlements: &Arc<CompletedStanzaNumbers>,
+        settlements: &Arc<FinishedStanzaSeqNumbers>,
         numbers: Range<u64>,
         is_awaited: bool,
     ) -> Self {
         let settlements = Arc::clone(settlements);
-        self.observed_by(PermitAttachment::Numbered(StanzaCompletionGuard {
+        self.observed_by(PermitDropAction::Numbered(StanzaCompletionGuard {
             settlements,
             numbers,
             is_awaited,
         }))
     }
 
-    fn observed_by(self, observer: PermitAttachment) -> Self {
+    fn observed_by(self, observer: PermitDropAction) -> Self {
         let next = self.observers;
         Self {
             held: self.held,
-            observers: Some(Arc::new(PermitAttachmentList { observer, next })),
+            observers: Some(Arc::new(PermitDropActionList { observer, next })),
         }
     }
 }
@@ -336,7 +336,7 @@ mod tests {
     }
 
     /// Returns the first sequence number of each range of stanzas completed since the last call.
-    fn settled(settlements: &CompletedStanzaNumbers) -> Option<Vec<u64>> {
+    fn settled(settlements: &FinishedStanzaSeqNumbers) -> Option<Vec<u64>> {
         let ranges = settlements.next().now_or_never()?;
         Some(ranges.into_iter().map(|range| range.start).collect())
     }
@@ -372,7 +372,7 @@ mod tests {
     #[test]
     fn a_peer_message_permit_is_awaited_only_if_it_was_on_the_sending_node() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let settlements = CompletedStanzaNumbers::new();
+        let settlements = FinishedStanzaSeqNumbers::new();
         for is_awaited in [false, true] {
             let permit = take(&credit, load(0, 0)).for_peer_message(&settlements, 7, is_awaited);
             assert_eq!(permit.is_awaited(), is_awaited);
@@ -384,7 +384,7 @@ mod tests {
     #[test]
     fn a_returned_permit_leaves_its_route_but_stays_unsettled() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let (settlements, way) = (CompletedStanzaNumbers::new(), InFlightCounter::default());
+        let (settlements, way) = (FinishedStanzaSeqNumbers::new(), InFlightCounter::default());
         let permit = take(&credit, load(1, 1)).report_when_settled(&settlements, 7..8);
         let permit = permit.counted_on(&way);
         assert!(!way.is_drained() && permit.is_awaited());
@@ -401,7 +401,7 @@ mod tests {
     #[test]
     fn sequence_numbers_are_settled_when_the_last_clone_is_dropped() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let settlements = CompletedStanzaNumbers::new();
+        let settlements = FinishedStanzaSeqNumbers::new();
         drop(take(&credit, load(3, 300)).report_when_settled(&settlements, 1..4));
         let permit = take(&credit, load(3, 300)).report_when_settled(&settlements, 4..7);
         let copy = permit.clone();

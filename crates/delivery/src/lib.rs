@@ -39,7 +39,7 @@ pub use home::{
 pub use metrics::{
     DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,
 };
-pub use notice::FederationBlockNotice;
+pub use notice::FederationBlockUpdate;
 pub use peer_message::{
     ClientStanza, ClusterEventHandler, ClusterNodes, HomeToSessionMessage, NodeId, PeerEnvelope,
     PeerMessage, ReturnedPeerMessages, SessionRegistration, SessionToHomeMessage, StanzaSourceNode,
@@ -57,7 +57,7 @@ pub use session::{
     SessionId, SessionKey, StanzaRecoveryMode,
 };
 pub use session_transfer::{
-    ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession, RestartClusterView,
+    ClusterViewForSessionRestore, ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession,
     SessionMoveError, SessionMoveReason, SessionTransfer,
 };
-pub use settlement::CompletedStanzaNumbers;
+pub use settlement::FinishedStanzaSeqNumbers;

@@ -2,12 +2,12 @@
 
 use rookery_stanza::{IqType, Jid, Stanza, StanzaType};
 
-/// The IQ id that identifies a [`FederationBlockNotice::Suspended`] when it is encoded as a stanza.
+/// The IQ id that identifies a [`FederationBlockUpdate::Suspended`] when it is encoded as a stanza.
 const SUSPEND_ID: &str = "suspend";
 
 /// A notification between cluster nodes about remote servers or users to block.
 #[derive(Clone, Debug)]
-pub enum FederationBlockNotice {
+pub enum FederationBlockUpdate {
     /// This remote user or domain has tried to find out which accounts exist, so its stanzas are refused for a while.
     Suspended(Jid),
     /// A block list update from a pubsub service that this server subscribes to: part of the list
@@ -15,9 +15,9 @@ pub enum FederationBlockNotice {
     BlockList(Stanza),
 }
 
-// === impl FederationBlockNotice ===
+// === impl FederationBlockUpdate ===
 
-impl FederationBlockNotice {
+impl FederationBlockUpdate {
     /// Encodes the notice as a stanza that is addressed to its sender's own domain. Nodes of the
     /// previous release understand this format.
     pub fn to_stanza(&self) -> Stanza {

@@ -16,7 +16,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, StanzaDedupId, StanzaError, StoredMes
 
 use crate::credit::FlowControlPermit;
 use crate::home::{BindParams, BoundResource};
-use crate::notice::FederationBlockNotice;
+use crate::notice::FederationBlockUpdate;
 use crate::routed::RoutedPayload;
 use crate::session::{
     BatchRejectReason, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
@@ -90,7 +90,7 @@ pub enum PeerMessage {
     /// A stanza for a room, a pubsub service, a remote domain or a component.
     ForService(Stanza, Option<StanzaDedupId>),
     /// A notice for the federation service of the receiving node.
-    Notice(FederationBlockNotice),
+    Notice(FederationBlockUpdate),
     /// A message from a session on the sending node to the home of its account.
     FromSession(SessionKey, SessionToHomeMessage),
     /// A message from the home of an account to a session on the receiving node.

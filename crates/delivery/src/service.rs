@@ -16,7 +16,7 @@ use rookery_stanza::{
 };
 
 use crate::credit::FlowControlPermit;
-use crate::notice::FederationBlockNotice;
+use crate::notice::FederationBlockUpdate;
 use crate::peer_message::StanzaSourceNode;
 use crate::routed::RoutedStanzas;
 use crate::session::SessionId;
@@ -144,7 +144,7 @@ pub trait DomainService: Send + Sync + fmt::Debug {
     }
 
     /// Handles a notice from the same service on another node.
-    fn notify(&self, notice: &FederationBlockNotice) {
+    fn notify(&self, notice: &FederationBlockUpdate) {
         let _ = notice;
     }
 
@@ -424,7 +424,7 @@ impl DomainServices {
     }
 
     /// Passes a notice from another node to the federation service.
-    pub fn notify(&self, notice: &FederationBlockNotice) {
+    pub fn notify(&self, notice: &FederationBlockUpdate) {
         self.federation.iter().for_each(|it| it.notify(notice));
     }
 

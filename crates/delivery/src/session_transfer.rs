@@ -86,7 +86,7 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
 
 /// The cluster state that a node needs in order to save its sessions at shutdown and restore them
 /// after a restart.
-pub trait RestartClusterView: SessionTransfer {
+pub trait ClusterViewForSessionRestore: SessionTransfer {
     /// Whether another member is starting or has stopped cleanly, and so may be about to restore saved sessions.
     fn is_any_returning(&self) -> bool;
 

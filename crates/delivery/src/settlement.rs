@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 ///
 /// The collection is bounded, because a client may have only a limited number of stanzas in flight.
 #[derive(Debug, Default)]
-pub struct CompletedStanzaNumbers {
+pub struct FinishedStanzaSeqNumbers {
     settled: Mutex<Vec<Range<u64>>>,
     waker: AtomicWaker,
 }
 
-// === impl CompletedStanzaNumbers ===
+// === impl FinishedStanzaSeqNumbers ===
 
-impl CompletedStanzaNumbers {
+impl FinishedStanzaSeqNumbers {
     /// Creates an empty collector.
     pub fn new() -> Arc<Self> {
         Arc::default()

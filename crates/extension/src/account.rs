@@ -246,9 +246,9 @@ mod tests {
     use crate::{Feature, FeatureRegistry, FeatureSpec};
 
     #[derive(Debug, PartialEq)]
-    struct StoredLength(usize);
+    struct TestStoredLength(usize);
 
-    impl AccountData for StoredLength {
+    impl AccountData for TestStoredLength {
         const KIND: &'static str = "noted";
 
         fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
@@ -259,18 +259,18 @@ mod tests {
     #[test]
     fn feature_state_is_looked_up_by_type_and_can_be_removed() {
         let mut kept = FeatureStateMap::default();
-        assert_eq!(kept.get::<StoredLength>(), None);
-        kept.apply(FeatureStateUpdate::new(Some(StoredLength(1))));
-        kept.apply(FeatureStateUpdate::new(Some(StoredLength(2))));
-        assert_eq!(kept.get::<StoredLength>(), Some(&StoredLength(2)));
-        kept.apply(FeatureStateUpdate::new(None::<StoredLength>));
-        assert_eq!(kept.get::<StoredLength>(), None);
+        assert_eq!(kept.get::<TestStoredLength>(), None);
+        kept.apply(FeatureStateUpdate::new(Some(TestStoredLength(1))));
+        kept.apply(FeatureStateUpdate::new(Some(TestStoredLength(2))));
+        assert_eq!(kept.get::<TestStoredLength>(), Some(&TestStoredLength(2)));
+        kept.apply(FeatureStateUpdate::new(None::<TestStoredLength>));
+        assert_eq!(kept.get::<TestStoredLength>(), None);
     }
 
     #[derive(Debug, PartialEq)]
-    struct LastLocation(&'static str);
+    struct TestLocationState(&'static str);
 
-    impl VersionedRecord for LastLocation {
+    impl VersionedRecord for TestLocationState {
         const NAME: &'static str = "seen";
         const VERSION: u32 = 1;
 
@@ -286,59 +286,70 @@ mod tests {
         }
     }
 
-    impl SessionData for LastLocation {
+    impl SessionData for TestLocationState {
         const REQUIRED: bool = true;
     }
 
     #[test]
     fn session_data_survives_a_reload_of_the_records() {
         let mut kept = FeatureStateMap::default();
-        kept.apply(FeatureStateUpdate::for_session_data(Some(LastLocation(
-            "balcony",
-        ))));
-        kept.apply(FeatureStateUpdate::new(Some(StoredLength(1))));
+        kept.apply(FeatureStateUpdate::for_session_data(Some(
+            TestLocationState("balcony"),
+        )));
+        kept.apply(FeatureStateUpdate::new(Some(TestStoredLength(1))));
         kept.replace_account_data(FeatureStateMap::default());
-        assert_eq!(kept.get::<StoredLength>(), None);
-        assert_eq!(kept.get::<LastLocation>(), Some(&LastLocation("balcony")));
+        assert_eq!(kept.get::<TestStoredLength>(), None);
+        assert_eq!(
+            kept.get::<TestLocationState>(),
+            Some(&TestLocationState("balcony"))
+        );
         let mut recorded = FeatureStateMap::default();
-        recorded.apply(FeatureStateUpdate::new(Some(StoredLength(2))));
+        recorded.apply(FeatureStateUpdate::new(Some(TestStoredLength(2))));
         kept.replace_account_data(recorded);
-        assert_eq!(kept.get::<StoredLength>(), Some(&StoredLength(2)));
-        assert_eq!(kept.get::<LastLocation>(), Some(&LastLocation("balcony")));
-        kept.apply(FeatureStateUpdate::for_session_data(None::<LastLocation>));
-        assert_eq!(kept.get::<LastLocation>(), None);
+        assert_eq!(kept.get::<TestStoredLength>(), Some(&TestStoredLength(2)));
+        assert_eq!(
+            kept.get::<TestLocationState>(),
+            Some(&TestLocationState("balcony"))
+        );
+        kept.apply(FeatureStateUpdate::for_session_data(
+            None::<TestLocationState>,
+        ));
+        assert_eq!(kept.get::<TestLocationState>(), None);
     }
 
     /// A feature that records where a user was seen.
-    struct LocationFeature;
+    struct TestLocationFeature;
 
-    impl Feature for LocationFeature {
+    impl Feature for TestLocationFeature {
         fn spec(&self) -> FeatureSpec {
             FeatureSpec::EMPTY
         }
 
         fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
-            registry.session_data(LastLocation::from_record);
+            registry.session_data(TestLocationState::from_record);
         }
     }
 
     #[test]
     fn session_data_round_trips_and_undecodable_required_data_is_an_error() {
         let mut registry = FeatureRegistry::new();
-        registry.install(Box::new(LocationFeature));
+        registry.install(Box::new(TestLocationFeature));
         let (features, none) = (
             registry.freeze().unwrap(),
             crate::InstalledFeatures::default(),
         );
         let mut kept = FeatureStateMap::default();
-        kept.apply(FeatureStateUpdate::new(Some(StoredLength(1))));
-        kept.apply(FeatureStateUpdate::for_session_data(Some(LastLocation(
-            "balcony",
-        ))));
+        kept.apply(FeatureStateUpdate::new(Some(TestStoredLength(1))));
+        kept.apply(FeatureStateUpdate::for_session_data(Some(
+            TestLocationState("balcony"),
+        )));
         let mut written = kept.serialize_session_data();
         assert_eq!(written.len(), 1, "the store has the rest");
         let again = features.restore_session_data(&written).unwrap();
-        assert_eq!(again.get::<LastLocation>(), Some(&LastLocation("balcony")));
+        assert_eq!(
+            again.get::<TestLocationState>(),
+            Some(&TestLocationState("balcony"))
+        );
         assert!(none.restore_session_data(&written).is_err());
         written[0].record.push(0);
         assert!(features.restore_session_data(&written).is_err());
@@ -347,13 +358,13 @@ mod tests {
             features
                 .restore_session_data(&written)
                 .unwrap()
-                .get::<LastLocation>(),
+                .get::<TestLocationState>(),
             None
         );
         assert_eq!(
             none.restore_session_data(&written)
                 .unwrap()
-                .get::<LastLocation>(),
+                .get::<TestLocationState>(),
             None
         );
     }

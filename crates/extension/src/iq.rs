@@ -26,7 +26,7 @@ pub enum IqMethod {
 /// How the sender of an IQ is related to the account that it addresses, from closest to most
 /// distant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SenderRelation {
+pub enum SenderRelationToAccount {
     /// A session of the account itself.
     Own,
     /// A contact that is allowed to see the account's presence.
@@ -41,7 +41,7 @@ pub enum IqAddressee {
     /// The host itself.
     Host,
     /// An account, on whose behalf the server answers.
-    Account(BareJid, SenderRelation),
+    Account(BareJid, SenderRelationToAccount),
 }
 
 /// Which IQ addressees (hosts, accounts) a handler answers for. A request outside this scope gets
@@ -52,7 +52,7 @@ pub struct IqHandlerScope {
     pub host: bool,
     /// Who may send this request to an account: only the owner, also presence subscribers, or anybody. `None` if the
     /// handler does not answer requests to accounts.
-    pub account: Option<SenderRelation>,
+    pub account: Option<SenderRelationToAccount>,
 }
 
 /// The context of an IQ request: its addresses, method and account.
@@ -170,7 +170,10 @@ impl IqMethod {
 impl IqContext<'_> {
     /// Whether the sender is a session of the addressed account.
     pub fn is_own(&self) -> bool {
-        matches!(self.addressee, IqAddressee::Account(_, SenderRelation::Own))
+        matches!(
+            self.addressee,
+            IqAddressee::Account(_, SenderRelationToAccount::Own)
+        )
     }
 }
 

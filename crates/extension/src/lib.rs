@@ -52,7 +52,7 @@ pub use host::{
 pub use host_handler::HostStanzaHandler;
 pub use iq::{
     EmptyPayloadIqSpec, IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod,
-    IqRequest, OfflineMessagesCallback, SenderRelation,
+    IqRequest, OfflineMessagesCallback, SenderRelationToAccount,
 };
 pub use order::{FeatureAction, IqAnswerWithActions, IqToClient};
 pub use privileges::{ComponentPrivileges, PRIVILEGE};

@@ -103,7 +103,7 @@ fn image(vcard: &Element) -> Option<(String, Vec<u8>)> {
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::SenderRelation;
+    use rookery_extension::SenderRelationToAccount;
     use rookery_xml::Element;
 
     use crate::fixture::TestHost;
@@ -140,12 +140,12 @@ mod tests {
         }
         let photo = "<vCard xmlns='vcard-temp'><PHOTO><TYPE>image/png</TYPE><BINVAL>aW1hZ2U=</BINVAL></PHOTO></vCard>";
         assert_eq!(
-            fixture.account_reply(GET, SenderRelation::Own),
+            fixture.account_reply(GET, SenderRelationToAccount::Own),
             Element::parse_str(photo).unwrap()
         );
         assert!(
             fixture
-                .get_on_account(GET, SenderRelation::Stranger)
+                .get_on_account(GET, SenderRelationToAccount::Stranger)
                 .unwrap()
                 .is_err()
         );
@@ -156,11 +156,16 @@ mod tests {
         let fixture = TestHost::new();
         let vcard = "<vCard xmlns='vcard-temp'><FN>Juliet</FN><PHOTO><TYPE>image/png</TYPE><BINVAL>aW1h Z2U=</BINVAL></PHOTO></vCard>";
         fixture.set_on_own(vcard).unwrap().unwrap();
-        let data = fixture.account_reply(&items("urn:xmpp:avatar:data"), SenderRelation::Stranger);
+        let data = fixture.account_reply(
+            &items("urn:xmpp:avatar:data"),
+            SenderRelationToAccount::Stranger,
+        );
         let data = String::from_utf8(data.to_bytes("").to_vec()).unwrap();
         assert!(data.contains(HASH) && data.contains(">aW1hZ2U=<"), "{data}");
-        let metadata =
-            fixture.account_reply(&items("urn:xmpp:avatar:metadata"), SenderRelation::Stranger);
+        let metadata = fixture.account_reply(
+            &items("urn:xmpp:avatar:metadata"),
+            SenderRelationToAccount::Stranger,
+        );
         let metadata = String::from_utf8(metadata.to_bytes("").to_vec()).unwrap();
         assert!(
             metadata.contains("bytes='5'") && metadata.contains("type='image/png'"),
@@ -171,8 +176,10 @@ mod tests {
             .set_on_own("<vCard xmlns='vcard-temp'><FN>Juliet</FN></vCard>")
             .unwrap()
             .unwrap();
-        let metadata =
-            fixture.account_reply(&items("urn:xmpp:avatar:metadata"), SenderRelation::Stranger);
+        let metadata = fixture.account_reply(
+            &items("urn:xmpp:avatar:metadata"),
+            SenderRelationToAccount::Stranger,
+        );
         let metadata = String::from_utf8(metadata.to_bytes("").to_vec()).unwrap();
         assert!(!metadata.contains("<info"), "{metadata}");
     }

@@ -183,7 +183,7 @@ pub(crate) async fn replace(
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::SenderRelation;
+    use rookery_extension::SenderRelationToAccount;
     use rookery_xml::Element;
 
     use crate::fixture::TestHost;
@@ -211,11 +211,11 @@ mod tests {
         for room in ["play", "orchard"] {
             fixture.set_on_own(&publish(room, "")).unwrap().unwrap();
         }
-        let items = text(&fixture.account_reply(ITEMS, SenderRelation::Own));
+        let items = text(&fixture.account_reply(ITEMS, SenderRelationToAccount::Own));
         assert_eq!(items.matches("<item ").count(), 2);
         assert!(
             fixture
-                .get_on_account(ITEMS, SenderRelation::Subscriber)
+                .get_on_account(ITEMS, SenderRelationToAccount::Subscriber)
                 .unwrap()
                 .is_err()
         );
@@ -231,7 +231,7 @@ mod tests {
             <field var='pubsub#access_model'><value>open</value></field></x></configure></pubsub>";
         let is_refused = || {
             fixture
-                .get_on_account(ITEMS, SenderRelation::Subscriber)
+                .get_on_account(ITEMS, SenderRelationToAccount::Subscriber)
                 .unwrap()
                 .is_err()
         };
@@ -256,7 +256,7 @@ mod tests {
             "<conference jid='orchard@muc.example'/></storage>",
         );
         fixture.set_on_own(&two).unwrap().unwrap();
-        let storage = text(&fixture.account_reply(STORAGE, SenderRelation::Own));
+        let storage = text(&fixture.account_reply(STORAGE, SenderRelationToAccount::Own));
         assert_eq!(storage.matches("<conference ").count(), 2);
     }
 
@@ -267,9 +267,9 @@ mod tests {
             let minimize = format!("<minimize xmlns='xmpp:gajim.org/bookmarks'>{value}</minimize>");
             let request = LEGACY.replace("</nick>", &format!("</nick>{minimize}"));
             fixture.set_on_own(&request).unwrap().unwrap();
-            let storage = text(&fixture.account_reply(STORAGE, SenderRelation::Own));
+            let storage = text(&fixture.account_reply(STORAGE, SenderRelationToAccount::Own));
             assert!(storage.contains(&format!("</nick>{minimize}</conference>")));
-            let items = text(&fixture.account_reply(ITEMS, SenderRelation::Own));
+            let items = text(&fixture.account_reply(ITEMS, SenderRelationToAccount::Own));
             assert!(items.contains(&format!("<extensions>{minimize}</extensions>")));
         }
     }
@@ -278,18 +278,18 @@ mod tests {
     fn legacy_and_pep_clients_see_the_same_bookmarks() {
         let fixture = TestHost::new();
         fixture.set_on_own(LEGACY).unwrap().unwrap();
-        let items = text(&fixture.account_reply(ITEMS, SenderRelation::Own));
+        let items = text(&fixture.account_reply(ITEMS, SenderRelationToAccount::Own));
         assert!(items.contains("<item id='play@muc.example'><conference xmlns='urn:xmpp:bookmarks:1' name='The Play' autojoin='1'><nick>JC</nick>"), "{items}");
         assert!(
             fixture
-                .get_on_account(ITEMS, SenderRelation::Subscriber)
+                .get_on_account(ITEMS, SenderRelationToAccount::Subscriber)
                 .unwrap()
                 .is_err()
         );
         let publish = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><publish node='urn:xmpp:bookmarks:1'><item id='orchard@muc.example'>\
             <conference xmlns='urn:xmpp:bookmarks:1'><extensions><x xmlns='urn:example'/></extensions></conference></item></publish></pubsub>";
         fixture.set_on_own(publish).unwrap().unwrap();
-        let storage = text(&fixture.account_reply(STORAGE, SenderRelation::Own));
+        let storage = text(&fixture.account_reply(STORAGE, SenderRelationToAccount::Own));
         assert!(
             storage.contains("jid='orchard@muc.example'") && storage.contains("<url "),
             "{storage}"
@@ -298,7 +298,7 @@ mod tests {
         // extensions.
         let renamed = "<query xmlns='jabber:iq:private'><storage xmlns='storage:bookmarks'><conference jid='orchard@muc.example' name='O'/></storage></query>";
         fixture.set_on_own(renamed).unwrap().unwrap();
-        let items = text(&fixture.account_reply(ITEMS, SenderRelation::Own));
+        let items = text(&fixture.account_reply(ITEMS, SenderRelationToAccount::Own));
         assert!(
             items.contains("name='O'><extensions>") && !items.contains("play@"),
             "{items}"

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_extension::{
     EmptyPayloadIqSpec, Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer,
-    IqAnswerWithActions, IqHandlerScope, IqMethod, SenderRelation, SupportStatus,
+    IqAnswerWithActions, IqHandlerScope, IqMethod, SenderRelationToAccount, SupportStatus,
     SupportedStandard,
 };
 use rookery_stanza::ns;
@@ -29,7 +29,7 @@ const fn switch_request(switch: CarbonsToggle) -> EmptyPayloadIqSpec {
         namespace: ns::CARBONS,
         scope: IqHandlerScope {
             host: false,
-            account: Some(SenderRelation::Own),
+            account: Some(SenderRelationToAccount::Own),
         },
     }
 }
@@ -88,7 +88,7 @@ mod tests {
     /// session.
     fn follows_after(fixture: &TestHost, request: &str) -> bool {
         assert_eq!(
-            fixture.set_on_account(request, SenderRelation::Own),
+            fixture.set_on_account(request, SenderRelationToAccount::Own),
             Some(Ok(None))
         );
         match fixture.orders()[..] {
@@ -121,7 +121,7 @@ mod tests {
         let fixture = TestHost::new();
         for request in [ENABLE, DISABLE] {
             assert_eq!(
-                fixture.set_on_account(request, SenderRelation::Subscriber),
+                fixture.set_on_account(request, SenderRelationToAccount::Subscriber),
                 None
             );
             assert_eq!(fixture.set_on_host(request), None);

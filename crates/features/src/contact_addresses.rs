@@ -67,7 +67,7 @@ fn variable(kind: ContactAddressKind) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::SenderRelation;
+    use rookery_extension::SenderRelationToAccount;
 
     use super::*;
     use crate::fixture::{TestHost, host_with_contacts};
@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn accounts_have_no_contact_form() {
         let fixture = TestHost::with_host(host_with_contacts());
-        let info = fixture.account_reply(INFO, SenderRelation::Own);
+        let info = fixture.account_reply(INFO, SenderRelationToAccount::Own);
         assert_eq!(info.children().find_map(DataForm::parse), None);
     }
 }

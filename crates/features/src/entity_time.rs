@@ -74,7 +74,7 @@ impl Feature for EntityTimeFeature {
 mod tests {
     use std::time::Duration;
 
-    use rookery_extension::SenderRelation;
+    use rookery_extension::SenderRelationToAccount;
     use rookery_stanza::Condition;
 
     use super::*;
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn accounts_do_not_answer_time_requests() {
         assert_eq!(
-            TestHost::new().get_on_account(TIME, SenderRelation::Own),
+            TestHost::new().get_on_account(TIME, SenderRelationToAccount::Own),
             None
         );
     }

@@ -10,7 +10,7 @@ use rookery_extension::{
     AccountView, ContactAddressKind, EmptyRoster, EmptySessionsView, FeatureAction,
     FeatureRegistry, FeatureStateMap, FilterVerdict, HostContactAddresses, InstalledFeatures,
     IqAddressee, IqAnswer, IqAnswerWithActions, IqContext, IqMethod, PresenceEvent,
-    ResultMessageSink, SenderRelation, UndeliveredMessage, VirtualHost, VirtualHosts,
+    ResultMessageSink, SenderRelationToAccount, UndeliveredMessage, VirtualHost, VirtualHosts,
 };
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
@@ -258,18 +258,22 @@ impl TestHost {
     }
 
     /// Sends an IQ get to the test account (juliet) from itself, a subscriber or a stranger, as `relation` says.
-    pub(crate) fn get_on_account(&self, payload: &str, relation: SenderRelation) -> IqReply {
+    pub(crate) fn get_on_account(
+        &self,
+        payload: &str,
+        relation: SenderRelationToAccount,
+    ) -> IqReply {
         self.request(IqMethod::Get, payload, &to_juliet(relation))
     }
 
     /// Sends an IQ get from juliet to her own account.
     pub(crate) fn get_on_own(&self, payload: &str) -> IqReply {
-        self.get_on_account(payload, SenderRelation::Own)
+        self.get_on_account(payload, SenderRelationToAccount::Own)
     }
 
     /// Sends an IQ set from juliet to her own account.
     pub(crate) fn set_on_own(&self, payload: &str) -> IqReply {
-        self.set_on_account(payload, SenderRelation::Own)
+        self.set_on_account(payload, SenderRelationToAccount::Own)
     }
 
     /// Whether juliet's conversation with an address is archived.
@@ -279,7 +283,11 @@ impl TestHost {
     }
 
     /// Sends an IQ set to the test account (juliet) from itself, a subscriber or a stranger, as `relation` says.
-    pub(crate) fn set_on_account(&self, payload: &str, relation: SenderRelation) -> IqReply {
+    pub(crate) fn set_on_account(
+        &self,
+        payload: &str,
+        relation: SenderRelationToAccount,
+    ) -> IqReply {
         self.request(IqMethod::Set, payload, &to_juliet(relation))
     }
 
@@ -289,7 +297,11 @@ impl TestHost {
     }
 
     /// Returns the payload of the server's reply on behalf of an account.
-    pub(crate) fn account_reply(&self, payload: &str, relation: SenderRelation) -> Element {
+    pub(crate) fn account_reply(
+        &self,
+        payload: &str,
+        relation: SenderRelationToAccount,
+    ) -> Element {
         result(self.get_on_account(payload, relation))
     }
 
@@ -298,12 +310,15 @@ impl TestHost {
     }
 
     pub(crate) fn account_announces(&self, feature: &str) -> bool {
-        announces(&self.account_reply(INFO, SenderRelation::Own), feature)
+        announces(
+            &self.account_reply(INFO, SenderRelationToAccount::Own),
+            feature,
+        )
     }
 
     fn request(&self, method: IqMethod, payload: &str, addressee: &IqAddressee) -> IqReply {
         let from = match addressee {
-            IqAddressee::Account(_, SenderRelation::Own) => "juliet@montague.lit/balcony",
+            IqAddressee::Account(_, SenderRelationToAccount::Own) => "juliet@montague.lit/balcony",
             _ => "romeo@montague.lit/orchard",
         };
         let from = Jid::parse(from).unwrap();
@@ -456,7 +471,7 @@ pub(crate) fn juliet() -> BareJid {
     BareJid::parse("juliet@montague.lit").unwrap()
 }
 
-fn to_juliet(relation: SenderRelation) -> IqAddressee {
+fn to_juliet(relation: SenderRelationToAccount) -> IqAddressee {
     IqAddressee::Account(juliet(), relation)
 }
 

@@ -7,7 +7,7 @@ use prost::Message;
 use rookery_extension::{
     AccountData, AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec,
     FeatureStateUpdate, IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod,
-    IqRequest, PresenceEvent, SenderRelation, SessionEventHandler, SupportStatus,
+    IqRequest, PresenceEvent, SenderRelationToAccount, SessionEventHandler, SupportStatus,
     SupportedStandard,
 };
 use rookery_lifecycle::Clock;
@@ -115,7 +115,7 @@ impl IqHandler for LastActivityHandler {
     type Request = LastActivityRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
-        account: Some(SenderRelation::Stranger),
+        account: Some(SenderRelationToAccount::Stranger),
     };
 
     fn handle(&self, LastActivityRequest: LastActivityRequest, context: IqContext<'_>) -> IqAnswer {
@@ -127,9 +127,11 @@ impl IqHandler for LastActivityHandler {
                 Ok(Some(query(up, "")))
             }
             // Only presence subscribers may see an account's last activity (§3, §8).
-            IqAddressee::Account(_, SenderRelation::Stranger) => Err(Condition::Forbidden.into()),
+            IqAddressee::Account(_, SenderRelationToAccount::Stranger) => {
+                Err(Condition::Forbidden.into())
+            }
             // An online account reports 0 seconds (§3). An account that asks about itself is online.
-            IqAddressee::Account(_, SenderRelation::Own) => Ok(Some(query(0, ""))),
+            IqAddressee::Account(_, SenderRelationToAccount::Own) => Ok(Some(query(0, ""))),
             IqAddressee::Account(..) if account.available => Ok(Some(query(0, ""))),
             IqAddressee::Account(..) => match account.feature_state.get::<LastLogout>() {
                 Some(departure) => {
@@ -269,7 +271,7 @@ mod tests {
 
     #[test]
     fn an_offline_account_reports_seconds_since_logout_and_its_status_by_s3() {
-        let got = left().get_on_account(LAST, SenderRelation::Subscriber);
+        let got = left().get_on_account(LAST, SenderRelationToAccount::Subscriber);
         assert_eq!(reported(got), (903, "Heading Home".to_owned()));
     }
 
@@ -277,7 +279,7 @@ mod tests {
     fn last_activity_survives_an_account_reload() {
         let fixture = left();
         fixture.reload();
-        let got = fixture.get_on_account(LAST, SenderRelation::Subscriber);
+        let got = fixture.get_on_account(LAST, SenderRelationToAccount::Subscriber);
         assert_eq!(reported(got), (903, "Heading Home".to_owned()));
     }
 
@@ -285,11 +287,11 @@ mod tests {
     fn an_online_account_reports_zero_seconds_by_s3() {
         let fixture = left();
         fixture.broadcast("<presence/>", true);
-        let got = fixture.get_on_account(LAST, SenderRelation::Subscriber);
+        let got = fixture.get_on_account(LAST, SenderRelationToAccount::Subscriber);
         assert_eq!(reported(got), (0, String::new()));
         // One of several resources goes offline.
         fixture.broadcast(GONE, true);
-        let got = fixture.get_on_account(LAST, SenderRelation::Subscriber);
+        let got = fixture.get_on_account(LAST, SenderRelationToAccount::Subscriber);
         assert_eq!(reported(got), (0, String::new()));
     }
 
@@ -301,14 +303,14 @@ mod tests {
     #[test]
     fn strangers_learn_nothing_by_s3_and_s8() {
         for fixture in [left(), TestHost::new()] {
-            let got = fixture.get_on_account(LAST, SenderRelation::Stranger);
+            let got = fixture.get_on_account(LAST, SenderRelationToAccount::Stranger);
             assert_eq!(got, Some(Err(Condition::Forbidden.into())));
         }
     }
 
     #[test]
     fn an_account_that_was_never_online_has_no_last_activity() {
-        let got = TestHost::new().get_on_account(LAST, SenderRelation::Subscriber);
+        let got = TestHost::new().get_on_account(LAST, SenderRelationToAccount::Subscriber);
         assert_eq!(got, Some(Err(Condition::ItemNotFound.into())));
     }
 
@@ -318,7 +320,8 @@ mod tests {
         let long = "é".repeat(2000);
         let gone = format!("<presence type='unavailable'><status>a{long}</status></presence>");
         fixture.broadcast(&gone, false);
-        let (_, status) = reported(fixture.get_on_account(LAST, SenderRelation::Subscriber));
+        let (_, status) =
+            reported(fixture.get_on_account(LAST, SenderRelationToAccount::Subscriber));
         assert_eq!(status.len(), MAX_STATUS_BYTES - 1);
     }
 

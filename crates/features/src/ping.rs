@@ -4,7 +4,7 @@
 
 use rookery_extension::{
     EmptyPayloadIqSpec, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
-    SenderRelation, SupportStatus, SupportedStandard,
+    SenderRelationToAccount, SupportStatus, SupportedStandard,
 };
 use rookery_stanza::ns;
 
@@ -21,7 +21,7 @@ const PING: EmptyPayloadIqSpec = EmptyPayloadIqSpec {
     namespace: ns::PING,
     scope: IqHandlerScope {
         host: true,
-        account: Some(SenderRelation::Subscriber),
+        account: Some(SenderRelationToAccount::Subscriber),
     },
 };
 
@@ -73,10 +73,13 @@ mod tests {
     fn an_account_answers_pings_from_subscribers_but_not_strangers_by_s4_4() {
         let fixture = TestHost::new();
         assert_eq!(
-            fixture.get_on_account(PING, SenderRelation::Subscriber),
+            fixture.get_on_account(PING, SenderRelationToAccount::Subscriber),
             Some(Ok(None))
         );
-        assert_eq!(fixture.get_on_account(PING, SenderRelation::Stranger), None);
+        assert_eq!(
+            fixture.get_on_account(PING, SenderRelationToAccount::Stranger),
+            None
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::FutureExt;
 use rookery_extension::{
     AccountView, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
-    IqHandlerScope, IqMethod, IqRequest, SenderRelation, SupportStatus, SupportedStandard,
+    IqHandlerScope, IqMethod, IqRequest, SenderRelationToAccount, SupportStatus, SupportedStandard,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, StanzaError};
@@ -255,7 +255,7 @@ impl IqHandler for PrivateStorageFeature {
     // §4: only the account itself has access.
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(SenderRelation::Own),
+        account: Some(SenderRelationToAccount::Own),
     };
 
     fn handle(&self, request: PrivateStorageRequest, context: IqContext<'_>) -> IqAnswer {
@@ -319,11 +319,11 @@ mod tests {
     }
 
     fn set(fixture: &TestHost, children: &str) -> IqReply {
-        fixture.set_on_account(&query(children), SenderRelation::Own)
+        fixture.set_on_account(&query(children), SenderRelationToAccount::Own)
     }
 
     fn get(fixture: &TestHost, children: &str) -> Element {
-        fixture.account_reply(&query(children), SenderRelation::Own)
+        fixture.account_reply(&query(children), SenderRelationToAccount::Own)
     }
 
     fn condition(got: IqReply) -> Option<Condition> {
@@ -428,7 +428,10 @@ mod tests {
     fn other_users_cannot_read_or_write_private_elements_by_s4() {
         let fixture = TestHost::new();
         set(&fixture, EXODUS);
-        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
+        for relation in [
+            SenderRelationToAccount::Subscriber,
+            SenderRelationToAccount::Stranger,
+        ] {
             assert_eq!(fixture.get_on_account(&query(EXODUS), relation), None);
             assert_eq!(fixture.set_on_account(&query(EXODUS), relation), None);
         }

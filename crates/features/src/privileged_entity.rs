@@ -5,8 +5,8 @@
 use futures_util::FutureExt;
 use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, IqAddressee, IqAnswer, IqAnswerWithActions, IqContext,
-    IqHandler, IqHandlerScope, IqMethod, IqRequest, PRIVILEGE, SenderRelation, SupportStatus,
-    SupportedStandard,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, PRIVILEGE, SenderRelationToAccount,
+    SupportStatus, SupportedStandard,
 };
 use rookery_stanza::payload::forwarded::ForwardedStanza;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, ns};
@@ -50,7 +50,7 @@ impl IqHandler for PrivilegedEntityFeature {
     type Request = PrivilegedIqRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(SenderRelation::Stranger),
+        account: Some(SenderRelationToAccount::Stranger),
     };
 
     fn handle(&self, request: PrivilegedIqRequest, context: IqContext<'_>) -> IqAnswer {
@@ -65,7 +65,7 @@ impl IqHandler for PrivilegedEntityFeature {
         if !is_own(&request.to) {
             return IqAnswer::Now(Err(Condition::FeatureNotImplemented.into()));
         }
-        let addressee = IqAddressee::Account(account.clone(), SenderRelation::Own);
+        let addressee = IqAddressee::Account(account.clone(), SenderRelationToAccount::Own);
         let inner = IqContext {
             from: account.as_jid(),
             addressee: &addressee,

@@ -5,8 +5,8 @@
 
 use rookery_extension::{
     EmptyPayloadIqSpec, Feature, FeatureRegistry, FeatureSpec, InstalledFeatures, IqAnswer,
-    IqHandlerScope, IqMethod, SenderRelation, StreamFeature, StreamFeatureStage, SupportStatus,
-    SupportedStandard, VirtualHost,
+    IqHandlerScope, IqMethod, SenderRelationToAccount, StreamFeature, StreamFeatureStage,
+    SupportStatus, SupportedStandard, VirtualHost,
 };
 use rookery_stanza::ns;
 use rookery_xml::Element;
@@ -22,7 +22,7 @@ const SESSION: EmptyPayloadIqSpec = EmptyPayloadIqSpec {
     namespace: ns::SESSION,
     scope: IqHandlerScope {
         host: true,
-        account: Some(SenderRelation::Own),
+        account: Some(SenderRelationToAccount::Own),
     },
 };
 
@@ -95,7 +95,7 @@ mod tests {
         let fixture = TestHost::new();
         assert_eq!(fixture.set_on_host(SESSION), Some(Ok(None)));
         assert_eq!(
-            fixture.set_on_account(SESSION, SenderRelation::Own),
+            fixture.set_on_account(SESSION, SenderRelationToAccount::Own),
             Some(Ok(None))
         );
     }
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_session_request_to_another_account_is_not_handled() {
         assert_eq!(
-            TestHost::new().set_on_account(SESSION, SenderRelation::Subscriber),
+            TestHost::new().set_on_account(SESSION, SenderRelationToAccount::Subscriber),
             None
         );
     }

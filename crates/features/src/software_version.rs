@@ -82,7 +82,7 @@ impl Feature for SoftwareVersionFeature {
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::SenderRelation;
+    use rookery_extension::SenderRelationToAccount;
     use rookery_stanza::Condition;
 
     use super::*;
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn accounts_do_not_answer_version_requests() {
         assert_eq!(
-            TestHost::new().get_on_account(VERSION, SenderRelation::Own),
+            TestHost::new().get_on_account(VERSION, SenderRelationToAccount::Own),
             None
         );
     }

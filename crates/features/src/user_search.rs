@@ -330,7 +330,7 @@ impl IqRequest for UserSearchRequest {
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::SenderRelation;
+    use rookery_extension::SenderRelationToAccount;
 
     use super::*;
     use crate::fixture::{TestHost, montague};
@@ -346,7 +346,7 @@ mod tests {
             ..montague()
         });
         assert_eq!(
-            fixture.set_on_account(JULIET, SenderRelation::Own),
+            fixture.set_on_account(JULIET, SenderRelationToAccount::Own),
             Some(Ok(None))
         );
         fixture

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use rookery_extension::{
     ContactAddressKind, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateUpdate,
     IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest,
-    SenderRelation, SupportStatus, SupportedStandard, VirtualHost,
+    SenderRelationToAccount, SupportStatus, SupportedStandard, VirtualHost,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, StanzaError};
@@ -91,7 +91,7 @@ impl VCardFeature {
     /// not exist. A vCard that its owner has emptied is returned as empty. The photo is included
     /// only if the requester may read the PEP avatar nodes (XEP-0398), and the other fields only if
     /// it may read the vCard4 node.
-    fn get(&self, context: &IqContext<'_>, relation: SenderRelation) -> IqAnswer {
+    fn get(&self, context: &IqContext<'_>, relation: SenderRelationToAccount) -> IqAnswer {
         let records = self.records.clone();
         let account = context.account.jid.clone();
         let nodes = [avatar_conversion::METADATA, avatar_conversion::DATA];
@@ -111,7 +111,7 @@ impl VCardFeature {
             } else {
                 None
             };
-            if vcard.is_none() && avatar.is_none() && relation != SenderRelation::Own {
+            if vcard.is_none() && avatar.is_none() && relation != SenderRelationToAccount::Own {
                 return Err(Condition::ServiceUnavailable.into());
             }
             let mut vcard = vcard.unwrap_or_else(empty);
@@ -284,7 +284,7 @@ impl IqHandler for VCardFeature {
     // §5: vCards are public.
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
-        account: Some(SenderRelation::Stranger),
+        account: Some(SenderRelationToAccount::Stranger),
     };
 
     fn handle(&self, request: VCardRequest, context: IqContext<'_>) -> IqAnswer {
@@ -293,7 +293,7 @@ impl IqHandler for VCardFeature {
                 IqAnswer::Now(Ok(Some(of_host(context.host))))
             }
             (VCardRequest::Get, IqAddressee::Account(_, relation)) => self.get(&context, *relation),
-            (VCardRequest::Set(vcard), IqAddressee::Account(_, SenderRelation::Own)) => {
+            (VCardRequest::Set(vcard), IqAddressee::Account(_, SenderRelationToAccount::Own)) => {
                 self.set(&context, vcard)
             }
             // Only the owner may change a vCard (§3.2).
@@ -336,7 +336,7 @@ mod tests {
     fn with_vcard() -> TestHost {
         let fixture = TestHost::new();
         assert_eq!(
-            fixture.set_on_account(JULIET, SenderRelation::Own),
+            fixture.set_on_account(JULIET, SenderRelationToAccount::Own),
             Some(Ok(None))
         );
         fixture
@@ -345,7 +345,7 @@ mod tests {
     #[test]
     fn the_own_vcard_is_stored_and_retrieved_by_s3_1() {
         assert_eq!(
-            with_vcard().account_reply(GET, SenderRelation::Own),
+            with_vcard().account_reply(GET, SenderRelationToAccount::Own),
             parsed(JULIET)
         );
     }
@@ -353,7 +353,7 @@ mod tests {
     #[test]
     fn a_missing_own_vcard_is_returned_empty_by_s3_1() {
         assert_eq!(
-            TestHost::new().account_reply(GET, SenderRelation::Own),
+            TestHost::new().account_reply(GET, SenderRelationToAccount::Own),
             parsed(GET)
         );
     }
@@ -362,19 +362,25 @@ mod tests {
     fn an_update_replaces_the_whole_vcard_by_s3_2() {
         let fixture = with_vcard();
         let update = "<vCard xmlns='vcard-temp'><DESC>new</DESC></vCard>";
-        fixture.set_on_account(update, SenderRelation::Own);
+        fixture.set_on_account(update, SenderRelationToAccount::Own);
         assert_eq!(
-            fixture.account_reply(GET, SenderRelation::Own),
+            fixture.account_reply(GET, SenderRelationToAccount::Own),
             parsed(update)
         );
-        fixture.set_on_account(GET, SenderRelation::Own);
-        assert_eq!(fixture.account_reply(GET, SenderRelation::Own), parsed(GET));
+        fixture.set_on_account(GET, SenderRelationToAccount::Own);
+        assert_eq!(
+            fixture.account_reply(GET, SenderRelationToAccount::Own),
+            parsed(GET)
+        );
     }
 
     #[test]
     fn setting_the_vcard_of_another_entity_is_forbidden_by_s3_2() {
         let fixture = with_vcard();
-        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
+        for relation in [
+            SenderRelationToAccount::Subscriber,
+            SenderRelationToAccount::Stranger,
+        ] {
             let answer = fixture.set_on_account(GET, relation);
             assert_eq!(condition(answer), Some(Condition::Forbidden));
         }
@@ -383,7 +389,7 @@ mod tests {
             Some(Condition::Forbidden)
         );
         assert_eq!(
-            fixture.account_reply(GET, SenderRelation::Own),
+            fixture.account_reply(GET, SenderRelationToAccount::Own),
             parsed(JULIET)
         );
     }
@@ -391,7 +397,10 @@ mod tests {
     #[test]
     fn a_vcard_is_public_by_s3_3_and_s5() {
         let fixture = with_vcard();
-        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
+        for relation in [
+            SenderRelationToAccount::Subscriber,
+            SenderRelationToAccount::Stranger,
+        ] {
             assert_eq!(fixture.account_reply(GET, relation), parsed(JULIET));
         }
     }
@@ -400,14 +409,14 @@ mod tests {
     fn an_emptied_vcard_is_returned_empty_to_all_requesters_by_s3_3() {
         let fixture = with_vcard();
         assert_eq!(
-            fixture.set_on_account(GET, SenderRelation::Own),
+            fixture.set_on_account(GET, SenderRelationToAccount::Own),
             Some(Ok(None))
         );
         fixture.reload();
         for relation in [
-            SenderRelation::Own,
-            SenderRelation::Subscriber,
-            SenderRelation::Stranger,
+            SenderRelationToAccount::Own,
+            SenderRelationToAccount::Subscriber,
+            SenderRelationToAccount::Stranger,
         ] {
             assert_eq!(fixture.account_reply(GET, relation), parsed(GET));
         }
@@ -415,7 +424,10 @@ mod tests {
 
     #[test]
     fn an_account_without_a_vcard_answers_as_if_it_did_not_exist_by_s3_3() {
-        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
+        for relation in [
+            SenderRelationToAccount::Subscriber,
+            SenderRelationToAccount::Stranger,
+        ] {
             let answer = TestHost::new().get_on_account(GET, relation);
             assert_eq!(condition(answer), Some(Condition::ServiceUnavailable));
         }
@@ -449,12 +461,15 @@ mod tests {
             "<vCard xmlns='vcard-temp'><DESC>{}</DESC></vCard>",
             "x".repeat(100)
         );
-        let answer = fixture.set_on_account(&large, SenderRelation::Own);
+        let answer = fixture.set_on_account(&large, SenderRelationToAccount::Own);
         assert_eq!(
             answer.unwrap().unwrap_err().condition,
             Condition::NotAcceptable
         );
-        assert_eq!(fixture.account_reply(GET, SenderRelation::Own), parsed(GET));
+        assert_eq!(
+            fixture.account_reply(GET, SenderRelationToAccount::Own),
+            parsed(GET)
+        );
     }
 
     #[test]

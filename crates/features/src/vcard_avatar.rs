@@ -177,7 +177,7 @@ fn advertised_avatar(presence: &Stanza) -> AdvertisedAvatar {
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::SenderRelation;
+    use rookery_extension::SenderRelationToAccount;
 
     use super::*;
     use crate::fixture::TestHost;
@@ -190,7 +190,7 @@ mod tests {
     fn with_photo() -> TestHost {
         let fixture = TestHost::new();
         assert_eq!(
-            fixture.set_on_account(WITH_PHOTO, SenderRelation::Own),
+            fixture.set_on_account(WITH_PHOTO, SenderRelationToAccount::Own),
             Some(Ok(None))
         );
         fixture
@@ -256,8 +256,8 @@ mod tests {
             "<vCard xmlns='vcard-temp'><PHOTO><BINVAL>!</BINVAL></PHOTO></vCard>",
             "<vCard xmlns='vcard-temp'><PHOTO><EXTVAL>http://a.lit/b</EXTVAL></PHOTO></vCard>",
         ] {
-            fixture.set_on_account(WITH_PHOTO, SenderRelation::Own);
-            fixture.set_on_account(vcard, SenderRelation::Own);
+            fixture.set_on_account(WITH_PHOTO, SenderRelationToAccount::Own);
+            fixture.set_on_account(vcard, SenderRelationToAccount::Own);
             assert_eq!(sent(&fixture, "", ""), [], "{vcard}");
         }
     }

@@ -21,7 +21,7 @@ mod service_router;
 pub use outbox::HomeOutbox;
 pub use returns::PeerMessagesToReturn;
 pub use scheduler::{
-    FinishedStoreJob, HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction,
+    FinishedStoreJob, HomeInputBatch, HomeScheduler, HomeWritesAndActions, SchedulerAction,
 };
 pub use service_homes::{
     ServiceActorDeps, ServiceActors, ServiceCloseProgress, ServiceIdleState, ServiceOutput,

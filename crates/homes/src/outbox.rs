@@ -15,12 +15,12 @@ pub struct HomeOutbox<T> {
     owner: NodeId,
     /// The sequence number of the last message sent to the node that owns the recipient.
     last: u64,
-    moving: Option<Box<OutboxMoveState<T>>>,
+    moving: Option<Box<OutboxReroutingState<T>>>,
 }
 
 #[derive(Debug)]
-struct OutboxMoveState<T> {
-    recall: MessageRecallState,
+struct OutboxReroutingState<T> {
+    recall: StanzaReturnRequestState,
     /// Stanzas to resend, because the recipient's former node returned them unprocessed or never
     /// acknowledged them. Not yet sorted into their original order.
     returned: Vec<(ResendOrderKey, T)>,
@@ -31,7 +31,7 @@ struct OutboxMoveState<T> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum MessageRecallState {
+enum StanzaReturnRequestState {
     Due,
     Posted,
     Answered,
@@ -80,10 +80,10 @@ impl<T> HomeOutbox<T> {
         !self.is_moving() && self.last <= settled
     }
 
-    fn moving(&mut self) -> &mut OutboxMoveState<T> {
+    fn moving(&mut self) -> &mut OutboxReroutingState<T> {
         self.moving.get_or_insert_with(|| {
-            Box::new(OutboxMoveState {
-                recall: MessageRecallState::Due,
+            Box::new(OutboxReroutingState {
+                recall: StanzaReturnRequestState::Due,
                 returned: Vec::new(),
                 held: VecDeque::new(),
                 held_bytes: 0,
@@ -96,9 +96,9 @@ impl<T> HomeOutbox<T> {
     #[must_use]
     pub fn recall(&mut self) -> bool {
         let moving = self.moving();
-        let is_due = moving.recall == MessageRecallState::Due;
+        let is_due = moving.recall == StanzaReturnRequestState::Due;
         if is_due {
-            moving.recall = MessageRecallState::Posted;
+            moving.recall = StanzaReturnRequestState::Posted;
         }
         is_due
     }
@@ -107,23 +107,23 @@ impl<T> HomeOutbox<T> {
     /// sequence number `upto`.
     pub fn recall_answered(&mut self, upto: u64) {
         if let Some(moving) = &mut self.moving
-            && moving.recall == MessageRecallState::Posted
+            && moving.recall == StanzaReturnRequestState::Posted
             && self.last <= upto
         {
-            moving.recall = MessageRecallState::Answered;
+            moving.recall = StanzaReturnRequestState::Answered;
         }
     }
 
     /// Marks the recipient's former node as having nothing to return. Used when that node is down
     /// or is this node, and so is not asked for its unprocessed stanzas.
     pub fn skip_recall(&mut self) {
-        self.moving().recall = MessageRecallState::Answered;
+        self.moving().recall = StanzaReturnRequestState::Answered;
     }
 
     /// Whether the home's former node has returned all the stanzas that it did not process.
     pub fn is_recalled(&self) -> bool {
         let moving = self.moving.as_ref();
-        moving.is_some_and(|it| it.recall == MessageRecallState::Answered)
+        moving.is_some_and(|it| it.recall == StanzaReturnRequestState::Answered)
     }
 
     /// Queues a stanza for resending, after a node has sent it back because it no longer owns the
@@ -133,8 +133,8 @@ impl<T> HomeOutbox<T> {
     /// unprocessed ones (a *recall*).
     pub fn returned(&mut self, number: u64, item: T) {
         let moving = self.moving();
-        if moving.recall == MessageRecallState::Answered {
-            moving.recall = MessageRecallState::Due;
+        if moving.recall == StanzaReturnRequestState::Answered {
+            moving.recall = StanzaReturnRequestState::Due;
         }
         let was_returned = true;
         let position = ResendOrderKey {

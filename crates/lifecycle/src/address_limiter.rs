@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::network::ClientNetwork;
+use crate::network::ClientIpPrefix;
 
 /// Limits the rate of events per client network: an IPv4 address or an IPv6 /64 prefix.
 ///
@@ -16,7 +16,7 @@ use crate::network::ClientNetwork;
 /// beyond that, the half that expires soonest is dropped.
 #[derive(Debug)]
 pub struct IpRateLimiter {
-    expires_at: HashMap<ClientNetwork, Instant>,
+    expires_at: HashMap<ClientIpPrefix, Instant>,
     cost: Duration,
     window: Duration,
     networks: usize,
@@ -53,13 +53,13 @@ impl IpRateLimiter {
 
     /// Whether an address has reached its limit.
     pub fn is_blocked(&self, address: IpAddr, now: Instant) -> bool {
-        let forgotten = self.expires_at.get(&ClientNetwork::of(address));
+        let forgotten = self.expires_at.get(&ClientIpPrefix::of(address));
         forgotten.is_some_and(|at| at.saturating_duration_since(now) + self.cost > self.window)
     }
 
     /// Counts one event from an address.
     pub fn count(&mut self, address: IpAddr, now: Instant) {
-        let network = ClientNetwork::of(address);
+        let network = ClientIpPrefix::of(address);
         if self.expires_at.len() >= self.networks && !self.expires_at.contains_key(&network) {
             self.make_room(now);
         }

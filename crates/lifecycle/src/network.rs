@@ -4,16 +4,16 @@ use std::net::IpAddr;
 
 /// An IPv4 address or an IPv6 /64 prefix. The holder of one IPv6 address can use every address of its /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ClientNetwork {
+pub enum ClientIpPrefix {
     /// An IPv4 address, including an IPv4-mapped IPv6 address.
     V4(u32),
     /// The /64 prefix of an IPv6 address.
     V6(u64),
 }
 
-// === impl ClientNetwork ===
+// === impl ClientIpPrefix ===
 
-impl ClientNetwork {
+impl ClientIpPrefix {
     /// The network of an address.
     pub fn of(address: IpAddr) -> Self {
         match address.to_canonical() {
@@ -30,8 +30,8 @@ impl ClientNetwork {
 mod tests {
     use super::*;
 
-    fn network(text: &str) -> ClientNetwork {
-        ClientNetwork::of(text.parse().unwrap())
+    fn network(text: &str) -> ClientIpPrefix {
+        ClientIpPrefix::of(text.parse().unwrap())
     }
 
     #[test]

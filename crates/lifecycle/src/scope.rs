@@ -98,7 +98,7 @@ impl TaskScope {
         if self.cancelled.is_cancelled() {
             return Err(TaskSpawnError::Ended);
         }
-        let slot = TaskSlot::take(&self.running, self.limit).ok_or(TaskSpawnError::Full)?;
+        let slot = RunningTaskGuard::take(&self.running, self.limit).ok_or(TaskSpawnError::Full)?;
         let cancelled = self.cancelled.clone();
         let scope = self.name;
         Ok(async move {
@@ -150,9 +150,9 @@ impl TaskScope {
 }
 
 /// Counts one running task towards its scope's limit, until dropped.
-struct TaskSlot(Arc<AtomicUsize>);
+struct RunningTaskGuard(Arc<AtomicUsize>);
 
-impl TaskSlot {
+impl RunningTaskGuard {
     fn take(running: &Arc<AtomicUsize>, limit: usize) -> Option<Self> {
         if running.fetch_add(1, Ordering::Relaxed) >= limit {
             running.fetch_sub(1, Ordering::Relaxed);
@@ -162,7 +162,7 @@ impl TaskSlot {
     }
 }
 
-impl Drop for TaskSlot {
+impl Drop for RunningTaskGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 ///
 /// Start-up, drain and shutdown are sequences of steps, so there is one wait at a time.
 #[derive(Clone, Debug, Default)]
-pub struct NodeWaitStatus(watch::Sender<Option<AwaitedLifecycleStep>>);
+pub struct StartStopProgressReporter(watch::Sender<Option<PendingStartOrStopStep>>);
 
 /// A start-up, drain or shutdown step that the node is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AwaitedLifecycleStep {
+pub struct PendingStartOrStopStep {
     /// The text that follows "waiting for" in the status, such as "the store".
     pub target: &'static str,
     /// Why the last attempt failed; empty if that is not known.
@@ -23,12 +23,12 @@ pub struct AwaitedLifecycleStep {
     pub since: Instant,
 }
 
-// === impl NodeWaitStatus ===
+// === impl StartStopProgressReporter ===
 
-impl NodeWaitStatus {
+impl StartStopProgressReporter {
     /// Records that the node now waits for `target`, such as "the store". This replaces the previous wait.
     pub fn begin(&self, target: &'static str) {
-        self.0.send_replace(Some(AwaitedLifecycleStep {
+        self.0.send_replace(Some(PendingStartOrStopStep {
             target,
             reason: String::new(),
             since: Instant::now(),
@@ -51,21 +51,21 @@ impl NodeWaitStatus {
     }
 
     /// The start-up, drain or shutdown step that the node is waiting for, if any.
-    pub fn current(&self) -> Option<AwaitedLifecycleStep> {
+    pub fn current(&self) -> Option<PendingStartOrStopStep> {
         self.0.borrow().clone()
     }
 }
 
-// === impl AwaitedLifecycleStep ===
+// === impl PendingStartOrStopStep ===
 
-impl AwaitedLifecycleStep {
+impl PendingStartOrStopStep {
     /// How long the node has been waiting for this step.
     pub fn elapsed(&self) -> Duration {
         self.since.elapsed()
     }
 }
 
-impl fmt::Display for AwaitedLifecycleStep {
+impl fmt::Display for PendingStartOrStopStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -86,7 +86,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_wait_shows_its_target_duration_and_reason_until_the_next_begins() {
-        let status = NodeWaitStatus::default();
+        let status = StartStopProgressReporter::default();
         let shown = || status.current().map(|wait| wait.to_string());
         status.begin("the store");
         tokio::time::advance(Duration::from_secs(7)).await;

@@ -51,7 +51,7 @@ pub(crate) struct ClusterMembership {
 }
 
 /// Applied Raft entries that concern this node, in log order.
-pub(crate) type AppliedEntryReceiver = mpsc::Receiver<AppliedRaftEntry>;
+pub(crate) type AppliedRaftEntryReceiver = mpsc::Receiver<AppliedRaftEntry>;
 
 /// Starts the cluster node. Events from replaying its Raft log are discarded: they concern earlier processes of this
 /// node, and this process has no sessions yet.
@@ -59,7 +59,7 @@ async fn start(
     settings: ClusterNodeSettings,
     listener: TcpListener,
     applied: mpsc::Sender<AppliedRaftEntry>,
-    events: &mut AppliedEntryReceiver,
+    events: &mut AppliedRaftEntryReceiver,
     scope: &TaskScope,
 ) -> Result<ClusterNode, ClusterError> {
     let table = Arc::new(ClusterRoutingTable::new());
@@ -83,7 +83,7 @@ impl ClusterMembership {
         context: &NodeContext,
         stores: &OpenedStores,
         certificates: &CertificateStore,
-    ) -> Result<Option<(Self, AppliedEntryReceiver)>, NodeError> {
+    ) -> Result<Option<(Self, AppliedRaftEntryReceiver)>, NodeError> {
         // A store that nodes cannot share has no cluster bootstrap interface (`claims`). This node
         // is then standalone: configuration validation rejects a cluster on such a store.
         let Some(claims) = stores.claims() else {
@@ -164,7 +164,7 @@ impl ClusterMembership {
     pub(crate) fn open(
         &self,
         router: &AccountRouter,
-        events: AppliedEntryReceiver,
+        events: AppliedRaftEntryReceiver,
         context: &NodeContext,
     ) -> Result<Arc<dyn AccountHomes>, NodeError> {
         let handler = Arc::new(router.clone());

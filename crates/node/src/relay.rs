@@ -6,7 +6,9 @@ use std::sync::Arc;
 use rookery_delivery::ServiceStanzaSink;
 use rookery_homes::ServiceActorDeps;
 use rookery_lifecycle::ListenError;
-use rookery_relay::{PassDependencies, PassService, Socks5ProxyXmppService, Socks5Relay};
+use rookery_relay::{
+    ProxyAcceptSocketDeps, ProxyAcceptSocketService, Socks5ProxyXmppService, Socks5Relay,
+};
 use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
@@ -80,14 +82,14 @@ pub(crate) fn open(
 }
 
 /// Creates the PASS service, with the domain `pass.HOST` for each host if it is on. [`open_pass`] starts it.
-pub(crate) fn prepare_pass(config: &RookeryConfig) -> PassService {
+pub(crate) fn prepare_pass(config: &RookeryConfig) -> ProxyAcceptSocketService {
     let hosts = accounts::normalized_hosts(config).filter(|_| config.listener.pass.is_enabled());
     let hosts: Vec<String> = hosts.map(|(jid, _)| jid.domain().to_owned()).collect();
-    PassService::new(&service_names::domains(config, &hosts, None, "pass"))
+    ProxyAcceptSocketService::new(&service_names::domains(config, &hosts, None, "pass"))
 }
 
 pub(crate) fn open_pass(context: &NodeContext, routing: &ServiceActorDeps) {
-    context.built_in.pass.open(PassDependencies {
+    context.built_in.pass.open(ProxyAcceptSocketDeps {
         config: context.config.listener.pass.clone(),
         hosts: context
             .hosts

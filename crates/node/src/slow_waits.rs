@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_lifecycle::{AwaitedLifecycleStep, NodeWaitStatus};
+use rookery_lifecycle::{PendingStartOrStopStep, StartStopProgressReporter};
 use tokio::time::{Instant, sleep};
 
 use crate::systemd;
@@ -17,14 +17,14 @@ const MAX_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// When the slow start-up, drain or shutdown step began, and when its next log line is due.
 #[derive(Debug)]
-struct SlowStepLogSchedule {
+struct SlowStartOrStopLogTimer {
     since: Instant,
     next_line: Duration,
 }
 
 /// Reports slow steps to the log and to systemd, for as long as the node runs.
 #[expect(clippy::infinite_loop, reason = "the task is cancelled at shutdown")]
-pub(crate) async fn report(status: NodeWaitStatus) {
+pub(crate) async fn report(status: StartStopProgressReporter) {
     let mut reported = None;
     loop {
         sleep(POLL_INTERVAL).await;
@@ -46,13 +46,16 @@ pub(crate) async fn report(status: NodeWaitStatus) {
     }
 }
 
-fn is_line_due(reported: &mut Option<SlowStepLogSchedule>, wait: &AwaitedLifecycleStep) -> bool {
+fn is_line_due(
+    reported: &mut Option<SlowStartOrStopLogTimer>,
+    wait: &PendingStartOrStopStep,
+) -> bool {
     let elapsed = wait.elapsed();
-    let is_early = |it: &SlowStepLogSchedule| it.since == wait.since && elapsed < it.next_line;
+    let is_early = |it: &SlowStartOrStopLogTimer| it.since == wait.since && elapsed < it.next_line;
     if reported.as_ref().is_some_and(is_early) {
         return false;
     }
-    *reported = Some(SlowStepLogSchedule {
+    *reported = Some(SlowStartOrStopLogTimer {
         since: wait.since,
         next_line: elapsed + elapsed.min(MAX_LOG_INTERVAL),
     });
@@ -65,7 +68,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_wait_is_logged_less_and_less_often_but_at_least_once_a_minute() {
-        let (status, mut reported) = (NodeWaitStatus::default(), None);
+        let (status, mut reported) = (StartStopProgressReporter::default(), None);
         status.begin("the store");
         sleep(SLOW_WAIT_THRESHOLD).await;
         let mut lines = Vec::new();

@@ -34,9 +34,9 @@ struct PubsubNodeProto {
     #[prost(message, repeated, tag = "1")]
     settings: Vec<NodeSettingProto>,
     #[prost(message, repeated, tag = "2")]
-    affiliations: Vec<JidWithPubsubStateProto>,
+    affiliations: Vec<SubscriberOrAffiliateProto>,
     #[prost(message, repeated, tag = "3")]
-    subscriptions: Vec<JidWithPubsubStateProto>,
+    subscriptions: Vec<SubscriberOrAffiliateProto>,
     #[prost(message, optional, tag = "4")]
     last: Option<PubsubItemProto>,
     #[prost(string, tag = "5")]
@@ -57,7 +57,7 @@ struct NodeSettingProto {
 
 /// A JID with its affiliation or subscription state.
 #[derive(Clone, PartialEq, Message)]
-struct JidWithPubsubStateProto {
+struct SubscriberOrAffiliateProto {
     #[prost(string, tag = "1")]
     jid: String,
     #[prost(string, tag = "2")]
@@ -151,14 +151,17 @@ impl VersionedRecord for PubsubNode {
         let affiliations = self
             .affiliations
             .iter()
-            .map(|(jid, it)| JidWithPubsubStateProto {
+            .map(|(jid, it)| SubscriberOrAffiliateProto {
                 jid: jid.to_string(),
                 state: it.as_str().to_owned(),
             });
-        let subscriptions = self.subscriptions.iter().map(|it| JidWithPubsubStateProto {
-            jid: it.jid.to_string(),
-            state: it.state().to_owned(),
-        });
+        let subscriptions = self
+            .subscriptions
+            .iter()
+            .map(|it| SubscriberOrAffiliateProto {
+                jid: it.jid.to_string(),
+                state: it.state().to_owned(),
+            });
         let message = PubsubNodeProto {
             settings: settings.collect(),
             affiliations: affiliations.collect(),
@@ -184,12 +187,12 @@ impl VersionedRecord for PubsubNode {
         let bare = |jid: &str| {
             BareJid::parse(jid).map_err(|_| RecordDecodeError::Field("a JID is malformed"))
         };
-        let affiliation = |it: JidWithPubsubStateProto| {
+        let affiliation = |it: SubscriberOrAffiliateProto| {
             let affiliation = PubsubAffiliation::from_name(&it.state);
             let unknown = RecordDecodeError::Field("an affiliation is unknown");
             Ok((bare(&it.jid)?, affiliation.ok_or(unknown)?))
         };
-        let subscription = |it: JidWithPubsubStateProto| {
+        let subscription = |it: SubscriberOrAffiliateProto| {
             Ok(PubsubSubscription {
                 jid: Jid::parse(&it.jid)
                     .map_err(|_| RecordDecodeError::Field("a JID is malformed"))?,

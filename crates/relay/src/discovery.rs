@@ -4,14 +4,14 @@ use rookery_stanza::{IqType, Stanza, StanzaType, ns};
 use rookery_xml::Element;
 
 /// A proxy's identity and features in service discovery (XEP-0030).
-pub(crate) struct ProxyIdentity {
+pub(crate) struct ProxyDiscoIdentity {
     pub(crate) kind: &'static str,
     pub(crate) name: &'static str,
     /// The namespace of the proxy's protocol.
     pub(crate) feature: &'static str,
 }
 
-impl ProxyIdentity {
+impl ProxyDiscoIdentity {
     /// The response to a ping or a discovery request; `None` for any other stanza.
     pub(crate) fn answer(&self, request: &Stanza) -> Option<Stanza> {
         let payload = if request.kind != StanzaType::Iq(IqType::Get) {

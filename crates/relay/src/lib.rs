@@ -6,7 +6,7 @@
 //! * `socks5`: the SOCKS5 handshake;
 //! * [`Socks5Relay`]: pairs the connections;
 //! * [`Socks5ProxyXmppService`]: discovery and activation over XMPP;
-//! * [`PassService`]: the historical Proxy Accept Socket Service (XEP-0003), which opens a port for a user;
+//! * [`ProxyAcceptSocketService`]: the historical Proxy Accept Socket Service (XEP-0003), which opens a port for a user;
 //! * `transfer`: copies the bytes for both.
 
 mod config;
@@ -18,6 +18,6 @@ mod socks5;
 mod transfer;
 
 pub use config::RelayConfig;
-pub use pass::{PassConfig, PassDependencies, PassService};
+pub use pass::{ProxyAcceptSocketConfig, ProxyAcceptSocketDeps, ProxyAcceptSocketService};
 pub use relay::{Socks5Relay, StreamActivationError};
 pub use service::Socks5ProxyXmppService;

@@ -14,13 +14,13 @@ use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType};
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
-use crate::discovery::ProxyIdentity;
+use crate::discovery::ProxyDiscoIdentity;
 use crate::relay::{Socks5Relay, StreamActivationError};
 
 const NAMESPACE: &str = "http://jabber.org/protocol/bytestreams";
 
 /// The proxy's identity in service discovery (XEP-0065 §4).
-const IDENTITY: ProxyIdentity = ProxyIdentity {
+const IDENTITY: ProxyDiscoIdentity = ProxyDiscoIdentity {
     kind: "bytestreams",
     name: "File transfer relay",
     feature: NAMESPACE,

@@ -10,12 +10,12 @@ use crate::sessions::SessionRef;
 
 #[derive(Clone, PartialEq, Message)]
 struct RoutingCommandResultProto {
-    #[prost(oneof = "AnswerKindProto", tags = "1, 2, 3, 4, 5")]
-    kind: Option<AnswerKindProto>,
+    #[prost(oneof = "RoutingResultKindProto", tags = "1, 2, 3, 4, 5")]
+    kind: Option<RoutingResultKindProto>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum AnswerKindProto {
+enum RoutingResultKindProto {
     #[prost(uint64, tag = "1")]
     Admitted(u64),
     #[prost(uint32, tag = "2")]
@@ -36,12 +36,12 @@ struct ChangeOutcomesProto {
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 struct ChangeOutcomeProto {
-    #[prost(oneof = "OutcomeKindProto", tags = "1, 2, 3, 4, 5, 6, 7")]
-    kind: Option<OutcomeKindProto>,
+    #[prost(oneof = "RouteChangeResultKindProto", tags = "1, 2, 3, 4, 5, 6, 7")]
+    kind: Option<RouteChangeResultKindProto>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Oneof)]
-enum OutcomeKindProto {
+enum RouteChangeResultKindProto {
     #[prost(message, tag = "1")]
     Done(()),
     #[prost(message, tag = "2")]
@@ -103,13 +103,13 @@ impl RoutingCommandResult {
     /// Encodes the command's result as protobuf.
     pub fn encode(&self) -> Vec<u8> {
         let kind = match self {
-            Self::Admitted(member) => AnswerKindProto::Admitted(member.0),
-            Self::Registered(run) => AnswerKindProto::Registered(run.0),
-            Self::Done => AnswerKindProto::Done(()),
-            Self::Changed(outcomes) => AnswerKindProto::Changed(ChangeOutcomesProto {
+            Self::Admitted(member) => RoutingResultKindProto::Admitted(member.0),
+            Self::Registered(run) => RoutingResultKindProto::Registered(run.0),
+            Self::Done => RoutingResultKindProto::Done(()),
+            Self::Changed(outcomes) => RoutingResultKindProto::Changed(ChangeOutcomesProto {
                 outcomes: outcomes.iter().map(ChangeOutcomeProto::from).collect(),
             }),
-            Self::Refused(refusal) => AnswerKindProto::Refused((*refusal).into()),
+            Self::Refused(refusal) => RoutingResultKindProto::Refused((*refusal).into()),
         };
         RoutingCommandResultProto { kind: Some(kind) }.encode_to_vec()
     }
@@ -125,14 +125,14 @@ impl RoutingCommandResult {
                 .kind
                 .ok_or(unknown)?
             {
-                AnswerKindProto::Admitted(member) => Self::Admitted(MemberId(member)),
-                AnswerKindProto::Registered(run) => Self::Registered(NodeProcessId(run)),
-                AnswerKindProto::Done(()) => Self::Done,
-                AnswerKindProto::Changed(ChangeOutcomesProto { outcomes }) => {
+                RoutingResultKindProto::Admitted(member) => Self::Admitted(MemberId(member)),
+                RoutingResultKindProto::Registered(run) => Self::Registered(NodeProcessId(run)),
+                RoutingResultKindProto::Done(()) => Self::Done,
+                RoutingResultKindProto::Changed(ChangeOutcomesProto { outcomes }) => {
                     let outcomes = outcomes.into_iter().map(RouteChangeOutcome::try_from);
                     Self::Changed(outcomes.collect::<Result<_, _>>()?)
                 }
-                AnswerKindProto::Refused(refusal) => Self::Refused(refusal.try_into()?),
+                RoutingResultKindProto::Refused(refusal) => Self::Refused(refusal.try_into()?),
             },
         )
     }
@@ -145,14 +145,16 @@ impl From<&RouteChangeOutcome> for ChangeOutcomeProto {
             session: place.session.0,
         };
         let kind = match outcome {
-            RouteChangeOutcome::Done => OutcomeKindProto::Done(()),
-            RouteChangeOutcome::Pending(owner) => OutcomeKindProto::Pending(place(owner)),
-            RouteChangeOutcome::Conflict(owner) => OutcomeKindProto::Conflict(place(owner)),
-            RouteChangeOutcome::Full => OutcomeKindProto::Full(()),
-            RouteChangeOutcome::Unknown => OutcomeKindProto::Unknown(()),
-            RouteChangeOutcome::Claimed { epoch } => OutcomeKindProto::Claimed(*epoch),
+            RouteChangeOutcome::Done => RouteChangeResultKindProto::Done(()),
+            RouteChangeOutcome::Pending(owner) => RouteChangeResultKindProto::Pending(place(owner)),
+            RouteChangeOutcome::Conflict(owner) => {
+                RouteChangeResultKindProto::Conflict(place(owner))
+            }
+            RouteChangeOutcome::Full => RouteChangeResultKindProto::Full(()),
+            RouteChangeOutcome::Unknown => RouteChangeResultKindProto::Unknown(()),
+            RouteChangeOutcome::Claimed { epoch } => RouteChangeResultKindProto::Claimed(*epoch),
             RouteChangeOutcome::Elsewhere { owner, epoch } => {
-                OutcomeKindProto::Elsewhere(RoomHomeNodeProto {
+                RouteChangeResultKindProto::Elsewhere(RoomHomeNodeProto {
                     owner: owner.0,
                     epoch: *epoch,
                 })
@@ -172,16 +174,18 @@ impl TryFrom<ChangeOutcomeProto> for RouteChangeOutcome {
         };
         let unknown = CommandDecodeError::Field("unknown kind of outcome");
         Ok(match message.kind.ok_or(unknown)? {
-            OutcomeKindProto::Done(()) => Self::Done,
-            OutcomeKindProto::Pending(owner) => Self::Pending(place(owner)),
-            OutcomeKindProto::Conflict(owner) => Self::Conflict(place(owner)),
-            OutcomeKindProto::Full(()) => Self::Full,
-            OutcomeKindProto::Unknown(()) => Self::Unknown,
-            OutcomeKindProto::Claimed(epoch) => Self::Claimed { epoch },
-            OutcomeKindProto::Elsewhere(RoomHomeNodeProto { owner, epoch }) => Self::Elsewhere {
-                owner: NodeProcessId(owner),
-                epoch,
-            },
+            RouteChangeResultKindProto::Done(()) => Self::Done,
+            RouteChangeResultKindProto::Pending(owner) => Self::Pending(place(owner)),
+            RouteChangeResultKindProto::Conflict(owner) => Self::Conflict(place(owner)),
+            RouteChangeResultKindProto::Full(()) => Self::Full,
+            RouteChangeResultKindProto::Unknown(()) => Self::Unknown,
+            RouteChangeResultKindProto::Claimed(epoch) => Self::Claimed { epoch },
+            RouteChangeResultKindProto::Elsewhere(RoomHomeNodeProto { owner, epoch }) => {
+                Self::Elsewhere {
+                    owner: NodeProcessId(owner),
+                    epoch,
+                }
+            }
         })
     }
 }

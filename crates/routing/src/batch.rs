@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use crate::claims::RoomOwnership;
+use crate::claims::RoomNodeAssignment;
 use crate::command::{
     OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingEvent,
 };
@@ -50,10 +50,10 @@ impl<'a> RouteBatchApplier<'a> {
             RouteChange::Presence(named, priority) => {
                 self.update_route(&named, |route| route.priority = priority)
             }
-            RouteChange::MoveSession(named, custodian)
-                if self.members.accepts_sessions(custodian) =>
+            RouteChange::MoveSession(named, destination)
+                if self.members.accepts_sessions(destination) =>
             {
-                self.move_session(named, custodian)
+                self.move_session(named, destination)
             }
             RouteChange::MoveSession(..) => RouteChangeOutcome::Unknown,
             RouteChange::ClaimRoom { room } => self.claim(&room),
@@ -106,12 +106,12 @@ impl<'a> RouteBatchApplier<'a> {
     fn move_session(
         &mut self,
         named: RoutedSessionKey,
-        custodian: NodeProcessId,
+        destination: NodeProcessId,
     ) -> RouteChangeOutcome {
         let (by, mut is_new) = (self.by, false);
         let outcome = self.update_route(&named, |route| {
-            is_new =
-                route.hosting_run() == by && route.moved_to.replace(custodian) != Some(custodian);
+            is_new = route.hosting_run() == by
+                && route.moved_to.replace(destination) != Some(destination);
         });
         if !is_new {
             // This is a retry of a move that was already applied, so emit no second event.
@@ -129,7 +129,7 @@ impl<'a> RouteBatchApplier<'a> {
             account: account.clone(),
             resource: resource.clone(),
             session,
-            to: custodian,
+            to: destination,
         });
         // If a new session waits for this resource, ask the moved session again to close. The first
         // request may have reached its old node after it had left.
@@ -186,10 +186,10 @@ impl<'a> RouteBatchApplier<'a> {
     fn claim(&self, room: &BareJid) -> RouteChangeOutcome {
         let rooms = self.table.rooms.read();
         match rooms.get(room, self.members) {
-            Some(RoomOwnership { owner, epoch, .. }) if owner == self.by => {
+            Some(RoomNodeAssignment { owner, epoch, .. }) if owner == self.by => {
                 RouteChangeOutcome::Claimed { epoch }
             }
-            Some(RoomOwnership { owner, epoch, .. }) => {
+            Some(RoomNodeAssignment { owner, epoch, .. }) => {
                 RouteChangeOutcome::Elsewhere { owner, epoch }
             }
             None => {
@@ -197,7 +197,7 @@ impl<'a> RouteBatchApplier<'a> {
                 let (owner, standby) = (self.by, None);
                 rooms.put(
                     room,
-                    RoomOwnership {
+                    RoomNodeAssignment {
                         owner,
                         standby,
                         epoch,
@@ -212,7 +212,7 @@ impl<'a> RouteBatchApplier<'a> {
         let rooms = self.table.rooms.read();
         match rooms.get(room, self.members) {
             Some(found) if found.owner == self.by => {
-                rooms.put(room, RoomOwnership { standby, ..found });
+                rooms.put(room, RoomNodeAssignment { standby, ..found });
                 RouteChangeOutcome::Done
             }
             _ => RouteChangeOutcome::Unknown,
@@ -236,7 +236,7 @@ impl<'a> RouteBatchApplier<'a> {
                 let standby = None;
                 rooms.put(
                     &room,
-                    RoomOwnership {
+                    RoomNodeAssignment {
                         owner,
                         standby,
                         epoch,

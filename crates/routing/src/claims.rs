@@ -14,7 +14,7 @@ const PARTS: usize = 64;
 
 /// The ownership record of a room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RoomOwnership {
+pub struct RoomNodeAssignment {
     /// The node process that hosts the room.
     pub owner: NodeProcessId,
     /// The node process that takes over the room if the owner goes down.
@@ -25,19 +25,19 @@ pub struct RoomOwnership {
 
 /// The owners of all rooms, in copy-on-write partitions that snapshots share.
 #[derive(Debug)]
-pub(crate) struct RoomOwnershipTable {
-    parts: Box<[RwLock<Arc<RoomOwnershipPartition>>]>,
+pub(crate) struct RoomNodeAssignmentTable {
+    parts: Box<[RwLock<Arc<RoomNodeAssignmentPartition>>]>,
 }
 
 /// One partition of the rooms.
-pub(crate) type RoomOwnershipPartition = HashMap<Box<str>, RoomOwnership>;
+pub(crate) type RoomNodeAssignmentPartition = HashMap<Box<str>, RoomNodeAssignment>;
 
 /// For each component domain, the component's streams in the order in which they connected.
 pub type ComponentRoutes = BTreeMap<Box<str>, Vec<SessionRef>>;
 
-// === impl RoomOwnershipTable ===
+// === impl RoomNodeAssignmentTable ===
 
-impl RoomOwnershipTable {
+impl RoomNodeAssignmentTable {
     pub(crate) fn new() -> Self {
         Self {
             parts: (0..PARTS).map(|_| RwLock::default()).collect(),
@@ -45,15 +45,19 @@ impl RoomOwnershipTable {
     }
 
     /// The room's record, if its owner is alive.
-    pub(crate) fn get(&self, room: &BareJid, members: &ClusterMembers) -> Option<RoomOwnership> {
+    pub(crate) fn get(
+        &self,
+        room: &BareJid,
+        members: &ClusterMembers,
+    ) -> Option<RoomNodeAssignment> {
         let found = self.part(room).read().get(room.as_str()).copied()?;
-        members.is_alive(found.owner).then(|| RoomOwnership {
+        members.is_alive(found.owner).then(|| RoomNodeAssignment {
             standby: found.standby.filter(|run| members.is_alive(*run)),
             ..found
         })
     }
 
-    pub(crate) fn put(&self, room: &BareJid, owner: RoomOwnership) {
+    pub(crate) fn put(&self, room: &BareJid, owner: RoomNodeAssignment) {
         let mut part = self.part(room).write();
         Arc::make_mut(&mut part).insert(room.as_str().into(), owner);
     }
@@ -64,10 +68,10 @@ impl RoomOwnershipTable {
     }
 
     /// Removes and returns the rooms whose owning node process has ended.
-    pub(crate) fn sweep(&self, members: &ClusterMembers) -> Vec<(BareJid, RoomOwnership)> {
+    pub(crate) fn sweep(&self, members: &ClusterMembers) -> Vec<(BareJid, RoomNodeAssignment)> {
         let mut swept = Vec::new();
         for part in &self.parts {
-            let is_dead = |room: &RoomOwnership| !members.is_alive(room.owner);
+            let is_dead = |room: &RoomNodeAssignment| !members.is_alive(room.owner);
             if part.read().values().any(is_dead) {
                 let mut part = part.write();
                 let dead = Arc::make_mut(&mut part).extract_if(|_, room| is_dead(room));
@@ -77,8 +81,8 @@ impl RoomOwnershipTable {
         swept
     }
 
-    pub(crate) fn freeze(&self) -> Vec<Arc<RoomOwnershipPartition>> {
-        let freeze = |part: &RwLock<Arc<RoomOwnershipPartition>>| Arc::clone(&part.read());
+    pub(crate) fn freeze(&self) -> Vec<Arc<RoomNodeAssignmentPartition>> {
+        let freeze = |part: &RwLock<Arc<RoomNodeAssignmentPartition>>| Arc::clone(&part.read());
         self.parts.iter().map(freeze).collect()
     }
 
@@ -86,7 +90,7 @@ impl RoomOwnershipTable {
         clippy::indexing_slicing,
         reason = "there are PARTS of them, and the remainder is below that"
     )]
-    fn part(&self, room: &BareJid) -> &RwLock<Arc<RoomOwnershipPartition>> {
+    fn part(&self, room: &BareJid) -> &RwLock<Arc<RoomNodeAssignmentPartition>> {
         let step = |sum: usize, byte: u8| sum.wrapping_mul(31).wrapping_add(usize::from(byte));
         &self.parts[room.as_str().bytes().fold(0, step) % PARTS]
     }

@@ -83,12 +83,12 @@ struct ChangeBatchProto {
 
 #[derive(Clone, PartialEq, Message)]
 struct RouteChangeProto {
-    #[prost(oneof = "ChangeKindProto", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
-    kind: Option<ChangeKindProto>,
+    #[prost(oneof = "RouteChangeKindProto", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    kind: Option<RouteChangeKindProto>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum ChangeKindProto {
+enum RouteChangeKindProto {
     /// A bind that displaces another session holding the resource.
     #[prost(message, tag = "1")]
     Bind(SessionChangeProto),
@@ -124,7 +124,7 @@ struct SessionChangeProto {
     #[prost(sint32, optional, tag = "4")]
     priority: Option<i32>,
     #[prost(uint32, tag = "5")]
-    custodian: u32,
+    destination: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -256,42 +256,42 @@ impl NodeCommandProto {
     }
 }
 
-// === impl From ===
-
 impl From<&RouteChange> for RouteChangeProto {
     fn from(change: &RouteChange) -> Self {
         let kind = match change {
             RouteChange::Bind(named, OnResourceConflict::Displace) => {
-                ChangeKindProto::Bind(named.into())
+                RouteChangeKindProto::Bind(named.into())
             }
             RouteChange::Bind(named, OnResourceConflict::Yield) => {
-                ChangeKindProto::BindOrYield(named.into())
+                RouteChangeKindProto::BindOrYield(named.into())
             }
-            RouteChange::Unbind(named) => ChangeKindProto::Unbind(named.into()),
+            RouteChange::Unbind(named) => RouteChangeKindProto::Unbind(named.into()),
             RouteChange::Presence(named, priority) => {
-                ChangeKindProto::Presence(SessionChangeProto {
+                RouteChangeKindProto::Presence(SessionChangeProto {
                     priority: priority.map(i32::from),
                     ..named.into()
                 })
             }
-            RouteChange::MoveSession(named, custodian) => {
-                ChangeKindProto::Entrust(SessionChangeProto {
-                    custodian: custodian.0,
+            RouteChange::MoveSession(named, destination) => {
+                RouteChangeKindProto::Entrust(SessionChangeProto {
+                    destination: destination.0,
                     ..named.into()
                 })
             }
-            RouteChange::ClaimRoom { room } => ChangeKindProto::ClaimRoom(room.as_str().to_owned()),
+            RouteChange::ClaimRoom { room } => {
+                RouteChangeKindProto::ClaimRoom(room.as_str().to_owned())
+            }
             RouteChange::SetStandby { room, standby } => {
-                ChangeKindProto::SetStandby(RoomChangeProto::of(room, 0, *standby))
+                RouteChangeKindProto::SetStandby(RoomChangeProto::of(room, 0, *standby))
             }
             RouteChange::ReleaseRoom { room, epoch, to } => {
-                ChangeKindProto::ReleaseRoom(RoomChangeProto::of(room, *epoch, *to))
+                RouteChangeKindProto::ReleaseRoom(RoomChangeProto::of(room, *epoch, *to))
             }
             RouteChange::Attach { domain, stream } => {
-                ChangeKindProto::Attach(ComponentChangeProto::of(domain, *stream))
+                RouteChangeKindProto::Attach(ComponentChangeProto::of(domain, *stream))
             }
             RouteChange::Detach { domain, stream } => {
-                ChangeKindProto::Detach(ComponentChangeProto::of(domain, *stream))
+                RouteChangeKindProto::Detach(ComponentChangeProto::of(domain, *stream))
             }
         };
         Self { kind: Some(kind) }
@@ -306,41 +306,43 @@ impl TryFrom<RouteChangeProto> for RouteChange {
             .kind
             .ok_or(CommandDecodeError::Field("unknown kind of change"))?;
         Ok(match kind {
-            ChangeKindProto::Bind(named) => {
+            RouteChangeKindProto::Bind(named) => {
                 Self::Bind(named.try_into()?, OnResourceConflict::Displace)
             }
-            ChangeKindProto::BindOrYield(named) => {
+            RouteChangeKindProto::BindOrYield(named) => {
                 Self::Bind(named.try_into()?, OnResourceConflict::Yield)
             }
-            ChangeKindProto::Unbind(named) => Self::Unbind(named.try_into()?),
-            ChangeKindProto::Presence(message) => {
+            RouteChangeKindProto::Unbind(named) => Self::Unbind(named.try_into()?),
+            RouteChangeKindProto::Presence(message) => {
                 let priority = message.priority.map(i8::try_from).transpose();
                 let priority = priority.map_err(|_| CommandDecodeError::Field("priority"))?;
                 Self::Presence(message.try_into()?, priority)
             }
-            ChangeKindProto::Entrust(message) => {
-                let custodian = NodeProcessId(message.custodian);
-                Self::MoveSession(message.try_into()?, custodian)
+            RouteChangeKindProto::Entrust(message) => {
+                let destination = NodeProcessId(message.destination);
+                Self::MoveSession(message.try_into()?, destination)
             }
-            ChangeKindProto::ClaimRoom(room) => Self::ClaimRoom {
+            RouteChangeKindProto::ClaimRoom(room) => Self::ClaimRoom {
                 room: address(&room)?,
             },
-            ChangeKindProto::SetStandby(RoomChangeProto { room, run, .. }) => Self::SetStandby {
-                room: address(&room)?,
-                standby: run.map(NodeProcessId),
-            },
-            ChangeKindProto::ReleaseRoom(RoomChangeProto { room, epoch, run }) => {
+            RouteChangeKindProto::SetStandby(RoomChangeProto { room, run, .. }) => {
+                Self::SetStandby {
+                    room: address(&room)?,
+                    standby: run.map(NodeProcessId),
+                }
+            }
+            RouteChangeKindProto::ReleaseRoom(RoomChangeProto { room, epoch, run }) => {
                 Self::ReleaseRoom {
                     room: address(&room)?,
                     epoch,
                     to: run.map(NodeProcessId),
                 }
             }
-            ChangeKindProto::Attach(ComponentChangeProto { domain, stream }) => Self::Attach {
+            RouteChangeKindProto::Attach(ComponentChangeProto { domain, stream }) => Self::Attach {
                 domain: domain.into(),
                 stream: SessionId(stream),
             },
-            ChangeKindProto::Detach(ComponentChangeProto { domain, stream }) => Self::Detach {
+            RouteChangeKindProto::Detach(ComponentChangeProto { domain, stream }) => Self::Detach {
                 domain: domain.into(),
                 stream: SessionId(stream),
             },
@@ -355,7 +357,7 @@ impl From<&RoutedSessionKey> for SessionChangeProto {
             resource: named.resource.to_string(),
             session: named.session.0,
             priority: None,
-            custodian: 0,
+            destination: 0,
         }
     }
 }

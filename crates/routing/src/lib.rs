@@ -30,7 +30,7 @@ pub mod sessions;
 pub mod snapshot;
 mod table;
 
-pub use claims::{ComponentRoutes, RoomOwnership};
+pub use claims::{ComponentRoutes, RoomNodeAssignment};
 pub use command::{
     OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingCommand,
     RoutingCommandRefusal, RoutingCommandResult, RoutingEvent,

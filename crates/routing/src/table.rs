@@ -8,7 +8,7 @@ use parking_lot::{Mutex, RwLock};
 use rookery_stanza::BareJid;
 
 use crate::batch::RouteBatchApplier;
-use crate::claims::{ComponentRoutes, RoomOwnership, RoomOwnershipTable};
+use crate::claims::{ComponentRoutes, RoomNodeAssignment, RoomNodeAssignmentTable};
 use crate::command::{
     RouteChange, RoutingCommand, RoutingCommandRefusal, RoutingCommandResult, RoutingEvent,
 };
@@ -21,7 +21,7 @@ use crate::sessions::{DeadNodeSession, SHARDS, SessionRef, SessionRoute, Session
 #[derive(Debug)]
 pub struct ClusterRoutingTable {
     pub(crate) sessions: RwLock<Arc<SessionTable>>,
-    pub(crate) rooms: RwLock<Arc<RoomOwnershipTable>>,
+    pub(crate) rooms: RwLock<Arc<RoomNodeAssignmentTable>>,
     pub(crate) members: RwLock<Arc<ClusterMembers>>,
     pub(crate) components: RwLock<Arc<ComponentRoutes>>,
     /// Index of the last applied Raft log entry.
@@ -45,7 +45,7 @@ impl ClusterRoutingTable {
     pub fn new() -> Self {
         Self {
             sessions: RwLock::new(Arc::new(SessionTable::new())),
-            rooms: RwLock::new(Arc::new(RoomOwnershipTable::new())),
+            rooms: RwLock::new(Arc::new(RoomNodeAssignmentTable::new())),
             members: RwLock::default(),
             components: RwLock::default(),
             applied: AtomicU64::new(0),
@@ -113,7 +113,7 @@ impl ClusterRoutingTable {
     }
 
     /// The ownership record of a room.
-    pub fn room(&self, room: &BareJid) -> Option<RoomOwnership> {
+    pub fn room(&self, room: &BareJid) -> Option<RoomNodeAssignment> {
         let members = self.members();
         self.rooms.read().get(room, &members)
     }
@@ -225,7 +225,7 @@ impl ClusterRoutingTable {
     }
 
     /// Removes and returns the rooms whose owning node process has ended.
-    pub fn sweep_rooms(&self) -> Vec<(BareJid, RoomOwnership)> {
+    pub fn sweep_rooms(&self) -> Vec<(BareJid, RoomNodeAssignment)> {
         let _writing = self.writing.lock();
         let members = self.members();
         self.rooms.read().sweep(&members)

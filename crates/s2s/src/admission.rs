@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::{ClientNetwork, Clock, IpRateLimiter, ReloadableSettings};
+use rookery_lifecycle::{ClientIpPrefix, Clock, IpRateLimiter, ReloadableSettings};
 use tokio::sync::Notify;
 
 use crate::config::FederationConfig;
@@ -36,7 +36,7 @@ pub(crate) struct InboundConnectionLimiter {
 struct InboundConnections {
     last_id: u64,
     all: BTreeMap<u64, InboundConnection>,
-    networks: HashMap<ClientNetwork, NetworkConnectionCounts>,
+    networks: HashMap<ClientIpPrefix, NetworkConnectionCounts>,
     verification_count: usize,
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct InboundConnectionGuard {
 
 /// Counts one running dialback verification against the limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct DialbackVerificationGuard(Arc<InboundConnectionLimiter>, ClientNetwork);
+pub(crate) struct DialbackVerificationGuard(Arc<InboundConnectionLimiter>, ClientIpPrefix);
 
 // === impl InboundConnectionLimiter ===
 
@@ -113,7 +113,7 @@ impl InboundConnectionLimiter {
         {
             return None;
         }
-        let network = ClientNetwork::of(peer.ip());
+        let network = ClientIpPrefix::of(peer.ip());
         let mut inbound_connections = self.inbound_connections.lock();
         let of_one = inbound_connections
             .networks
@@ -146,7 +146,7 @@ impl InboundConnectionLimiter {
         self: &Arc<Self>,
         address: IpAddr,
     ) -> Option<DialbackVerificationGuard> {
-        let network = ClientNetwork::of(address);
+        let network = ClientIpPrefix::of(address);
         let mut inbound_connections = self.inbound_connections.lock();
         let of_one = inbound_connections.networks.get(&network);
         let is_full = of_one.is_some_and(|it| it.verifications >= MAX_VERIFICATIONS_PER_NETWORK);
@@ -174,7 +174,7 @@ impl InboundConnectionLimiter {
 impl InboundConnections {
     fn update_usage(
         &mut self,
-        network: ClientNetwork,
+        network: ClientIpPrefix,
         change: impl FnOnce(&mut NetworkConnectionCounts),
     ) {
         let count = self.networks.entry(network).or_default();
@@ -220,7 +220,7 @@ impl Drop for InboundConnectionGuard {
     fn drop(&mut self) {
         let mut inbound_connections = self.admission.inbound_connections.lock();
         inbound_connections.all.remove(&self.id);
-        inbound_connections.update_usage(ClientNetwork::of(self.peer.ip()), |count| {
+        inbound_connections.update_usage(ClientIpPrefix::of(self.peer.ip()), |count| {
             count.connections -= 1;
         });
         let connections = &self.admission.metrics.connections;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_delivery::{ClusterNodes, FederationBlockNotice, PeerMessage, ServiceStanzaSink};
+use rookery_delivery::{ClusterNodes, FederationBlockUpdate, PeerMessage, ServiceStanzaSink};
 use rookery_lifecycle::{Clock, DrainSignal, ReloadableSettings, TaskScope};
 use rookery_tls::S2sTls;
 
@@ -48,7 +48,7 @@ pub(crate) struct S2sContext {
 
 impl S2sContext {
     /// Tells the other cluster nodes that a remote sender is temporarily blocked, or that a block list has changed.
-    pub(crate) fn notify_peers(&self, notice: &FederationBlockNotice) {
+    pub(crate) fn notify_peers(&self, notice: &FederationBlockUpdate) {
         let Some(nodes) = &self.nodes else { return };
         for node in nodes.others() {
             let message = PeerMessage::Notice(notice.clone());

@@ -34,7 +34,7 @@ pub(crate) struct DuplicateMessageFilter {
 
 /// The inbound stream on which stanzas arrived, and the time of their arrival.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StanzaArrival {
+pub(crate) struct ArrivalStreamAndTime {
     pub(crate) stream_number: u64,
     pub(crate) at: Instant,
 }
@@ -92,7 +92,7 @@ impl DuplicateMessageFilter {
         &self,
         stanzas: Vec<Stanza>,
         tracker: &InFlightCounter,
-        arrival: StanzaArrival,
+        arrival: ArrivalStreamAndTime,
     ) -> DeduplicatedStanzas {
         let now = arrival.at;
         let known = stanzas
@@ -167,7 +167,7 @@ impl RecentMessages {
         &mut self,
         message: u64,
         tracker: &InFlightCounter,
-        arrival: StanzaArrival,
+        arrival: ArrivalStreamAndTime,
     ) -> Result<u64, WeakInFlightCounter> {
         let (stream_number, now) = (arrival.stream_number, arrival.at);
         self.last_used = now;
@@ -224,7 +224,7 @@ mod tests {
         pairs.insert(DomainPair::new("capulet.example", "montague.example"));
         let left = |ids: &[&str], stream, now| {
             let stanzas = ids.iter().map(|id| message(id)).collect();
-            let arrival = StanzaArrival {
+            let arrival = ArrivalStreamAndTime {
                 stream_number: stream,
                 at: now,
             };
@@ -268,7 +268,7 @@ mod tests {
             InFlightCounter::default(),
         );
         let bring = |tracker: &InFlightCounter| {
-            let arrival = StanzaArrival {
+            let arrival = ArrivalStreamAndTime {
                 stream_number: repeats.new_stream_number(),
                 at: Instant::now(),
             };
@@ -288,7 +288,7 @@ mod tests {
                 DuplicateMessageFilter::default(),
                 ["1", "1", "2"].map(message).to_vec(),
             );
-            let arrival = StanzaArrival {
+            let arrival = ArrivalStreamAndTime {
                 stream_number: repeats.new_stream_number(),
                 at: Instant::now(),
             };

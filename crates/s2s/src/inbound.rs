@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::context::S2sContext;
-use crate::duplicates::StanzaArrival;
+use crate::duplicates::ArrivalStreamAndTime;
 use crate::metrics::S2sDirection;
 use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzaCounts, settled};
@@ -200,7 +200,7 @@ impl StreamReceiveHalf {
             // The peer has resumed the stream on another connection and resends these stanzas there.
             return false;
         }
-        let arrival = StanzaArrival {
+        let arrival = ArrivalStreamAndTime {
             stream_number: self.stream_number,
             at: self.last_stanza_at,
         };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rookery_delivery::{FederationBlockNotice, RoutedPayload, RoutedStanzas};
+use rookery_delivery::{FederationBlockUpdate, RoutedPayload, RoutedStanzas};
 use rookery_stanza::payload::result_set::{PagePosition, ResultSetReply, ResultSetRequest};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza, StanzaType, ns};
 use rookery_xml::Element;
@@ -347,7 +347,7 @@ pub(crate) fn extract_block_list_stanzas(context: &S2sContext, stanzas: &mut Vec
         true
     });
     for said in heard {
-        context.notify_peers(&FederationBlockNotice::BlockList(said));
+        context.notify_peers(&FederationBlockUpdate::BlockList(said));
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    DomainService, FederationBlockNotice, RejectedStanza, ServicePlacement, ServiceStanza,
+    DomainService, FederationBlockUpdate, RejectedStanza, ServicePlacement, ServiceStanza,
     UnreachableReason,
 };
 use rookery_lifecycle::{DrainSignal, DrainTrigger, ReloadableSettings};
@@ -195,18 +195,18 @@ impl DomainService for FederationService {
         })
     }
 
-    fn notify(&self, notice: &FederationBlockNotice) {
+    fn notify(&self, notice: &FederationBlockUpdate) {
         let Some(context) = self.shared.context.get() else {
             return;
         };
         match notice {
-            FederationBlockNotice::Suspended(name) => {
+            FederationBlockUpdate::Suspended(name) => {
                 let suspended = &context.connector.policy.suspended;
                 suspended.suspend(name.as_str(), context.clock.now());
             }
             // Apply a block list page that another cluster node forwarded. Drop the request for the
             // next page, because the other node sends it.
-            FederationBlockNotice::BlockList(stanza) => {
+            FederationBlockUpdate::BlockList(stanza) => {
                 drop(pubsub_block_lists::apply_stanza(context, stanza));
             }
         }

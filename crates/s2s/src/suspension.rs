@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::FederationBlockNotice;
+use rookery_delivery::FederationBlockUpdate;
 use rookery_stanza::{Jid, Stanza};
 use tokio::time::Instant;
 
@@ -103,7 +103,7 @@ pub(crate) fn should_report_unknown_recipient(context: &S2sContext, message: &St
     for name in suspended.record_attempt(account, by, most, context.clock.now()) {
         tracing::info!(%name, "a remote user or server wrote to too many nonexistent accounts; for ten minutes, the user is blocked, or the server gets no errors for such accounts");
         context.metrics.suspended.increment();
-        context.notify_peers(&FederationBlockNotice::Suspended(name));
+        context.notify_peers(&FederationBlockUpdate::Suspended(name));
     }
     !suspended.is_suspended(by.domain())
 }

@@ -59,8 +59,7 @@ async fn accounts_imported_from_an_excel_export_can_log_in() {
         "{err}"
     );
     let trust = server.trust(&[]).unwrap();
-    let romeo = ("romeo", "localhost");
-    Client::log_in(server.c2s, &trust, romeo, password, "phone")
+    Client::log_in(server.c2s, &trust, "romeo", "localhost", password, "phone")
         .await
         .unwrap();
 }

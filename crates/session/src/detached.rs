@@ -9,11 +9,11 @@ use rookery_stanza::{Condition, StanzaType};
 
 use crate::actor::{RETRY_INTERVAL, SessionActor, SessionConnectionState};
 use crate::link::{
-    ConnectionClosed, ResumeRefusal, ResumedSession, SessionTakeoverRequest,
-    SessionToConnectionMessage, UnattachedResumedSession,
+    ConnectionClosed, ResumeRefusal, ResumedSession, ResumedSessionGuard, SessionTakeoverRequest,
+    SessionToConnectionMessage,
 };
 use crate::metrics::SessionLimitLabel;
-use crate::resumable_streams::DetachedSessionReservation;
+use crate::resumable_streams::DetachedSessionQuotaGuard;
 use crate::stream_management::{
     DetachedSessionEndReason, ResumeResult, SmFailure, SmResumeError, SmServerElement,
 };
@@ -22,7 +22,7 @@ type SessionActixContext = Context<SessionActor>;
 
 /// State of a session that has lost its connection and waits for the client to resume.
 pub(crate) struct DetachedSessionState {
-    permit: DetachedSessionReservation,
+    permit: DetachedSessionQuotaGuard,
     pub(crate) expiry: SpawnHandle,
     /// Whether the account's actor has been told that the session lost its connection.
     pub(crate) is_reported_to_home: bool,
@@ -37,7 +37,7 @@ struct EvictDetachedSession;
 
 impl DetachedSessionState {
     pub(crate) fn new(
-        place: DetachedSessionReservation,
+        place: DetachedSessionQuotaGuard,
         expiry: SpawnHandle,
         is_told: bool,
     ) -> Self {
@@ -69,7 +69,7 @@ impl SessionActor {
         }
     }
 
-    fn detached_permit(&mut self) -> Option<&mut DetachedSessionReservation> {
+    fn detached_permit(&mut self) -> Option<&mut DetachedSessionQuotaGuard> {
         let detached = self.managed.as_mut()?.detached.as_mut()?;
         Some(&mut detached.permit)
     }
@@ -348,7 +348,7 @@ impl SessionActor {
         tracing::debug!(session = key.id.0, jid = %key.jid, "session resumed on a new connection");
         self.send_to_connection(SessionToConnectionMessage::Resumed(Ok(Box::new(
             ResumedSession {
-                claim: UnattachedResumedSession::new(ctx.address(), self.connection_id),
+                claim: ResumedSessionGuard::new(ctx.address(), self.connection_id),
                 budget: Arc::clone(&self.budget),
                 jid: key.jid,
                 reply: reply.to_element(),

@@ -36,10 +36,10 @@ pub use actor::SessionActor;
 pub use config::{SessionConfig, SessionConfigError};
 pub use context::SessionContext;
 pub use link::{
-    ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
-    NonStanzaInputWithIndex, NonzaOrRejectedStanza, ResumeRefusal, ResumedSession,
-    SessionBindRequest, SessionBindSuccess, SessionTakeoverRequest, SessionToConnectionMessage,
-    UnattachedResumedSession,
+    ClientInputBatch, ConnectionClosed, ConnectionId, IndexedNonzaOrRejectedStanza,
+    MessagesWrittenToSocket, NonzaOrRejectedStanza, ResumeRefusal, ResumedSession,
+    ResumedSessionGuard, SessionBindRequest, SessionBindSuccess, SessionTakeoverRequest,
+    SessionToConnectionMessage,
 };
 pub use local_sessions::NodeSessions;
 pub use lookup::SessionLocation;

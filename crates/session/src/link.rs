@@ -69,7 +69,7 @@ pub enum SessionToConnectionMessage {
 pub struct ResumedSession {
     /// The new connection's handle to the session. If it is dropped unused, the session treats the
     /// connection as lost.
-    pub claim: UnattachedResumedSession,
+    pub claim: ResumedSessionGuard,
     /// The session's limit on bytes queued for the client. Unacknowledged stanzas count against it.
     pub budget: Arc<SessionQueueByteLimit>,
     /// The full JID of the resumed session.
@@ -81,7 +81,7 @@ pub struct ResumedSession {
 /// Handle to a resumed session that its new connection has yet to attach. If the handle is dropped unused, the session
 /// is notified that the connection was lost.
 #[derive(Debug)]
-pub struct UnattachedResumedSession {
+pub struct ResumedSessionGuard {
     /// The session's address; `None` once the connection has attached it.
     session: Option<Addr<SessionActor>>,
     connection_id: ConnectionId,
@@ -107,7 +107,7 @@ pub struct ClientInputBatch {
     /// The client's valid stanzas, in order.
     pub stanzas: Vec<Stanza>,
     /// Nonzas and rejected stanzas.
-    pub other_inputs: Vec<NonStanzaInputWithIndex>,
+    pub other_inputs: Vec<IndexedNonzaOrRejectedStanza>,
     /// Flow control guard. While it exists, the batch counts against the limit on how many of the
     /// client's stanzas the server processes at once.
     pub permit: FlowControlPermit,
@@ -115,7 +115,7 @@ pub struct ClientInputBatch {
 
 /// A nonza or rejected stanza, with its position in the batch.
 #[derive(Debug)]
-pub struct NonStanzaInputWithIndex {
+pub struct IndexedNonzaOrRejectedStanza {
     /// Number of stanzas in the batch that precede this input.
     pub stanzas_before: usize,
     /// The nonza or rejected stanza.
@@ -177,9 +177,9 @@ impl ConnectionId {
     }
 }
 
-// === impl UnattachedResumedSession ===
+// === impl ResumedSessionGuard ===
 
-impl UnattachedResumedSession {
+impl ResumedSessionGuard {
     pub(crate) fn new(session: Addr<SessionActor>, link: ConnectionId) -> Self {
         Self {
             session: Some(session),
@@ -194,7 +194,7 @@ impl UnattachedResumedSession {
     }
 }
 
-impl Drop for UnattachedResumedSession {
+impl Drop for ResumedSessionGuard {
     fn drop(&mut self) {
         let Some(session) = self.session.take() else {
             return;

@@ -37,7 +37,7 @@ pub struct ResumableStreams {
 
 #[derive(Default)]
 struct ResumableStreamIndex {
-    streams: HashMap<ResumptionId, RegisteredStream>,
+    streams: HashMap<ResumptionId, ResumableStreamEntry>,
     /// Number of streams registered so far.
     opened: u64,
     /// Ended streams with their expiry times, oldest first.
@@ -57,16 +57,16 @@ pub(crate) struct MigratingStreamWaiter {
     session: oneshot::Receiver<Addr<SessionActor>>,
 }
 
-struct RegisteredStream {
+struct ResumableStreamEntry {
     account: BareJid,
     /// When the stream was registered on this node.
     since: Instant,
     /// Sequence number of the stream's registration, for listing streams oldest first.
     number: u64,
-    state: RegisteredStreamState,
+    state: ResumableStreamState,
 }
 
-enum RegisteredStreamState {
+enum ResumableStreamState {
     Open(Addr<SessionActor>),
     /// The stream has ended, after the server handled this many of the client's stanzas.
     Ended(u32),
@@ -74,7 +74,7 @@ enum RegisteredStreamState {
 
 /// Counts one session without a connection, and its queued bytes, against the node's limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct DetachedSessionReservation {
+pub(crate) struct DetachedSessionQuotaGuard {
     registry: Arc<ResumableStreams>,
     account: BareJid,
     id: ResumptionId,
@@ -119,11 +119,11 @@ impl ResumableStreams {
         let stream = known.streams.get(id);
         let former = stream.map_or(
             ResumeLookupResult::Unknown,
-            RegisteredStream::as_previous_stream,
+            ResumableStreamEntry::as_previous_stream,
         );
         let allowed = may_resume(asker, former);
         match (allowed, stream.map(|stream| &stream.state)) {
-            (Ok(()), Some(RegisteredStreamState::Open(session))) => Ok(Some(session.clone())),
+            (Ok(()), Some(ResumableStreamState::Open(session))) => Ok(Some(session.clone())),
             (Ok(()), _) => Err(SmFailure::new(Condition::ItemNotFound)),
             (Err(_), None) if asker.account.is_some() && !asker.bound => Ok(None),
             (Err(failed), _) => {
@@ -137,11 +137,11 @@ impl ResumableStreams {
     /// Registers a resumable stream.
     pub(crate) fn open(&self, id: ResumptionId, account: BareJid, session: Addr<SessionActor>) {
         let mut known = self.index.lock();
-        let stream = RegisteredStream {
+        let stream = ResumableStreamEntry {
             account,
             since: Instant::now(),
             number: known.opened,
-            state: RegisteredStreamState::Open(session),
+            state: ResumableStreamState::Open(session),
         };
         known.opened += 1;
         known.streams.insert(id, stream);
@@ -152,11 +152,11 @@ impl ResumableStreams {
         let known = self.index.lock();
         let streams = known.streams.iter();
         let open = streams.filter(|(_, stream)| {
-            matches!(stream.state, RegisteredStreamState::Open(_)) && stream.since.elapsed() >= age
+            matches!(stream.state, ResumableStreamState::Open(_)) && stream.since.elapsed() >= age
         });
         let mut open: Vec<_> = open.collect();
         open.sort_unstable_by_key(|(_, stream)| stream.number);
-        let name = |(id, stream): (&ResumptionId, &RegisteredStream)| {
+        let name = |(id, stream): (&ResumptionId, &ResumableStreamEntry)| {
             (stream.account.clone(), id.as_str().into())
         };
         open.into_iter().map(name).collect()
@@ -193,7 +193,7 @@ impl ResumableStreams {
     pub(crate) fn close(&self, id: &ResumptionId, handled: u32, now: Instant) {
         let mut known = self.index.lock();
         if let Some(stream) = known.streams.get_mut(id) {
-            stream.state = RegisteredStreamState::Ended(handled);
+            stream.state = ResumableStreamState::Ended(handled);
             known
                 .ended
                 .push_back((now + ENDED_STREAM_LIFETIME, id.clone()));
@@ -211,7 +211,7 @@ impl ResumableStreams {
         account: BareJid,
         id: ResumptionId,
         bytes: usize,
-    ) -> Result<(DetachedSessionReservation, Option<Addr<SessionActor>>), DetachedSessionLimitError>
+    ) -> Result<(DetachedSessionQuotaGuard, Option<Addr<SessionActor>>), DetachedSessionLimitError>
     {
         self.take_bytes(bytes)?;
         let config = self.config.get();
@@ -227,12 +227,12 @@ impl ResumableStreams {
             .then(|| of_account.front().cloned())
             .flatten();
         let displaced = oldest.and_then(|oldest| match &known.streams.get(&oldest)?.state {
-            RegisteredStreamState::Open(session) => Some(session.clone()),
-            RegisteredStreamState::Ended(_) => None,
+            ResumableStreamState::Open(session) => Some(session.clone()),
+            ResumableStreamState::Ended(_) => None,
         });
         drop(known);
         self.metrics.detached.add(1);
-        let place = DetachedSessionReservation {
+        let place = DetachedSessionQuotaGuard {
             registry: Arc::clone(self),
             account,
             id,
@@ -314,23 +314,23 @@ impl Drop for MigratingStreamWaiter {
     }
 }
 
-// === impl RegisteredStream ===
+// === impl ResumableStreamEntry ===
 
-impl RegisteredStream {
+impl ResumableStreamEntry {
     fn as_previous_stream(&self) -> ResumeLookupResult<'_> {
         let account = &self.account;
         match self.state {
-            RegisteredStreamState::Open(_) => ResumeLookupResult::Resumable { account },
-            RegisteredStreamState::Ended(handled) => {
+            ResumableStreamState::Open(_) => ResumeLookupResult::Resumable { account },
+            ResumableStreamState::Ended(handled) => {
                 ResumeLookupResult::Expired { account, handled }
             }
         }
     }
 }
 
-// === impl DetachedSessionReservation ===
+// === impl DetachedSessionQuotaGuard ===
 
-impl DetachedSessionReservation {
+impl DetachedSessionQuotaGuard {
     /// Adds `bytes` to the node's total queued for sessions without a connection. Fails if that exceeds its limit.
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), DetachedSessionLimitError> {
         self.registry.take_bytes(bytes)?;
@@ -346,7 +346,7 @@ impl DetachedSessionReservation {
     }
 }
 
-impl Drop for DetachedSessionReservation {
+impl Drop for DetachedSessionQuotaGuard {
     fn drop(&mut self) {
         self.registry.give_back_bytes(self.bytes);
         self.registry.metrics.detached.add(-1);

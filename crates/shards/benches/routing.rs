@@ -31,12 +31,12 @@ const BATCH: usize = 64;
 
 /// A session port that counts its deliveries.
 #[derive(Debug, Default)]
-struct CountingPort {
+struct DeliveryCountingSession {
     stanzas: AtomicUsize,
     changed: Notify,
 }
 
-impl SessionDeliverySink for CountingPort {
+impl SessionDeliverySink for DeliveryCountingSession {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.stanzas
             .fetch_add(black_box(batch).len(), Ordering::Relaxed);
@@ -98,13 +98,20 @@ impl BenchRouter {
     }
 
     /// Binds the first account on `arbiter` whose number is at least `from`.
-    fn connect(&mut self, arbiter: usize, from: usize) -> (SessionKey, Arc<CountingPort>) {
+    fn connect(
+        &mut self,
+        arbiter: usize,
+        from: usize,
+    ) -> (SessionKey, Arc<DeliveryCountingSession>) {
         let account = (from..16)
             .map(account)
             .find(|jid| self.router.arbiter(jid) == arbiter)
             .unwrap();
         self.sessions += 1;
-        let (id, port) = (SessionId(self.sessions), Arc::new(CountingPort::default()));
+        let (id, port) = (
+            SessionId(self.sessions),
+            Arc::new(DeliveryCountingSession::default()),
+        );
         let request = BindRequest {
             account,
             resource: None,
@@ -121,7 +128,7 @@ impl BenchRouter {
         &self,
         from: &SessionKey,
         batch: Vec<Stanza>,
-        port: &CountingPort,
+        port: &DeliveryCountingSession,
         credit: &Arc<SenderCredit>,
     ) {
         let goal = port.stanzas.load(Ordering::Relaxed) + batch.len();

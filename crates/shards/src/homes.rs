@@ -26,9 +26,10 @@ use tokio::sync::{OwnedRwLockWriteGuard, oneshot};
 
 use crate::metrics::{FullQueueLabel, QueueKindLabel, RouterMetrics};
 use crate::shard::{
-    AccountWorkerActor, AccountWorkerAddresses, AccountWorkerDeps, BindSession, CloseAccount,
-    CloseAllSessions, CountSessions, HasPendingClusterWork, MessagesConfirmed, RemovalNotifier,
-    SessionConnected, SessionDetached, SubmitStanzas, SuspendSession, UnbindSession,
+    AccountRemovalNotifier, AccountWorkerActor, AccountWorkerAddresses, AccountWorkerDeps,
+    BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions, CountSessions,
+    HasPendingClusterWork, SessionConnected, SessionDetached, SubmitStanzas, SuspendSession,
+    UnbindSession,
 };
 
 /// The mailbox capacity of a shard (the actor that runs one thread's accounts), in actor messages. One actor message
@@ -187,7 +188,7 @@ impl AccountRouter {
                 CloseAccount(account.clone(), SessionCloseReason::NotAuthorized),
             )
             .await;
-        let removal = RemovalNotifier {
+        let removal = AccountRemovalNotifier {
             shards: Arc::clone(&self.shards),
             store: Arc::clone(&self.store),
             hosts: self.hosts.clone(),
@@ -312,7 +313,7 @@ impl AccountHomes for AccountRouter {
         session: &SessionKey,
         rows: Vec<StoredMessageId>,
     ) -> Result<(), AccountMailboxFull<Vec<StoredMessageId>>> {
-        let message = MessagesConfirmed {
+        let message = ClientAcknowledgedMessages {
             session: session.clone(),
             rows,
         };

@@ -16,8 +16,8 @@ use futures_util::future::{BoxFuture, join_all, ready};
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_delivery::{
-    LocalSessions, NodeId, RestartClusterView, SessionCloseReason, SessionKey, SessionMoveError,
-    SessionMoveReason, SessionTransfer,
+    ClusterViewForSessionRestore, LocalSessions, NodeId, SessionCloseReason, SessionKey,
+    SessionMoveError, SessionMoveReason, SessionTransfer,
 };
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_stanza::BareJid;
@@ -57,7 +57,7 @@ const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub struct SessionSaver {
     state: Arc<ShutdownSaveProgress>,
-    peers: Option<Arc<dyn RestartClusterView>>,
+    peers: Option<Arc<dyn ClusterViewForSessionRestore>>,
     started: Instant,
 }
 
@@ -91,7 +91,7 @@ struct SavedAccountReader(Bytes);
 
 impl SessionSaver {
     /// Creates the session saver. `others` is the rest of the cluster, or `None` on a single node.
-    pub fn new(others: Option<Arc<dyn RestartClusterView>>) -> Self {
+    pub fn new(others: Option<Arc<dyn ClusterViewForSessionRestore>>) -> Self {
         let state = Arc::default();
         Self {
             state,
@@ -202,7 +202,7 @@ impl SessionTransfer for SessionSaver {
 
     /// Saves only sessions whose home is on this node, because the home holds part of a session's state.
     fn saves(&self, account: &BareJid) -> bool {
-        let is_home = |others: &Arc<dyn RestartClusterView>| others.is_home_here(account);
+        let is_home = |others: &Arc<dyn ClusterViewForSessionRestore>| others.is_home_here(account);
         self.state.has_begun.load(Ordering::Acquire) && self.peers.as_ref().is_none_or(is_home)
     }
 

@@ -13,7 +13,7 @@ use rookery_stanza::{BareJid, Stanza, StanzaDedupId};
 
 use crate::config::SipConfig;
 use crate::home::{SipDomainEvent, SipDomainState};
-use crate::inbound::AwaitedBounces;
+use crate::inbound::InFlightSipMessages;
 use crate::metrics::SipMetrics;
 use crate::outbound::OutboundQueues;
 use crate::transport::{SipEndpoint, SipProxy};
@@ -28,7 +28,7 @@ pub(crate) struct GatewayContext {
     pub(crate) endpoint: Arc<SipEndpoint>,
     pub(crate) homes: Arc<ServiceActors<SipDomainState>>,
     pub(crate) outbound: OutboundQueues,
-    pub(crate) bounces: AwaitedBounces,
+    pub(crate) bounces: InFlightSipMessages,
     pub(crate) router: Arc<dyn ServiceStanzaSink>,
     pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
     /// One task for each SIP transaction in progress.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use rookery_delivery::{BindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    ScheduledStep, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
+    HomeWritesAndActions, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
     StoredServiceState,
 };
 use rookery_stanza::{PresenceType, StanzaType};
@@ -16,7 +16,9 @@ use tokio::sync::oneshot;
 use crate::context::GatewayContext;
 use crate::message::{SipRequest, SipResponse};
 use crate::metrics::{RequestDirection, SipRefusalReason};
-use crate::presence::{PresenceActions, PresenceGateway, PresenceLimits, RECORD_KIND, SipUsers};
+use crate::presence::{
+    PresenceActions, PresenceGateway, PresenceLimits, RECORD_KIND, SipAndXmppUserPair,
+};
 
 /// An event for a SIP domain's actor. Stanzas reach the actor separately.
 #[derive(Debug)]
@@ -25,24 +27,24 @@ pub(crate) enum SipDomainEvent {
     Tick,
     /// A SUBSCRIBE or NOTIFY from a SIP user.
     Request {
-        users: SipUsers,
+        users: SipAndXmppUserPair,
         request: SipRequest,
         reply: oneshot::Sender<SipResponse>,
     },
     /// The final response to one of the gateway's requests.
     Response {
-        users: SipUsers,
+        users: SipAndXmppUserPair,
         request: SipRequest,
         response: SipResponse,
     },
     /// The result of a session check: for each subscription, whether its XMPP user is logged in.
-    SessionsChecked(Vec<(SipUsers, bool)>),
+    SessionsChecked(Vec<(SipAndXmppUserPair, bool)>),
 }
 
 /// The result of handling one stanza or event: store writes, stanzas and SIP requests, and the SIP
 /// response to send once the writes are durable.
 #[derive(Default)]
-pub(crate) struct SipDomainStep {
+pub(crate) struct SipActionsAndResponse {
     actions: PresenceActions,
     reply: Option<(oneshot::Sender<SipResponse>, SipResponse)>,
 }
@@ -58,9 +60,9 @@ pub(crate) struct SipDomainState {
     counted: [usize; 2],
 }
 
-// === impl SipDomainStep ===
+// === impl SipActionsAndResponse ===
 
-impl ScheduledStep for SipDomainStep {
+impl HomeWritesAndActions for SipActionsAndResponse {
     fn has_writes(&self) -> bool {
         !self.actions.writes.is_empty()
     }
@@ -98,7 +100,7 @@ impl SipDomainState {
         self.counted = counts;
     }
 
-    fn start_request(&self, users: SipUsers, request: SipRequest) {
+    fn start_request(&self, users: SipAndXmppUserPair, request: SipRequest) {
         let (context, domain) = (Arc::clone(&self.context), self.writer.entity().clone());
         let task = async move {
             let Some(proxy) = context.proxies.get(&domain) else {
@@ -126,7 +128,7 @@ impl SipDomainState {
 impl ServiceStateMachine for SipDomainState {
     type Service = GatewayContext;
     type Event = SipDomainEvent;
-    type Step = SipDomainStep;
+    type Step = SipActionsAndResponse;
     type Written = ();
 
     const KIND: StoredEntityKind = StoredEntityKind::SipDomain;
@@ -136,7 +138,7 @@ impl ServiceStateMachine for SipDomainState {
     fn open(
         context: Arc<GatewayContext>,
         stored: StoredServiceState,
-    ) -> StoreFuture<(Self, Vec<SipDomainStep>)> {
+    ) -> StoreFuture<(Self, Vec<SipActionsAndResponse>)> {
         let limits = PresenceLimits {
             subscriptions: context.config.max_subscriptions,
             subscriptions_per_user: context.config.max_subscriptions_per_user,
@@ -159,16 +161,16 @@ impl ServiceStateMachine for SipDomainState {
             .boxed()
     }
 
-    fn handle(&mut self, arrived: &ServiceStanza) -> SipDomainStep {
+    fn handle(&mut self, arrived: &ServiceStanza) -> SipActionsAndResponse {
         let mut actions = self.actions();
         self.presence.handle_stanza(&arrived.stanza, &mut actions);
-        SipDomainStep {
+        SipActionsAndResponse {
             actions,
             reply: None,
         }
     }
 
-    fn handle_event(&mut self, event: SipDomainEvent) -> Vec<SipDomainStep> {
+    fn handle_event(&mut self, event: SipDomainEvent) -> Vec<SipActionsAndResponse> {
         let (mut actions, mut answer) = (self.actions(), None);
         match event {
             SipDomainEvent::Tick => self.presence.tick(&mut actions),
@@ -197,7 +199,7 @@ impl ServiceStateMachine for SipDomainState {
                 }
             }
         }
-        vec![SipDomainStep {
+        vec![SipActionsAndResponse {
             actions,
             reply: answer,
         }]
@@ -205,7 +207,7 @@ impl ServiceStateMachine for SipDomainState {
 
     fn nodes_changed(&mut self, _: &mut ServiceOutput<Self>) {}
 
-    fn write(&mut self, steps: Vec<&mut SipDomainStep>) -> StoreFuture<()> {
+    fn write(&mut self, steps: Vec<&mut SipActionsAndResponse>) -> StoreFuture<()> {
         let writes = steps
             .into_iter()
             .flat_map(|it| std::mem::take(&mut it.actions.writes));
@@ -219,17 +221,17 @@ impl ServiceStateMachine for SipDomainState {
         })
     }
 
-    fn written(&mut self, _: Vec<&mut SipDomainStep>, (): ()) {
+    fn written(&mut self, _: Vec<&mut SipActionsAndResponse>, (): ()) {
         self.is_stored = true;
     }
 
     fn perform(
         &mut self,
-        step: SipDomainStep,
+        step: SipActionsAndResponse,
         cause: Option<&ServiceStanza>,
         output: &mut ServiceOutput<Self>,
     ) {
-        let SipDomainStep { actions, reply } = step;
+        let SipActionsAndResponse { actions, reply } = step;
         if let Some((reply, response)) = reply {
             // Ignore a send error: the task that waits for this SIP response may have timed out.
             drop(reply.send(response));

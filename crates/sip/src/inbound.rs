@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prost::Message;
 use rookery_cpim::{MappingError, uri_to_jid};
-use rookery_delivery::{CompletedStanzaNumbers, NodeId, SenderCredit, StanzaAndByteCount};
+use rookery_delivery::{FinishedStanzaSeqNumbers, NodeId, SenderCredit, StanzaAndByteCount};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -16,8 +16,8 @@ use crate::context::GatewayContext;
 use crate::home::SipDomainEvent;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
 use crate::metrics::SipRefusalReason;
-use crate::order::OrderGuard;
-use crate::presence::SipUsers;
+use crate::order::MessageSequenceGuard;
+use crate::presence::SipAndXmppUserPair;
 use crate::{pager, status};
 
 /// How long a SIP request is retried while its domain moves to another cluster node. This is longer
@@ -34,39 +34,39 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Tracks the messages from SIP users that are being delivered, and records any stanza error that
 /// comes back, so that the SIP response can report it.
 #[derive(Debug, Default)]
-pub(crate) struct AwaitedBounces(Mutex<HashMap<MessageKey, AwaitedBounce>>);
+pub(crate) struct InFlightSipMessages(Mutex<HashMap<InFlightSipMessageKey, InFlightSipMessage>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct MessageKey {
+struct InFlightSipMessageKey {
     sip_user: BareJid,
     xmpp_user: BareJid,
     id: Arc<str>,
 }
 
 #[derive(Debug, Default)]
-struct AwaitedBounce {
+struct InFlightSipMessage {
     /// How many SIP requests wait for this message's outcome. More than 1 if the request was
     /// duplicated.
     requests: usize,
     error: Option<StanzaError>,
 }
 
-/// Keeps a message's entry in [`AwaitedBounces`] while a SIP request waits for its outcome.
-struct BounceGuard<'a> {
-    bounces: &'a AwaitedBounces,
-    key: MessageKey,
+/// Keeps a message's entry in [`InFlightSipMessages`] while a SIP request waits for its outcome.
+struct InFlightSipMessageGuard<'a> {
+    bounces: &'a InFlightSipMessages,
+    key: InFlightSipMessageKey,
 }
 
-// === impl AwaitedBounces ===
+// === impl InFlightSipMessages ===
 
-impl AwaitedBounces {
+impl InFlightSipMessages {
     /// Records the stanza error with which a SIP user's message has bounced. Ignores the error if
     /// the SIP request has already been answered.
     pub(crate) fn record(&self, bounce: &Stanza) {
         let (Some(to), Some(from), Some(id)) = (&bounce.to, &bounce.from, &bounce.id) else {
             return;
         };
-        let key = MessageKey {
+        let key = InFlightSipMessageKey {
             sip_user: to.bare(),
             xmpp_user: from.bare(),
             id: Arc::clone(id),
@@ -77,19 +77,19 @@ impl AwaitedBounces {
         }
     }
 
-    fn watch(&self, key: MessageKey) -> BounceGuard<'_> {
+    fn watch(&self, key: InFlightSipMessageKey) -> InFlightSipMessageGuard<'_> {
         self.0.lock().entry(key.clone()).or_default().requests += 1;
-        BounceGuard { bounces: self, key }
+        InFlightSipMessageGuard { bounces: self, key }
     }
 }
 
-impl BounceGuard<'_> {
+impl InFlightSipMessageGuard<'_> {
     fn error(&self) -> Option<StanzaError> {
         self.bounces.0.lock().get(&self.key)?.error.clone()
     }
 }
 
-impl Drop for BounceGuard<'_> {
+impl Drop for InFlightSipMessageGuard<'_> {
     fn drop(&mut self) {
         let mut all = self.bounces.0.lock();
         if let Some(awaited) = all.get_mut(&self.key) {
@@ -108,7 +108,7 @@ pub(crate) async fn answer(
     context: &Arc<GatewayContext>,
     domain: &BareJid,
     request: &SipRequest,
-    mut order: OrderGuard,
+    mut order: MessageSequenceGuard,
 ) -> SipResponse {
     let answered = timeout(ANSWER_TIMEOUT, async {
         order.wait().await;
@@ -148,7 +148,7 @@ pub(crate) async fn answer_here(
     context: &Arc<GatewayContext>,
     domain: &BareJid,
     request: &SipRequest,
-    order: &mut OrderGuard,
+    order: &mut MessageSequenceGuard,
 ) -> Option<SipResponse> {
     if context.other_home(domain).is_some() || context.homes.is_stopping() {
         return None;
@@ -165,7 +165,7 @@ pub(crate) async fn answer_here(
     }
     let (reply, response) = oneshot::channel();
     let event = SipDomainEvent::Request {
-        users: SipUsers {
+        users: SipAndXmppUserPair {
             sip: from.bare(),
             xmpp: to,
         },
@@ -204,7 +204,7 @@ async fn deliver_message(
     request: &SipRequest,
     from: Jid,
     to: BareJid,
-    order: &mut OrderGuard,
+    order: &mut MessageSequenceGuard,
 ) -> SipResponse {
     if pager::is_status_report(request) {
         return SipResponse::new(200);
@@ -214,14 +214,17 @@ async fn deliver_message(
         Ok(message) => message,
         Err(error) => return status::from_mapping_error(error, pager::ACCEPT),
     };
-    let bounce = context.bounces.watch(MessageKey {
+    let bounce = context.bounces.watch(InFlightSipMessageKey {
         sip_user,
         xmpp_user: to,
         id: message.id.clone().unwrap_or_default(),
     });
     // Attach a flow-control permit only to learn when the message has been stored, delivered or
     // bounced. A bounce holds on to the permit, so its error is recorded before `completed` fires.
-    let (completed, no_load) = (CompletedStanzaNumbers::new(), StanzaAndByteCount::default());
+    let (completed, no_load) = (
+        FinishedStanzaSeqNumbers::new(),
+        StanzaAndByteCount::default(),
+    );
     let permit = SenderCredit::new(no_load).take(no_load, context.clock.now().into_std());
     let permit = permit.report_when_settled(&completed, 0..1);
     context

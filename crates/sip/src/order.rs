@@ -13,7 +13,7 @@ const MIN_SWEEP_SIZE: usize = 1024;
 /// Tracks the latest message of each sender and recipient pair, so that the next message can wait
 /// for it. The limit on open SIP transactions bounds the size of the map.
 #[derive(Debug, Default)]
-pub(crate) struct InboundOrder {
+pub(crate) struct InboundMessageSequencer {
     last: HashMap<String, oneshot::Receiver<()>>,
     sweep_size: usize,
 }
@@ -21,33 +21,33 @@ pub(crate) struct InboundOrder {
 /// A message's place in the delivery order of its sender and recipient. Their next message waits
 /// until this guard is released or dropped.
 #[derive(Debug, Default)]
-pub(crate) struct OrderGuard {
+pub(crate) struct MessageSequenceGuard {
     previous: Option<oneshot::Receiver<()>>,
     next: Option<oneshot::Sender<()>>,
 }
 
-// === impl InboundOrder ===
+// === impl InboundMessageSequencer ===
 
-impl InboundOrder {
+impl InboundMessageSequencer {
     /// Queues a message behind the earlier ones with the same sender and recipient
     /// (`conversation`).
-    pub(crate) fn push(&mut self, conversation: String) -> OrderGuard {
+    pub(crate) fn push(&mut self, conversation: String) -> MessageSequenceGuard {
         if self.last.len() >= self.sweep_size.max(MIN_SWEEP_SIZE) {
             self.last
                 .retain(|_, last| last.try_recv() == Err(TryRecvError::Empty));
             self.sweep_size = self.last.len() * 2;
         }
         let (next, released) = oneshot::channel();
-        OrderGuard {
+        MessageSequenceGuard {
             previous: self.last.insert(conversation, released),
             next: Some(next),
         }
     }
 }
 
-// === impl OrderGuard ===
+// === impl MessageSequenceGuard ===
 
-impl OrderGuard {
+impl MessageSequenceGuard {
     /// Waits until the previous message has been routed or refused.
     pub(crate) async fn wait(&mut self) {
         if let Some(previous) = self.previous.take() {

@@ -23,11 +23,11 @@ const RECIPIENT_SHARE: usize = 10;
 /// The messages that wait to be sent, by recipient. Each queue has a task that empties it.
 #[derive(Debug, Default)]
 pub(crate) struct OutboundQueues {
-    state: Mutex<QueueState>,
+    state: Mutex<OutboundQueuesState>,
 }
 
 #[derive(Debug, Default)]
-struct QueueState {
+struct OutboundQueuesState {
     queues: HashMap<BareJid, RecipientQueue>,
     len: usize,
 }

@@ -28,7 +28,7 @@ use crate::context::GatewayContext;
 use crate::home::SipDomainEvent;
 use crate::message::SipRequest;
 use crate::metrics::SipMetrics;
-use crate::order::OrderGuard;
+use crate::order::MessageSequenceGuard;
 use crate::transport::{self, SipEndpoint, SipProxy};
 use crate::{inbound, outbound, pager};
 
@@ -108,7 +108,7 @@ impl SipGateway {
             hosts: hosts.into_iter().collect(),
             endpoint,
             outbound: outbound::OutboundQueues::default(),
-            bounces: inbound::AwaitedBounces::default(),
+            bounces: inbound::InFlightSipMessages::default(),
             router: Arc::clone(&actors.inlet),
             nodes: actors.nodes.clone(),
             tasks: TaskScope::new("sip", runtime.clone(), MAX_TRANSACTIONS),
@@ -242,7 +242,7 @@ impl DomainService for SipGateway {
             let request = SipRequest::decode(request).ok()?;
             // Use a guard that does not wait: the node that forwarded this request already keeps
             // the messages in order.
-            let mut order = OrderGuard::default();
+            let mut order = MessageSequenceGuard::default();
             let response = inbound::answer_here(&context?, &domain?, &request, &mut order).await?;
             Some(response.encode_to_vec().into())
         })

@@ -19,8 +19,8 @@ use rookery_storage_embedded::{
     BackupSourceError, EmbeddedBackupSource, EmbeddedMessageLog, EmbeddedStore,
     EmbeddedStoreConfig, MessageLogConfig,
 };
-use rookery_storage_suite::backup::BackupPorts;
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::backup::BackupStoreUnderTest;
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 
@@ -50,8 +50,8 @@ impl StoreWithReader {
         }
     }
 
-    fn ports(&self) -> BackupPorts<'_> {
-        BackupPorts {
+    fn ports(&self) -> BackupStoreUnderTest<'_> {
+        BackupStoreUnderTest {
             store: &*self.store,
             log: &*self.log,
             export: (&self.files, &self.files),
@@ -97,8 +97,8 @@ async fn fill(log: &EmbeddedMessageLog, marks: Range<u64>) -> Vec<StoredMessageI
     appended.map(id).collect()
 }
 
-fn message(mark: u64) -> UnnumberedMessageRow {
-    UnnumberedMessageRow {
+fn message(mark: u64) -> MessageRowWithoutId {
+    MessageRowWithoutId {
         ingress: StanzaDedupId {
             session: 1,
             count: mark,

@@ -14,7 +14,7 @@ use rookery_storage::message_log::{
     StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 
 /// Receive time of the first message.
@@ -227,8 +227,8 @@ impl LogAndModel {
         with: usize,
         purpose: &MessageStoragePurpose,
         count: u64,
-    ) -> Vec<UnnumberedMessageRow> {
-        let row = |number: &usize| UnnumberedMessageRow {
+    ) -> Vec<MessageRowWithoutId> {
+        let row = |number: &usize| MessageRowWithoutId {
             ingress: StanzaDedupId {
                 session: count % 3,
                 count,
@@ -244,7 +244,7 @@ impl LogAndModel {
         accounts.iter().map(row).collect()
     }
 
-    async fn append(&mut self, drafts: Vec<UnnumberedMessageRow>) {
+    async fn append(&mut self, drafts: Vec<MessageRowWithoutId>) {
         let ours = self.log.append_drafts(drafts.clone()).await.unwrap();
         let theirs = self.model.append_drafts(drafts).await.unwrap();
         // A draft that was sent again may be the duplicate of a later one.

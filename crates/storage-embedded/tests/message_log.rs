@@ -20,7 +20,7 @@ use rookery_storage::message_log::{
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig, check_log, repair_log,
 };
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 
@@ -92,8 +92,8 @@ fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
 }
 
-fn message(mark: u64, purpose: MessageStoragePurpose) -> UnnumberedMessageRow {
-    UnnumberedMessageRow {
+fn message(mark: u64, purpose: MessageStoragePurpose) -> MessageRowWithoutId {
+    MessageRowWithoutId {
         ingress: StanzaDedupId {
             session: 1,
             count: mark,
@@ -126,7 +126,7 @@ async fn add(
 async fn fill(log: &EmbeddedMessageLog, marks: std::ops::Range<u64>) -> Vec<StoredMessageId> {
     let mut ids = Vec::new();
     let messages = marks.map(|mark| message(mark, MessageStoragePurpose::Archive));
-    let messages: Vec<UnnumberedMessageRow> = messages.collect();
+    let messages: Vec<MessageRowWithoutId> = messages.collect();
     // One batch always goes into one segment.
     for some in messages.chunks(20) {
         for appended in log.append_drafts(some.to_vec()).await.unwrap() {

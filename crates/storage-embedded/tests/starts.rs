@@ -16,7 +16,7 @@ use rookery_storage::message_log::{
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig, check_log, repair_log,
 };
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 
@@ -41,7 +41,7 @@ fn account(number: u64) -> BareJid {
 }
 
 async fn append(log: &EmbeddedMessageLog, number: u64, received: u64) -> StoredMessageId {
-    let message = UnnumberedMessageRow {
+    let message = MessageRowWithoutId {
         ingress: StanzaDedupId {
             session: 1,
             count: number,

@@ -21,7 +21,7 @@ use rookery_storage::message_log::{
     MessageIdAssigner, MessageLog, MessageStoragePurpose, StanzaDedupId,
 };
 use rookery_storage_redis::{RedisConfig, RedisDurability, RedisStore};
-use rookery_storage_suite::UnnumberedMessageRow;
+use rookery_storage_suite::MessageRowWithoutId;
 use rookery_telemetry::MetricRegistry;
 use rookery_testkit::Redis;
 use tokio::runtime::Handle;
@@ -94,8 +94,8 @@ impl Drop for BenchRedis {
 /// All accounts share one id generator, so the message ids of each account increase.
 static WRITER: LazyLock<Mutex<MessageIdAssigner>> = LazyLock::new(Mutex::default);
 
-fn message(account: &BareJid, number: u64) -> UnnumberedMessageRow {
-    UnnumberedMessageRow {
+fn message(account: &BareJid, number: u64) -> MessageRowWithoutId {
+    MessageRowWithoutId {
         ingress: StanzaDedupId {
             session: 1,
             count: number,

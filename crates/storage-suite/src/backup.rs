@@ -3,7 +3,7 @@
 use rookery_stanza::{BareJid, Jid};
 
 use super::{credentials, jid};
-use crate::{AppendDrafts as _, UnnumberedMessageRow};
+use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_storage::EntityCreateOutcome;
 use rookery_storage::ScramCredentials;
 use rookery_storage::StoreError;
@@ -27,7 +27,7 @@ const HOUR: u64 = 60 * 60 * 1000;
 
 /// The store under test, as trait objects: those that the server uses, and those for backups.
 #[derive(Clone, Copy)]
-pub struct BackupPorts<'a> {
+pub struct BackupStoreUnderTest<'a> {
     /// The account store that the server uses.
     pub store: &'a dyn AccountDataStore,
     /// The message log that the server uses.
@@ -41,7 +41,7 @@ pub struct BackupPorts<'a> {
 /// Generates one `#[tokio::test]` for each backup test case.
 ///
 /// The argument is an async closure that creates an empty store. Its result must have a method `ports` that
-/// returns [`BackupPorts`].
+/// returns [`BackupStoreUnderTest`].
 #[macro_export]
 macro_rules! backup_suite {
     ($make:expr) => {
@@ -69,9 +69,9 @@ fn romeo() -> BareJid {
 }
 
 /// A message for Romeo from Juliet, received `mark` milliseconds after `START`.
-fn message(mark: u64, purpose: MessageStoragePurpose) -> UnnumberedMessageRow {
+fn message(mark: u64, purpose: MessageStoragePurpose) -> MessageRowWithoutId {
     let from = "juliet@capulet.example/balcony";
-    UnnumberedMessageRow {
+    MessageRowWithoutId {
         ingress: StanzaDedupId {
             session: 7,
             count: mark,
@@ -88,7 +88,7 @@ fn message(mark: u64, purpose: MessageStoragePurpose) -> UnnumberedMessageRow {
 
 async fn add(
     log: &dyn MessageLog,
-    message: UnnumberedMessageRow,
+    message: MessageRowWithoutId,
 ) -> Result<StoredMessageId, StoreError> {
     match log.append_drafts(vec![message]).await?.as_slice() {
         [AppendOutcome::Stored(id)] => Ok(*id),
@@ -97,7 +97,7 @@ async fn add(
 }
 
 /// Exports all of Romeo's log.
-async fn read_log(ports: BackupPorts<'_>) -> Result<Vec<MessageRowBackup>, StoreError> {
+async fn read_log(ports: BackupStoreUnderTest<'_>) -> Result<Vec<MessageRowBackup>, StoreError> {
     ports.export.1.last_row_id(&romeo()).await?;
     let mut rows: Vec<MessageRowBackup> = Vec::new();
     loop {
@@ -112,7 +112,10 @@ async fn read_log(ports: BackupPorts<'_>) -> Result<Vec<MessageRowBackup>, Store
 }
 
 /// Copies Romeo's message log into another store, one exported page at a time.
-async fn copy_log(from: BackupPorts<'_>, into: BackupPorts<'_>) -> Result<(), StoreError> {
+async fn copy_log(
+    from: BackupStoreUnderTest<'_>,
+    into: BackupStoreUnderTest<'_>,
+) -> Result<(), StoreError> {
     let end = from.export.1.last_row_id(&romeo()).await?;
     let mut after = None;
     loop {
@@ -181,15 +184,15 @@ async fn populate_account(store: &dyn AccountDataStore) -> Result<(), StoreError
     Ok(())
 }
 
-async fn read_account(ports: BackupPorts<'_>) -> Result<AccountBackup, StoreError> {
+async fn read_account(ports: BackupStoreUnderTest<'_>) -> Result<AccountBackup, StoreError> {
     let copy = ports.export.0.account(&romeo()).await?;
     copy.ok_or_else(|| StoreError::Corrupt("no account".to_owned()))
 }
 
 /// Credentials, roster, records and search terms survive a restore.
 pub async fn an_account_is_restored_unchanged(
-    from: BackupPorts<'_>,
-    into: BackupPorts<'_>,
+    from: BackupStoreUnderTest<'_>,
+    into: BackupStoreUnderTest<'_>,
 ) -> Result<(), StoreError> {
     populate_account(from.store).await?;
     let copy = read_account(from).await?;
@@ -234,8 +237,8 @@ pub async fn an_account_is_restored_unchanged(
 
 /// A restore leaves an existing account unchanged.
 pub async fn a_restore_skips_an_existing_account(
-    from: BackupPorts<'_>,
-    into: BackupPorts<'_>,
+    from: BackupStoreUnderTest<'_>,
+    into: BackupStoreUnderTest<'_>,
 ) -> Result<(), StoreError> {
     assert_eq!(from.export.0.account(&romeo()).await?, None);
     populate_account(from.store).await?;
@@ -254,8 +257,8 @@ pub async fn a_restore_skips_an_existing_account(
 
 /// Ids, timestamps, flags, replaced payloads and search keys survive a restore.
 pub async fn a_log_is_restored_unchanged(
-    from: BackupPorts<'_>,
-    into: BackupPorts<'_>,
+    from: BackupStoreUnderTest<'_>,
+    into: BackupStoreUnderTest<'_>,
 ) -> Result<(), StoreError> {
     let routed = || vec!["orchard".to_owned()];
     let mut ids = Vec::new();
@@ -316,8 +319,8 @@ pub async fn a_log_is_restored_unchanged(
 /// After a restore, new messages get higher ids than all earlier ones, even removed ones. The epoch
 /// (fencing token) is not restored, so a writer with any epoch can open the log.
 pub async fn a_restored_log_continues_above_its_last_id(
-    from: BackupPorts<'_>,
-    into: BackupPorts<'_>,
+    from: BackupStoreUnderTest<'_>,
+    into: BackupStoreUnderTest<'_>,
 ) -> Result<(), StoreError> {
     let kept = add(from.log, message(0, MessageStoragePurpose::Archive)).await?;
     let last = add(
@@ -348,8 +351,8 @@ pub async fn a_restored_log_continues_above_its_last_id(
 
 /// Export pages are bounded in bytes, however large the messages are.
 pub async fn logs_are_read_in_parts_of_bounded_size(
-    from: BackupPorts<'_>,
-    into: BackupPorts<'_>,
+    from: BackupStoreUnderTest<'_>,
+    into: BackupStoreUnderTest<'_>,
 ) -> Result<(), StoreError> {
     let size = PAGE_BYTES / 3;
     for mark in 0..8 {
@@ -374,8 +377,8 @@ pub async fn logs_are_read_in_parts_of_bounded_size(
 
 /// Export lists the hosts that have accounts, and each host's accounts page by page.
 pub async fn export_lists_all_hosts_and_accounts(
-    from: BackupPorts<'_>,
-    into: BackupPorts<'_>,
+    from: BackupStoreUnderTest<'_>,
+    into: BackupStoreUnderTest<'_>,
 ) -> Result<(), StoreError> {
     let names = ["b@b.example", "a@a.example", "c@a.example", "b@a.example"];
     let new = names.map(|name| (jid(name), credentials(1)));
@@ -392,8 +395,8 @@ pub async fn export_lists_all_hosts_and_accounts(
 /// Backups include rooms and pubsub services. Neither has credentials, and the JID of a pubsub
 /// service has no localpart.
 pub async fn entities_without_keys_or_localpart_are_exported_and_restored(
-    from: BackupPorts<'_>,
-    into: BackupPorts<'_>,
+    from: BackupStoreUnderTest<'_>,
+    into: BackupStoreUnderTest<'_>,
 ) -> Result<(), StoreError> {
     let host = "services.example";
     let entities = [jid(host), jid("team@services.example")];

@@ -19,7 +19,7 @@ use rookery_storage::message_log::{
     missing_docs,
     reason = "the fields are those of NewMessageRow and MessageToStore"
 )]
-pub struct UnnumberedMessageRow {
+pub struct MessageRowWithoutId {
     pub ingress: StanzaDedupId,
     pub received: u64,
     pub origin: Option<MessageIdDigest>,
@@ -30,7 +30,7 @@ pub struct UnnumberedMessageRow {
     pub purpose: MessageStoragePurpose,
 }
 
-impl UnnumberedMessageRow {
+impl MessageRowWithoutId {
     /// Gives the message an id from `writer`, so that it can be appended to a message log.
     pub fn into_row(self, writer: &mut MessageIdAssigner) -> NewMessageRow {
         let message = MessageToStore {
@@ -48,15 +48,15 @@ impl UnnumberedMessageRow {
 
 /// Extension trait that lets a test append messages to any message log without assigning ids.
 #[async_trait]
-pub trait AppendDrafts: MessageLog {
+pub trait AppendWithoutIdsExt: MessageLog {
     /// Assigns ids to the messages and appends them. If the log rejects an id as too low, retries
     /// that message with a higher id.
     async fn append_drafts(
         &self,
-        drafts: Vec<UnnumberedMessageRow>,
+        drafts: Vec<MessageRowWithoutId>,
     ) -> Result<Vec<AppendOutcome>, StoreError> {
         let mut writers: BTreeMap<BareJid, MessageIdAssigner> = BTreeMap::new();
-        let row = |draft: &UnnumberedMessageRow| {
+        let row = |draft: &MessageRowWithoutId| {
             let writer = writers.entry(draft.account.clone()).or_default();
             draft.clone().into_row(writer)
         };
@@ -74,4 +74,4 @@ pub trait AppendDrafts: MessageLog {
     }
 }
 
-impl<L: MessageLog + ?Sized> AppendDrafts for L {}
+impl<L: MessageLog + ?Sized> AppendWithoutIdsExt for L {}

@@ -8,7 +8,7 @@ mod drafts;
 pub mod message_log;
 pub mod rosters;
 
-pub use drafts::{AppendDrafts, UnnumberedMessageRow};
+pub use drafts::{AppendWithoutIdsExt, MessageRowWithoutId};
 
 use rookery_stanza::BareJid;
 

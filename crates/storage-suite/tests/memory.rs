@@ -2,7 +2,7 @@
 
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
-use rookery_storage_suite::backup::BackupPorts;
+use rookery_storage_suite::backup::BackupStoreUnderTest;
 
 rookery_storage_suite::store_suite!(async || Box::new(MemoryStore::new()));
 rookery_storage_suite::store_suite! { @ async || Box::new(MemoryStore::new()), claims:
@@ -16,8 +16,8 @@ rookery_storage_suite::store_suite! { @ async || Box::new(MemoryStore::new()), c
 struct StoreWithLog(MemoryStore, MemoryMessageLog);
 
 impl StoreWithLog {
-    fn ports(&self) -> BackupPorts<'_> {
-        BackupPorts {
+    fn ports(&self) -> BackupStoreUnderTest<'_> {
+        BackupStoreUnderTest {
             store: &self.0,
             log: &self.1,
             export: (&self.0, &self.1),

@@ -35,7 +35,7 @@ pub struct StoreAndMessageLog {
 
 /// Result of opening an account, room or pubsub service in the store, for the actor that takes it over.
 #[derive(Debug)]
-pub enum EntityOpenOutcome {
+pub enum AccountOrServiceOpenResult {
     /// The account, room or pubsub service exists. Contains its roster, its records and a summary of its message log.
     /// Actors that owned it earlier can no longer change this data.
     Found(StoredAccountState, LastIdAndUndeliveredCount),
@@ -95,11 +95,11 @@ impl StoreAndMessageLog {
         entity: &BareJid,
         fence: WriteFencingToken,
         kinds: &[&'static str],
-    ) -> Result<EntityOpenOutcome, StoreError> {
+    ) -> Result<AccountOrServiceOpenResult, StoreError> {
         // Opening a message log creates it, so check first that the address exists. Otherwise a stanza to any made-up
         // address would leave a message log behind.
         if fence != WriteFencingToken::NONE && !self.store.account_exists(entity).await? {
-            return Ok(EntityOpenOutcome::Missing);
+            return Ok(AccountOrServiceOpenResult::Missing);
         }
         self.read(entity, fence, kinds).await
     }
@@ -109,7 +109,7 @@ impl StoreAndMessageLog {
         entity: &BareJid,
         fence: WriteFencingToken,
         kinds: &[&'static str],
-    ) -> Result<EntityOpenOutcome, StoreError> {
+    ) -> Result<AccountOrServiceOpenResult, StoreError> {
         // Do not skip this read for an account that does not exist: existing and missing accounts
         // should cause the same store calls.
         let tail = match fence.epoch() {
@@ -117,13 +117,13 @@ impl StoreAndMessageLog {
             Some(epoch) => match self.log.open(entity, epoch).await? {
                 MessageLogOpenOutcome::Home(tail) => tail,
                 MessageLogOpenOutcome::Fenced { epoch } => {
-                    return Ok(EntityOpenOutcome::Fenced { epoch });
+                    return Ok(AccountOrServiceOpenResult::Fenced { epoch });
                 }
             },
         };
         let state = self.store.load_account(entity, kinds).await?;
-        Ok(state.map_or(EntityOpenOutcome::Missing, |state| {
-            EntityOpenOutcome::Found(state, tail)
+        Ok(state.map_or(AccountOrServiceOpenResult::Missing, |state| {
+            AccountOrServiceOpenResult::Found(state, tail)
         }))
     }
 }
@@ -144,14 +144,14 @@ impl FencedStoreWriter {
         records: &[&'static str],
     ) -> Result<(Self, Option<StoredAccountState>), StoreError> {
         let opening = match entities.store.entity(&entity).await? {
-            None => EntityOpenOutcome::Missing,
+            None => AccountOrServiceOpenResult::Missing,
             Some(found) if found == kind => entities.read(&entity, fence, records).await?,
             Some(found) => return Err(StoreError::Corrupt(format!("it is {found}, not {kind}"))),
         };
         let (state, last) = match opening {
-            EntityOpenOutcome::Found(state, tail) => (Some(state), tail.last),
-            EntityOpenOutcome::Missing => (None, None),
-            EntityOpenOutcome::Fenced { .. } => return Err(StoreError::Fenced),
+            AccountOrServiceOpenResult::Found(state, tail) => (Some(state), tail.last),
+            AccountOrServiceOpenResult::Missing => (None, None),
+            AccountOrServiceOpenResult::Fenced { .. } => return Err(StoreError::Fenced),
         };
         let inner = FencedStoreWriterState {
             entities,

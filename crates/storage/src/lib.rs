@@ -34,7 +34,9 @@ pub use data::{
 };
 pub use entity::StoredEntityKind;
 pub use error::StoreError;
-pub use handle::{EntityOpenOutcome, FencedStoreWriter, StoreAndMessageLog, WriteFencingToken};
+pub use handle::{
+    AccountOrServiceOpenResult, FencedStoreWriter, StoreAndMessageLog, WriteFencingToken,
+};
 pub use measured::MeteredStore;
 pub use removal::ExternalAccountData;
 pub use roster::{

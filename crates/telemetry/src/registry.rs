@@ -339,7 +339,7 @@ mod tests {
 
     crate::label! {
         /// The node on which an event occurred.
-        enum Side("side") {
+        enum TestNodeSideLabel("side") {
             /// This node.
             Near = "near",
             /// Another node.
@@ -366,10 +366,15 @@ mod tests {
     #[test]
     fn each_triple_of_label_values_has_its_own_counter_and_gauge() {
         let registry = MetricRegistry::new();
-        let family = registry.counters3::<Reason, Outcome, Side>("triples_total", "Triples?");
-        family.of(Reason::Timeout, Outcome::Ok, Side::Near).add(3);
-        let gauges = registry.gauges3::<Reason, Outcome, Side>("triples", "Triples?");
-        gauges.of(Reason::Client, Outcome::Ok, Side::Far).set(2);
+        let family =
+            registry.counters3::<Reason, Outcome, TestNodeSideLabel>("triples_total", "Triples?");
+        family
+            .of(Reason::Timeout, Outcome::Ok, TestNodeSideLabel::Near)
+            .add(3);
+        let gauges = registry.gauges3::<Reason, Outcome, TestNodeSideLabel>("triples", "Triples?");
+        gauges
+            .of(Reason::Client, Outcome::Ok, TestNodeSideLabel::Far)
+            .set(2);
         let text = registry.render();
         for (labels, count) in [
             ("outcome=\"ok\",reason=\"client\",side=\"far\"", 0),
@@ -398,10 +403,10 @@ mod tests {
         let registry = MetricRegistry::new();
         let names: Vec<String> = (10..50).map(|number| format!("{number}.example")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let gauges: MetricWithConfiguredLabel<Gauge, (Side,)> =
+        let gauges: MetricWithConfiguredLabel<Gauge, (TestNodeSideLabel,)> =
             registry.by_name("sessions", "Sessions?", "host", &names);
-        gauges.of("10.example").of(Side::Near).add(2);
-        gauges.of("49.example").of(Side::Far).add(3);
+        gauges.of("10.example").of(TestNodeSideLabel::Near).add(2);
+        gauges.of("49.example").of(TestNodeSideLabel::Far).add(3);
         let text = registry.render();
         let series = text.lines().filter(|line| !line.starts_with('#'));
         assert_eq!(series.count(), 33 * 2, "{text}");
@@ -439,13 +444,14 @@ mod tests {
     #[test]
     fn dynamic_label_values_are_capped() {
         let registry = MetricRegistry::new();
-        let queues = registry.dynamic_family::<Gauge, (Side,)>("queue", "How long?", "peer");
+        let queues =
+            registry.dynamic_family::<Gauge, (TestNodeSideLabel,)>("queue", "How long?", "peer");
         assert!(!registry.render().contains("rookery_queue{"));
         for number in 0..40 {
             let queue = queues.of(&format!("node-{number}"));
-            queue.of(Side::Near).add(number);
+            queue.of(TestNodeSideLabel::Near).add(number);
         }
-        queues.of("node-3").of(Side::Near).add(10);
+        queues.of("node-3").of(TestNodeSideLabel::Near).add(10);
         let text = registry.render();
         let series = text.lines().filter(|line| !line.starts_with('#'));
         assert_eq!(series.count(), 33 * 2, "{text}");

@@ -5,7 +5,7 @@ use rcgen::{
     date_time_ymd,
 };
 
-use crate::transport::{TestTlsConnector, TrustError};
+use crate::transport::{TestTlsConnector, TrustedCertsLoadError};
 
 /// The OID of an XMPP address in a certificate (RFC 6120 §13.7.1.4): `id-on-xmppAddr`.
 const XMPP_ADDRESS: [u64; 9] = [1, 3, 6, 1, 5, 5, 7, 8, 5];
@@ -43,7 +43,7 @@ impl Authority {
     }
 
     /// TLS client settings that trust only this authority.
-    pub fn trust(&self, alpn: &[&str]) -> Result<TestTlsConnector, TrustError> {
+    pub fn trust(&self, alpn: &[&str]) -> Result<TestTlsConnector, TrustedCertsLoadError> {
         TestTlsConnector::pem(self.pem().as_bytes(), alpn)
     }
 

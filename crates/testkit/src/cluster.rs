@@ -55,7 +55,7 @@ pub struct Cluster {
 /// The other nodes, Redis and load balancers of a cluster that a test uses as if it were a single
 /// server.
 #[derive(Debug)]
-pub(crate) struct OtherNodes {
+pub(crate) struct BackgroundClusterNodes {
     pub(crate) nodes: Vec<Server>,
     _mover: Option<NodeDrainLoop>,
     _redis: Redis,
@@ -147,7 +147,7 @@ impl Cluster {
         let http = balance(|node| node.http)?;
         let mut first = self.nodes.remove(0);
         (first.c2s, first.c2s_tls, first.http) = (c2s.address, c2s_tls.address, http.address);
-        first.others = Some(OtherNodes {
+        first.others = Some(BackgroundClusterNodes {
             nodes: self.nodes,
             _mover: mover,
             _redis: self.redis,

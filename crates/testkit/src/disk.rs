@@ -29,7 +29,7 @@ pub struct Disk {
 
 /// Which unsynced writes survive a simulated power loss.
 #[derive(Clone, Copy, Debug)]
-pub enum SurvivingWrites {
+pub enum PowerLossWritePolicy {
     /// All unsynced writes are lost.
     None,
     /// A random subset of the unsynced sectors survives.
@@ -149,7 +149,7 @@ impl Disk {
     }
 
     /// Simulates a power loss: only the surviving data remains. The process must have been killed.
-    pub fn lose_power(&self, survivors: SurvivingWrites) -> io::Result<()> {
+    pub fn lose_power(&self, survivors: PowerLossWritePolicy) -> io::Result<()> {
         let mut left = Vec::new();
         for name in names(&self.synced())? {
             let synced = fs::read(self.synced().join(&name))?;
@@ -195,9 +195,9 @@ fn names_of(directory: &Path) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
-// === impl SurvivingWrites ===
+// === impl PowerLossWritePolicy ===
 
-impl SurvivingWrites {
+impl PowerLossWritePolicy {
     /// Computes a file's contents after a power loss. `seen` is the contents including unsynced
     /// writes, and `synced` is the contents without them.
     fn of(self, seen: &[u8], synced: Vec<u8>) -> Vec<u8> {

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::authority::CertificateAndKey;
 use crate::client::{Client, ClientError};
-use crate::cluster::OtherNodes;
+use crate::cluster::BackgroundClusterNodes;
 use crate::transport::TestTlsConnector;
 
 /// How long a server may take to start or stop.
@@ -59,7 +59,7 @@ pub struct Server {
     directory: TempDir,
     data: PathBuf,
     options: ServerOptions,
-    pub(crate) others: Option<OtherNodes>,
+    pub(crate) others: Option<BackgroundClusterNodes>,
     /// Where clients connect with STARTTLS.
     pub c2s: SocketAddr,
     /// Where clients connect with TLS.

@@ -25,7 +25,7 @@ pub struct TestTlsConnector {
 /// Why the trusted certificates could not be read.
 #[derive(Debug, thiserror::Error)]
 #[error("the trusted certificates cannot be used: {0}")]
-pub struct TrustError(String);
+pub struct TrustedCertsLoadError(String);
 
 /// The connection of a client.
 #[derive(Debug)]
@@ -40,14 +40,14 @@ pub(crate) enum Transport {
 
 impl TestTlsConnector {
     /// Trusts only the CAs in a PEM file. `alpn` lists the protocols that the client offers.
-    pub fn pem_file(path: &Path, alpn: &[&str]) -> Result<Self, TrustError> {
+    pub fn pem_file(path: &Path, alpn: &[&str]) -> Result<Self, TrustedCertsLoadError> {
         let pem = std::fs::read(path)
-            .map_err(|error| TrustError(format!("{}: {error}", path.display())))?;
+            .map_err(|error| TrustedCertsLoadError(format!("{}: {error}", path.display())))?;
         Self::pem(&pem, alpn)
     }
 
     /// Trusts only the CAs in `pem`. `alpn` lists the protocols that the client offers.
-    pub fn pem(pem: &[u8], alpn: &[&str]) -> Result<Self, TrustError> {
+    pub fn pem(pem: &[u8], alpn: &[&str]) -> Result<Self, TrustedCertsLoadError> {
         Self::of(pem, alpn, None)
     }
 
@@ -56,12 +56,16 @@ impl TestTlsConnector {
         pem: &[u8],
         alpn: &[&str],
         own: &CertificateAndKey,
-    ) -> Result<Self, TrustError> {
+    ) -> Result<Self, TrustedCertsLoadError> {
         Self::of(pem, alpn, Some(own))
     }
 
-    fn of(pem: &[u8], alpn: &[&str], own: Option<&CertificateAndKey>) -> Result<Self, TrustError> {
-        let error = |error: &dyn std::fmt::Display| TrustError(error.to_string());
+    fn of(
+        pem: &[u8],
+        alpn: &[&str],
+        own: Option<&CertificateAndKey>,
+    ) -> Result<Self, TrustedCertsLoadError> {
+        let error = |error: &dyn std::fmt::Display| TrustedCertsLoadError(error.to_string());
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(pem) {
             let certificate = certificate.map_err(|e| error(&e))?;

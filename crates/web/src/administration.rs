@@ -11,7 +11,7 @@ use actix_web::rt::net::UnixStream;
 use actix_web::{HttpRequest, HttpResponse, web};
 use rookery_admin::http::{AdminHttpOperation, MAX_BODY_BYTES, PATH_PREFIX};
 use rookery_admin::{AdminCaller, AdminOperations, AdminTokens, Request, Response, openapi};
-use rookery_lifecycle::{NodeWaitStatus, ReloadableSettings, TaskScope, TaskSpawnError};
+use rookery_lifecycle::{ReloadableSettings, StartStopProgressReporter, TaskScope, TaskSpawnError};
 use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 use serde_json::{Map, Value};
 use tokio::sync::oneshot;
@@ -40,7 +40,7 @@ pub struct AdminApi {
     /// disconnects.
     scope: TaskScope,
     denied: CounterFamily<AdminDenialReason>,
-    wait: NodeWaitStatus,
+    wait: StartStopProgressReporter,
 }
 
 /// User ids of the peer on the local socket and of the server.
@@ -65,13 +65,13 @@ impl AdminApi {
             tokens: ReloadableSettings::new(tokens),
             scope,
             denied,
-            wait: NodeWaitStatus::default(),
+            wait: StartStopProgressReporter::default(),
         }
     }
 
     /// Sets the source of the node's start-up status. Until the node is ready, error responses say
     /// what it is waiting for.
-    pub fn with_wait_status(self, wait: NodeWaitStatus) -> Self {
+    pub fn with_wait_status(self, wait: StartStopProgressReporter) -> Self {
         Self { wait, ..self }
     }
 

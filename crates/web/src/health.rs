@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::NodeWaitStatus;
+use rookery_lifecycle::StartStopProgressReporter;
 use rookery_telemetry::{DurationGaugeFamily, GaugeFamily, MetricLabel, MetricRegistry, label};
 use tokio::time::Instant;
 
@@ -79,7 +79,7 @@ struct NodeHealthInner {
     startup: DurationGaugeFamily<StartupPhase>,
     heartbeats: ThreadHeartbeats,
     failure: OnceLock<&'static str>,
-    wait: NodeWaitStatus,
+    wait: StartStopProgressReporter,
     /// Time of the last readiness probe.
     last_probe: Mutex<Option<Instant>>,
 }
@@ -112,7 +112,7 @@ impl NodeHealth {
             startup,
             heartbeats,
             failure: OnceLock::new(),
-            wait: NodeWaitStatus::default(),
+            wait: StartStopProgressReporter::default(),
             last_probe: Mutex::new(None),
         };
         inner.state.set_only(NodeLifecycleState::Starting);
@@ -191,7 +191,7 @@ impl NodeHealth {
     }
 
     /// What the node is waiting for while it starts, drains or stops.
-    pub fn wait_status(&self) -> &NodeWaitStatus {
+    pub fn wait_status(&self) -> &StartStopProgressReporter {
         &self.inner.wait
     }
 

@@ -43,8 +43,15 @@ async fn roam(balancer: LoadBalancer) -> NumbersBySender {
         let Some((address, trust)) = listeners.get(round % listeners.len().max(1)) else {
             break;
         };
-        let user = ("user0", "localhost");
-        let login = Client::log_in(*address, trust, user, Server::PASSWORD, "wanderer").await;
+        let login = Client::log_in(
+            *address,
+            trust,
+            "user0",
+            "localhost",
+            Server::PASSWORD,
+            "wanderer",
+        )
+        .await;
         // If the node is shutting down, try the next one.
         let Ok(mut client) = login else { continue };
         if client.become_available(0).await.is_ok() {

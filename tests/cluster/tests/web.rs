@@ -10,8 +10,7 @@ const BODY: &str = "xmlns='http://jabber.org/protocol/httpbind'";
 
 async fn post(node: &Server, attributes: &str, payload: &str) -> String {
     let body = format!("<body {BODY} {attributes}>{payload}</body>");
-    let route = ("POST", "/http-bind");
-    let answer = http::request(node.http, route, "", body.as_bytes()).await;
+    let answer = http::request(node.http, "POST", "/http-bind", "", body.as_bytes()).await;
     answer.unwrap().text()
 }
 

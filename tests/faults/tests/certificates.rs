@@ -57,8 +57,15 @@ async fn log_in(
     trust: &TestTlsConnector,
     resource: &str,
 ) -> Result<Client, ClientError> {
-    let account = ("romeo", "localhost");
-    Client::log_in(server.c2s, trust, account, Server::PASSWORD, resource).await
+    Client::log_in(
+        server.c2s,
+        trust,
+        "romeo",
+        "localhost",
+        Server::PASSWORD,
+        resource,
+    )
+    .await
 }
 
 /// Whether a handshake over direct TLS succeeds.

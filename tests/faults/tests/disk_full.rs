@@ -80,9 +80,15 @@ impl SmallDisk {
 
     async fn available(&self, user: &str) -> Client {
         let trust = self.authority.trust(&[]).unwrap();
-        let account = (user, "localhost");
         let server = &self.server;
-        let client = Client::log_in(server.c2s, &trust, account, Server::PASSWORD, "here");
+        let client = Client::log_in(
+            server.c2s,
+            &trust,
+            user,
+            "localhost",
+            Server::PASSWORD,
+            "here",
+        );
         let mut client = client.await.unwrap();
         client.become_available(0).await.unwrap();
         client

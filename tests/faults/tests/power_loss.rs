@@ -3,7 +3,7 @@
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 
-use rookery_testkit::{Disk, Server, ServerOptions, SurvivingWrites};
+use rookery_testkit::{Disk, PowerLossWritePolicy, Server, ServerOptions};
 
 use crate::workload::{self, ConfirmedLog};
 
@@ -24,8 +24,8 @@ async fn confirmed_writes_survive_power_loss() {
     for round in 0..ROUNDS {
         confirmed.work(&mut server, 5 + round * 37 % 150).await;
         let survivors = match round % 2 {
-            0 => SurvivingWrites::None,
-            _ => SurvivingWrites::Any {
+            0 => PowerLossWritePolicy::None,
+            _ => PowerLossWritePolicy::Any {
                 seed: RandomState::new().hash_one(round) | 1,
             },
         };

@@ -72,8 +72,8 @@ impl Balancer {
 }
 
 async fn log_in(server: &Server, through: SocketAddr, password: &str) -> bool {
-    let (trust, romeo) = (server.trust(&[]).unwrap(), ("romeo", "localhost"));
-    let client = Client::log_in(through, &trust, romeo, password, "here").await;
+    let trust = server.trust(&[]).unwrap();
+    let client = Client::log_in(through, &trust, "romeo", "localhost", password, "here").await;
     client.is_ok()
 }
 

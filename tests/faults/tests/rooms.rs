@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 
 use futures_util::future::{join_all, select};
-use rookery_testkit::{Client, ClientError, Disk, Server, ServerOptions, SurvivingWrites};
+use rookery_testkit::{Client, ClientError, Disk, PowerLossWritePolicy, Server, ServerOptions};
 use rookery_xml::Element;
 
 use crate::support::with_accounts;
@@ -162,8 +162,8 @@ async fn reflected_room_messages_survive_power_loss() {
         select(pin!(all), pin!(end)).await;
         server.exited().await.unwrap();
         let survivors = match round % 2 {
-            0 => SurvivingWrites::None,
-            _ => SurvivingWrites::Any { seed: round as u64 },
+            0 => PowerLossWritePolicy::None,
+            _ => PowerLossWritePolicy::Any { seed: round as u64 },
         };
         disk.lose_power(survivors).unwrap();
         server.restart().await.unwrap();

@@ -31,9 +31,8 @@ async fn server() -> Server {
 async fn slow_reader(server: &Server, priority: i8) -> Client {
     let mut client = Client::connect_narrow(server.c2s, 64 * 1024).await.unwrap();
     let trust = server.trust(&[]).unwrap();
-    let account = ("juliet", "localhost");
     client
-        .secure_and_bind(&trust, account, Server::PASSWORD, "slow")
+        .secure_and_bind(&trust, "juliet", "localhost", Server::PASSWORD, "slow")
         .await
         .unwrap();
     client.become_available(priority).await.unwrap();

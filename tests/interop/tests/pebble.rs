@@ -117,10 +117,16 @@ async fn the_server_obtains_and_presents_an_acme_certificate_rfc_8555_section_8_
     let chain = std::fs::read_to_string(server.data().join("tls/acme.pem")).unwrap();
     let signer = chain.rfind("-----BEGIN").unwrap();
     let trust = TestTlsConnector::pem(&chain.as_bytes()[signer..], &[]).unwrap();
-    let who = ("romeo", "localhost");
-    let mut romeo = Client::log_in(server.c2s, &trust, who, Server::PASSWORD, "here")
-        .await
-        .unwrap();
+    let mut romeo = Client::log_in(
+        server.c2s,
+        &trust,
+        "romeo",
+        "localhost",
+        Server::PASSWORD,
+        "here",
+    )
+    .await
+    .unwrap();
     let ping = "<iq id='1' type='get' to='localhost'><ping xmlns='urn:xmpp:ping'/></iq>";
     assert_eq!(
         romeo.ask("1", ping).await.unwrap().attribute("type"),

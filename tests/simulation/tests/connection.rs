@@ -16,8 +16,8 @@ use rookery_session::stream_management::{
     ResumeRequester, ResumedSessionOrigin, ResumptionId, SmFailure, SmResumeRequest,
 };
 use rookery_session::{
-    ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
-    NonStanzaInputWithIndex, NonzaOrRejectedStanza, ResumeRefusal, ResumedSession, SessionActor,
+    ClientInputBatch, ConnectionClosed, ConnectionId, IndexedNonzaOrRejectedStanza,
+    MessagesWrittenToSocket, NonzaOrRejectedStanza, ResumeRefusal, ResumedSession, SessionActor,
     SessionContext, SessionLocation, SessionTakeoverRequest, SessionToConnectionMessage,
 };
 use rookery_stanza::{BareJid, Condition, Stanza, ns};
@@ -153,7 +153,7 @@ impl Connection {
         for one in written {
             match one {
                 ToServer::Stanza(stanza) => stanzas.push(stanza),
-                ToServer::Nonza(element) => asides.push(NonStanzaInputWithIndex {
+                ToServer::Nonza(element) => asides.push(IndexedNonzaOrRejectedStanza {
                     stanzas_before: stanzas.len(),
                     input: NonzaOrRejectedStanza::Nonza(element),
                 }),

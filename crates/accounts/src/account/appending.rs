@@ -19,7 +19,8 @@ use rookery_storage::message_log::{
 
 use super::carbons::MessageToCarbonCopy;
 use super::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation,
+    AccountWriteAndActions,
 };
 use super::notifications::is_call;
 use super::session::AccountSession;
@@ -448,8 +449,8 @@ fn offline_storage_full() -> StanzaError {
 
 impl AccountActionsAndWrites {
     fn append_row(&mut self, append: PendingMessageAppend) {
-        self.write(AccountWrite::new(AccountStoreOperation::Append(Box::new(
-            append,
-        ))));
+        self.write(AccountWriteAndActions::new(AccountStoreOperation::Append(
+            Box::new(append),
+        )));
     }
 }

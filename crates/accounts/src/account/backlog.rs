@@ -13,7 +13,9 @@ use rookery_delivery::{SessionDelivery, SessionId, StanzaRecoveryMode};
 use rookery_stanza::{Stanza, StoredMessageId, ns};
 use rookery_storage::message_log::{self, MessageRow};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect, AccountStoreOperation, AccountWrite};
+use super::effect::{
+    AccountActionsAndWrites, AccountEffect, AccountStoreOperation, AccountWriteAndActions,
+};
 use super::session::AccountSession;
 use super::session_state::SessionBacklog;
 use super::{Account, AccountContext, AccountExistence, durable};
@@ -146,7 +148,9 @@ impl Account {
         if let Some(session) = self.sessions.iter().find(is_due) {
             let after = session.backlog.as_ref().and_then(|backlog| backlog.after);
             self.owed.reading = Some(session.key.id);
-            step.write(AccountWrite::new(AccountStoreOperation::Read(after)));
+            step.write(AccountWriteAndActions::new(AccountStoreOperation::Read(
+                after,
+            )));
         }
     }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::{AccountRecord, AccountRecordUpdate, AccountRecordWrite};
 
-use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWrite};
+use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWriteAndActions};
 use super::{Account, AccountContext, CrashedSessionPresence};
 
 /// The store's record kind for directed presence. Each record has an empty value, and is named by the session's
@@ -121,7 +121,7 @@ impl Account {
     }
 
     fn write_directed(&self, writes: Vec<AccountRecordWrite>, step: &mut AccountActionsAndWrites) {
-        step.write(AccountWrite::new(AccountStoreOperation::Data(
+        step.write(AccountWriteAndActions::new(AccountStoreOperation::Data(
             AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes,

@@ -5,7 +5,9 @@ use rookery_extension::IqAnswerWithActions;
 use rookery_stanza::{Stanza, StanzaParseError, StoredMessageId};
 use rookery_storage::message_log::MessageRow;
 
-use super::effect::{AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWrite};
+use super::effect::{
+    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWriteAndActions,
+};
 use super::log_summary::MessageLogSummary;
 use super::store_requests::PendingMessageAppend;
 use super::{Account, AccountContext};
@@ -37,12 +39,12 @@ impl Account {
     /// Applies the store's result for one operation, and adds the resulting actions to `step`.
     pub(crate) fn stored(
         &mut self,
-        write: AccountWrite,
+        write: AccountWriteAndActions,
         answer: StoreOperationResult,
         cx: &AccountContext<'_>,
         step: &mut AccountActionsAndWrites,
     ) {
-        let AccountWrite {
+        let AccountWriteAndActions {
             change,
             on_success: then,
             on_refusal: refused,

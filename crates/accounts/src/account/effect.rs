@@ -96,7 +96,7 @@ pub struct AccountEffects(pub Vec<AccountEffect>);
 
 /// A store operation of an account, with the actions to perform if it succeeds, is refused or fails.
 #[derive(Debug)]
-pub struct AccountWrite {
+pub struct AccountWriteAndActions {
     /// The store operation to run.
     pub(crate) change: AccountStoreOperation,
     /// The actions to perform once the write is durable.
@@ -143,7 +143,7 @@ pub struct AccountActionsAndWrites {
     /// The actions that do not have to wait for any of the store writes in `writes`.
     pub effects: AccountEffects,
     /// The store writes in order, each with the actions that follow it.
-    pub writes: Vec<(AccountWrite, AccountEffects)>,
+    pub writes: Vec<(AccountWriteAndActions, AccountEffects)>,
     /// A copy of the message that was handled, kept only if it caused no store write.
     ///
     /// An earlier message's write may still be rejected because another node has taken over the
@@ -210,9 +210,9 @@ impl AccountEffects {
     }
 }
 
-// === impl AccountWrite ===
+// === impl AccountWriteAndActions ===
 
-impl AccountWrite {
+impl AccountWriteAndActions {
     /// Wraps a store operation that has no actions to perform afterwards.
     pub(crate) fn new(change: AccountStoreOperation) -> Self {
         Self {
@@ -291,18 +291,19 @@ impl AccountActionsAndWrites {
     }
 
     /// Adds a store write. Actions that are added afterwards wait for it.
-    pub fn write(&mut self, write: AccountWrite) {
+    pub fn write(&mut self, write: AccountWriteAndActions) {
         self.writes.push((write, AccountEffects::default()));
     }
 }
 
-impl rookery_homes::ScheduledStep for AccountActionsAndWrites {
+impl rookery_homes::HomeWritesAndActions for AccountActionsAndWrites {
     fn has_writes(&self) -> bool {
         !self.writes.is_empty()
     }
 
     fn sends(&self) -> bool {
-        let writes = |(write, after): &(AccountWrite, AccountEffects)| match &write.change {
+        let writes = |(write, after): &(AccountWriteAndActions, AccountEffects)| match &write.change
+        {
             AccountStoreOperation::Append(append) => append.sends() || after.sends(),
             _ => true,
         };
@@ -366,8 +367,9 @@ impl AccountActionsAndWrites {
     pub fn messages(&self) -> i64 {
         let of =
             |effects: &AccountEffects| effects.0.iter().map(AccountEffect::messages).sum::<i64>();
-        let written =
-            |(write, after): &(AccountWrite, AccountEffects)| write.change.messages() + of(after);
+        let written = |(write, after): &(AccountWriteAndActions, AccountEffects)| {
+            write.change.messages() + of(after)
+        };
         of(&self.effects) + self.writes.iter().map(written).sum::<i64>()
     }
 }

@@ -44,7 +44,7 @@ pub struct AccountPanic;
 
 /// The work that an account has left to do after a batch of its store operations has finished.
 #[derive(Debug)]
-pub struct StoreJobFollowUp {
+pub struct WorkAfterStoreJobs {
     /// The actions and further writes that follow from the store's results.
     pub steps: ActionsAwaitingStore,
     /// Work that needs a further store operation. It runs before any writes in `steps`.
@@ -264,7 +264,7 @@ impl AccountHome {
         &mut self,
         done: FinishedAccountJob,
         cx: &AccountContext<'_>,
-    ) -> StoreJobFollowUp {
+    ) -> WorkAfterStoreJobs {
         let FinishedAccountJob {
             steps,
             answer: mut answers,
@@ -299,7 +299,7 @@ impl AccountHome {
                 }
             }
         }
-        StoreJobFollowUp {
+        WorkAfterStoreJobs {
             steps: next,
             turn: AccountInputBatch::closed(retries),
             has_panicked: is_broken,

@@ -5,11 +5,13 @@
 use std::sync::Arc;
 
 use rookery_extension::{
-    AccountView, IqAddressee, IqAnswer, IqContext, IqMethod, SenderRelation, VirtualHost,
+    AccountView, IqAddressee, IqAnswer, IqContext, IqMethod, SenderRelationToAccount, VirtualHost,
 };
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaType, ns};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWrite};
+use super::effect::{
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWriteAndActions,
+};
 use super::{Account, AccountContext};
 use crate::config::StrangerIqPolicy;
 
@@ -120,13 +122,13 @@ impl Account {
     ///
     /// Everyone is a stranger to a nonexistent account, and gets the same answer as a stranger to an existing one: by
     /// default `service-unavailable` (RFC 6121 §8.5.1).
-    fn relation(&self, from: Option<&Jid>) -> SenderRelation {
+    fn relation(&self, from: Option<&Jid>) -> SenderRelationToAccount {
         match from {
-            _ if !self.exists() => SenderRelation::Stranger,
-            None => SenderRelation::Own,
-            Some(from) if self.is_own(from) => SenderRelation::Own,
-            Some(from) if self.roster.is_subscriber(from) => SenderRelation::Subscriber,
-            Some(_) => SenderRelation::Stranger,
+            _ if !self.exists() => SenderRelationToAccount::Stranger,
+            None => SenderRelationToAccount::Own,
+            Some(from) if self.is_own(from) => SenderRelationToAccount::Own,
+            Some(from) if self.roster.is_subscriber(from) => SenderRelationToAccount::Subscriber,
+            Some(_) => SenderRelationToAccount::Stranger,
         }
     }
 }
@@ -173,7 +175,9 @@ fn reply(request: Stanza, answer: IqAnswer, step: &mut AccountActionsAndWrites) 
         IqAnswer::Later(future) => step
             .next_effects()
             .push(AccountEffect::AnswerLater(Box::new(request), future)),
-        IqAnswer::Ordered(future) => step.write(AccountWrite::for_feature_request(request, future)),
+        IqAnswer::Ordered(future) => {
+            step.write(AccountWriteAndActions::for_feature_request(request, future));
+        }
         IqAnswer::Results(_) | IqAnswer::Offline(_) => {
             step.next_effects()
                 .bounce(request, Condition::ServiceUnavailable);

@@ -9,7 +9,7 @@ use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::StoredMessageId;
 use rookery_storage::message_log::{ArchiveIdRange, LastIdAndUndeliveredCount, MessageRowHeader};
 
-use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWrite};
+use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWriteAndActions};
 use super::session::AccountSession;
 use super::{Account, AccountContext, AccountExistence};
 
@@ -28,7 +28,8 @@ impl AccountActionsAndWrites {
     /// Summarises the message log, and then answers the bind request. If the read fails, the bind still succeeds and
     /// all offline messages stay pending.
     pub(super) fn summarize_log(&mut self, session: SessionKey) {
-        let mut write = AccountWrite::new(AccountStoreOperation::SummarizeLog(session.clone()));
+        let mut write =
+            AccountWriteAndActions::new(AccountStoreOperation::SummarizeLog(session.clone()));
         write.on_failure.bound(session, None);
         self.write(write);
     }

@@ -72,10 +72,12 @@ pub(crate) use backlog::PAGE_ROWS;
 pub(crate) use directed::DIRECTED;
 pub(crate) use durable::StoreOperationResult;
 pub(crate) use effect::AccountStoreOperation;
-pub use effect::{AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWrite, IqResult};
+pub use effect::{
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWriteAndActions, IqResult,
+};
 pub use home::{
     AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, ActionsAwaitingStore,
-    FinishedAccountJob, StoreJobFollowUp,
+    FinishedAccountJob, WorkAfterStoreJobs,
 };
 pub use input::{AccountInput, CrashedSessionPresence, ResourceBindRequest, messages};
 pub use inputs::{InputOrigin, InputQueue, QueuedInput};
@@ -303,7 +305,9 @@ impl Account {
                 // Before the session may move, wait until its client's delivery confirmations are
                 // in the message log. The account may follow the session to the other node, which
                 // would otherwise deliver those messages again.
-                step.write(AccountWrite::new(AccountStoreOperation::AwaitConfirmations));
+                step.write(AccountWriteAndActions::new(
+                    AccountStoreOperation::AwaitConfirmations,
+                ));
                 step.next_effects().push(AccountEffect::Suspended(id));
             }
             AccountInput::Refused {

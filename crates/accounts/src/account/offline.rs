@@ -9,7 +9,7 @@ use rookery_extension::OfflineMessagesCallback;
 use rookery_stanza::{Condition, Stanza};
 use rookery_storage::message_log::MessageRowHeader;
 
-use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWrite};
+use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWriteAndActions};
 use super::store_requests::OfflineMessagesRequest;
 use super::{Account, AccountContext};
 
@@ -18,10 +18,11 @@ use super::{Account, AccountContext};
 impl AccountActionsAndWrites {
     /// Lists the unconfirmed stored messages, so that the request can be answered from that list.
     pub(super) fn list_offline(&mut self, request: Stanza, answer: OfflineMessagesCallback) {
-        let write = AccountWrite::new(AccountStoreOperation::Offline(OfflineMessagesRequest {
-            request: Box::new(request.clone()),
-            answer,
-        }));
+        let write =
+            AccountWriteAndActions::new(AccountStoreOperation::Offline(OfflineMessagesRequest {
+                request: Box::new(request.clone()),
+                answer,
+            }));
         self.write(write.or_bounce(request, Condition::ResourceConstraint));
     }
 }

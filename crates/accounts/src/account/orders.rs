@@ -10,7 +10,8 @@ use rookery_storage::WriteFencingToken;
 use rookery_xml::Element;
 
 use super::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation,
+    AccountWriteAndActions,
 };
 use super::session::AccountSession;
 use super::{Account, AccountContext};
@@ -98,7 +99,8 @@ impl Account {
                     self.with_requester(asker, |session| session.features().update_state(keep));
                 }
                 FeatureAction::Store(update) => {
-                    step.write(AccountWrite::new(AccountStoreOperation::Data(update)));
+                    let operation = AccountStoreOperation::Data(update);
+                    step.write(AccountWriteAndActions::new(operation));
                 }
                 FeatureAction::SubscribeToPushes(topic) => {
                     self.with_requester(asker, |session| session.features().follow(topic));

@@ -112,10 +112,10 @@ mod tests {
 
     /// Three nodes. Node 1 leads for the given number of transfer attempts; then node 2 does, whatever the target.
     #[derive(Debug)]
-    struct FlakyElections(AtomicUsize);
+    struct FlakyLeaderTransferCluster(AtomicUsize);
 
     #[async_trait]
-    impl ClusterControl for FlakyElections {
+    impl ClusterControl for FlakyLeaderTransferCluster {
         async fn snapshot(&self) -> Cluster {
             let node = |id| Node {
                 id,
@@ -162,7 +162,7 @@ mod tests {
     }
 
     fn drained(attempts: usize) -> Response {
-        let nodes = FlakyElections(AtomicUsize::new(attempts));
+        let nodes = FlakyLeaderTransferCluster(AtomicUsize::new(attempts));
         let request = Request::DrainNode { node: 1 };
         execute(&nodes, request).now_or_never().unwrap()
     }

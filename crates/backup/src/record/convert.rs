@@ -13,8 +13,6 @@ use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_storage::{AccountRecord, Roster, RosterItem, RosterTombstone, StoredEntityKind};
 use std::collections::BTreeMap;
 
-// === impl From ===
-
 impl From<&MessageRowBackup> for BackupLogEntryProto {
     fn from(MessageRowBackup { row, origin }: &MessageRowBackup) -> Self {
         Self {
@@ -117,8 +115,6 @@ impl BackupAccountProto {
         Ok(BackupRecord::Account(Box::new(copy), end))
     }
 }
-
-// === impl From ===
 
 impl From<&RecordBackup> for BackupAccountDataProto {
     fn from(

@@ -35,7 +35,7 @@ struct ResumingClient {
 }
 
 /// How many of the benchmark sender's messages the server has acknowledged or bounced.
-struct SenderTotals {
+struct AckedAndBouncedCounts {
     /// Messages that the server acknowledged.
     acknowledged: u64,
     /// Messages that bounced.
@@ -94,7 +94,7 @@ async fn write(
     writer: &mut BenchSession,
     rate: u32,
     window: MeasurementWindow,
-) -> Result<SenderTotals, BenchError> {
+) -> Result<AckedAndBouncedCounts, BenchError> {
     let users = harness.options().users;
     let mut refused = 0;
     let mut sent = 0;
@@ -137,7 +137,7 @@ async fn write(
             refused += count_bounces(writer)?;
         }
     }
-    Ok(SenderTotals {
+    Ok(AckedAndBouncedCounts {
         acknowledged: writer.acknowledged().into(),
         refused,
     })
@@ -158,9 +158,9 @@ fn receiver_count(users: u32) -> u64 {
     u64::from(users).saturating_sub(1).max(1)
 }
 
-// === impl SenderTotals ===
+// === impl AckedAndBouncedCounts ===
 
-impl SenderTotals {
+impl AckedAndBouncedCounts {
     /// How many of the sender's messages to the account `index` the server has acknowledged. Only
     /// acknowledged messages count as lost if they do not arrive.
     fn acknowledged_for(&self, index: u32, users: u32) -> u64 {
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn round_robin_gives_the_remainder_to_the_first_recipients() {
-        let written = SenderTotals {
+        let written = AckedAndBouncedCounts {
             acknowledged: 5,
             refused: 0,
         };

@@ -8,8 +8,8 @@ use rookery_delivery::{
     SessionId, SessionQueueByteLimit, StanzaAndByteCount,
 };
 use rookery_session::{
-    ConnectionClosed, ConnectionId, SessionActor, SessionBindRequest, SessionBindSuccess,
-    UnattachedResumedSession,
+    ConnectionClosed, ConnectionId, ResumedSessionGuard, SessionActor, SessionBindRequest,
+    SessionBindSuccess,
 };
 use rookery_stanza::{Condition, IqType, Jid, StanzaError, StanzaType};
 use rookery_stream::{BindOptions, StreamInput};
@@ -72,7 +72,7 @@ impl AttachedSession {
 
     /// Attaches a session that the client has resumed on this connection (XEP-0198 §5).
     pub(super) fn resumed(
-        claim: UnattachedResumedSession,
+        claim: ResumedSessionGuard,
         budget: Arc<SessionQueueByteLimit>,
         context: &ClientConnectionContext,
     ) -> Option<Self> {

@@ -2,7 +2,7 @@
 
 use actix::ActorContext;
 use rookery_delivery::StanzaAndByteCount;
-use rookery_session::{ClientInputBatch, NonStanzaInputWithIndex, NonzaOrRejectedStanza};
+use rookery_session::{ClientInputBatch, IndexedNonzaOrRejectedStanza, NonzaOrRejectedStanza};
 use rookery_stanza::{InvalidStanza, Stanza, StreamCondition, StreamError};
 use rookery_stream::{StreamEffect, StreamEndReason, StreamInput};
 use rookery_telemetry::TraceSpan;
@@ -15,7 +15,7 @@ use crate::metrics::ConnectionCloseReason;
 #[derive(Default)]
 struct SessionInputBatch {
     stanzas: Vec<Stanza>,
-    other_inputs: Vec<NonStanzaInputWithIndex>,
+    other_inputs: Vec<IndexedNonzaOrRejectedStanza>,
 }
 
 impl SessionInputBatch {
@@ -29,7 +29,7 @@ impl SessionInputBatch {
 
     fn push_other_input(&mut self, what: NonzaOrRejectedStanza) {
         let behind = self.stanzas.len();
-        self.other_inputs.push(NonStanzaInputWithIndex {
+        self.other_inputs.push(IndexedNonzaOrRejectedStanza {
             stanzas_before: behind,
             input: what,
         });

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rookery_cluster::{
     AppliedRaftEntry, BootstrapMode, ClusterNode, ClusterNodeSettings, ClusterSecret,
 };
-use rookery_lifecycle::{Clock, NodeWaitStatus, TaskScope};
+use rookery_lifecycle::{Clock, StartStopProgressReporter, TaskScope};
 use rookery_routing::ClusterRoutingTable;
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::MetricRegistry;
@@ -42,7 +42,7 @@ pub(crate) async fn start(
         max_voters: 3,
         heartbeat: Duration::from_millis(200),
         join_timeout: Duration::from_secs(120),
-        wait: NodeWaitStatus::default(),
+        wait: StartStopProgressReporter::default(),
         clock: Clock::system(),
         secret: ClusterSecret([0; 32]),
     };

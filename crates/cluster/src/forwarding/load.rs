@@ -1,7 +1,7 @@
 //! Size estimates and queue limits of peer messages.
 
 use rookery_delivery::{
-    FederationBlockNotice, HomeToSessionMessage, PeerEnvelope, PeerMessage, RoutedPayload,
+    FederationBlockUpdate, HomeToSessionMessage, PeerEnvelope, PeerMessage, RoutedPayload,
     SessionDelivery, SessionToHomeMessage,
 };
 use rookery_stanza::StanzaType;
@@ -47,7 +47,7 @@ pub(super) fn bytes(message: &PeerMessage) -> usize {
     let content = match message {
         PeerMessage::Stanzas(content) => content.size(),
         PeerMessage::ForService(stanza, _)
-        | PeerMessage::Notice(FederationBlockNotice::BlockList(stanza)) => stanza.size(),
+        | PeerMessage::Notice(FederationBlockUpdate::BlockList(stanza)) => stanza.size(),
         PeerMessage::FromSession(_, said) => match said {
             SessionToHomeMessage::Submit(batch) => {
                 batch.iter().map(|sent| sent.stanza.size()).sum()

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::{Lease, NodeWaitStatus, TaskScope};
+use rookery_lifecycle::{Lease, StartStopProgressReporter, TaskScope};
 use rookery_routing::NodeProcessId;
 use tokio::sync::{Notify, watch};
 use tonic::Status;
@@ -82,7 +82,7 @@ pub(crate) fn detect_failures(
 pub(crate) async fn acquire(
     member: &Arc<RaftMember>,
     run: NodeProcessId,
-    wait: &NodeWaitStatus,
+    wait: &StartStopProgressReporter,
     scope: &TaskScope,
 ) -> Result<Option<Lease>, ClusterError> {
     wait.begin("a lease from a quorum of the voters");

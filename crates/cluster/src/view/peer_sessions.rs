@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
-    ClusterNodes as _, ForwardedBoshHandler, NodeId, RestartClusterView, SessionId, SessionKey,
-    SessionMoveError, SessionTransfer,
+    ClusterNodes as _, ClusterViewForSessionRestore, ForwardedBoshHandler, NodeId, SessionId,
+    SessionKey, SessionMoveError, SessionTransfer,
 };
 use rookery_routing::{
     MemberState, NodeProcessId, OnResourceConflict, RouteChange, RouteChangeOutcome, SessionRoute,
@@ -221,7 +221,7 @@ impl ClusterSessionTransfer {
     }
 }
 
-impl RestartClusterView for ClusterSessionTransfer {
+impl ClusterViewForSessionRestore for ClusterSessionTransfer {
     fn is_any_alive(&self) -> bool {
         !self.view.alive_peers().is_empty()
     }

@@ -10,7 +10,7 @@ use rookery_cluster::{
     ProposalQueue,
 };
 use rookery_delivery::SessionId;
-use rookery_lifecycle::{Clock, NodeWaitStatus, TaskScope};
+use rookery_lifecycle::{Clock, StartStopProgressReporter, TaskScope};
 use rookery_routing::{
     ClusterRoutingTable, OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey,
     RoutingCommandResult,
@@ -64,7 +64,7 @@ impl NodeBuilder {
             max_voters: 3,
             heartbeat: Duration::from_millis(200),
             join_timeout: Duration::from_secs(120),
-            wait: NodeWaitStatus::default(),
+            wait: StartStopProgressReporter::default(),
         };
         Self {
             settings,

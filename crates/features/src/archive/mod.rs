@@ -15,7 +15,7 @@ pub mod retention;
 mod tests;
 
 use rookery_extension::{
-    Feature, FeatureRegistry, FeatureSpec, IqContext, IqHandlerScope, SenderRelation,
+    Feature, FeatureRegistry, FeatureSpec, IqContext, IqHandlerScope, SenderRelationToAccount,
     SupportStatus, SupportedStandard, VirtualHost,
 };
 use rookery_stanza::{Condition, StanzaError, ns};
@@ -50,7 +50,7 @@ pub struct ArchiveFeature {
 /// (XEP-0313 §8.1). That error is the same whether or not the account exists.
 const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(SenderRelation::Stranger),
+    account: Some(SenderRelationToAccount::Stranger),
 };
 
 // === impl ArchiveFeature ===

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_extension::{SenderRelation, VirtualHost};
+use rookery_extension::{SenderRelationToAccount, VirtualHost};
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::payload::archive::{
     ArchiveMetadata, ArchivePolicy, MamFin, MamPreferences, MamResult,
@@ -15,7 +15,7 @@ use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, MemoryMessageLog, MessageLog, MessageStoragePurpose,
     StanzaDedupId,
 };
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 use rookery_xml::Element;
 
@@ -41,7 +41,7 @@ fn append(
     purpose: MessageStoragePurpose,
 ) -> String {
     let body = format!("<body>{count}</body>");
-    let message = UnnumberedMessageRow {
+    let message = MessageRowWithoutId {
         ingress: StanzaDedupId { session: 1, count },
         received,
         origin: None,
@@ -133,7 +133,10 @@ fn other_users_are_forbidden_to_query_or_set_preferences_s8_1() {
         &query(""),
         "<prefs xmlns='urn:xmpp:mam:2' default='never'/>",
     ] {
-        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
+        for relation in [
+            SenderRelationToAccount::Subscriber,
+            SenderRelationToAccount::Stranger,
+        ] {
             let got = fixture.set_on_account(payload, relation);
             assert_eq!(condition(got), Condition::Forbidden, "{payload}");
         }

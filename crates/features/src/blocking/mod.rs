@@ -14,7 +14,7 @@ use futures_util::future::ready;
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
     FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope,
-    SenderRelation, SupportStatus, SupportedStandard,
+    SenderRelationToAccount, SupportStatus, SupportedStandard,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
@@ -78,7 +78,7 @@ struct UnblockHandler {
 /// Only the account itself manages its block list.
 const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(SenderRelation::Own),
+    account: Some(SenderRelationToAccount::Own),
 };
 
 // === impl BlockingConfig ===

@@ -1,6 +1,6 @@
 //! Tests of blocking, by the sections of XEP-0191.
 
-use rookery_extension::{FeatureAction, FilterVerdict, SenderRelation};
+use rookery_extension::{FeatureAction, FilterVerdict, SenderRelationToAccount};
 use rookery_stanza::{Condition, Jid, StanzaError, StanzaErrorType};
 use rookery_xml::Element;
 
@@ -20,7 +20,7 @@ fn request(name: &str, jids: &[&str]) -> String {
 }
 
 fn set(fixture: &TestHost, name: &str, jids: &[&str]) {
-    let answer = fixture.set_on_account(&request(name, jids), SenderRelation::Own);
+    let answer = fixture.set_on_account(&request(name, jids), SenderRelationToAccount::Own);
     assert_eq!(answer, Some(Ok(None)), "{name} {jids:?}");
 }
 
@@ -33,7 +33,7 @@ fn blocking(jids: &[&str]) -> TestHost {
 }
 
 fn listed(fixture: &TestHost) -> Vec<String> {
-    let list = fixture.account_reply(LIST, SenderRelation::Own);
+    let list = fixture.account_reply(LIST, SenderRelationToAccount::Own);
     let jids = list
         .children()
         .map(|item| item.attribute("jid").unwrap().to_owned());
@@ -89,7 +89,7 @@ fn host_announces_blocking_by_s3_1() {
 
 #[test]
 fn list_is_empty_without_blocked_addresses_by_s3_2() {
-    let list = TestHost::new().account_reply(LIST, SenderRelation::Own);
+    let list = TestHost::new().account_reply(LIST, SenderRelationToAccount::Own);
     assert_eq!(list, Element::parse_str(LIST).unwrap());
 }
 
@@ -105,7 +105,7 @@ fn list_has_an_item_for_each_blocked_address_by_s3_2() {
 #[test]
 fn requesting_the_list_subscribes_to_its_pushes_by_s3_3() {
     let fixture = TestHost::new();
-    fixture.account_reply(LIST, SenderRelation::Own);
+    fixture.account_reply(LIST, SenderRelationToAccount::Own);
     assert!(matches!(
         &fixture.orders()[..],
         [FeatureAction::SubscribeToPushes(NAMESPACE)]
@@ -118,7 +118,7 @@ fn block_is_pushed_without_reports_by_s3_3() {
     let block = "<block xmlns='urn:xmpp:blocking'><item jid='romeo@montague.net'>\
         <report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'/></item></block>";
     assert_eq!(
-        fixture.set_on_account(block, SenderRelation::Own),
+        fixture.set_on_account(block, SenderRelationToAccount::Own),
         Some(Ok(None))
     );
     let push = request("block", &["romeo@montague.net"]);
@@ -130,7 +130,8 @@ fn block_is_pushed_without_reports_by_s3_3() {
 
 #[test]
 fn block_without_items_is_a_bad_request_by_s3_3() {
-    let answer = TestHost::new().set_on_account(&request("block", &[]), SenderRelation::Own);
+    let answer =
+        TestHost::new().set_on_account(&request("block", &[]), SenderRelationToAccount::Own);
     assert_eq!(answer, Some(Err(Condition::BadRequest.into())));
 }
 
@@ -142,7 +143,7 @@ fn items_with_a_missing_or_malformed_jid_change_nothing() {
     ] {
         let fixture = TestHost::new();
         let block = format!("<block xmlns='urn:xmpp:blocking'><item jid='a@b'/>{item}</block>");
-        let answer = fixture.set_on_account(&block, SenderRelation::Own);
+        let answer = fixture.set_on_account(&block, SenderRelationToAccount::Own);
         assert_eq!(answer, Some(Err(condition.into())), "{item}");
         assert!(listed(&fixture).is_empty());
     }
@@ -368,9 +369,10 @@ fn list_has_a_limit() {
         ..crate::FeaturesConfig::default()
     });
     set(&fixture, "block", &["a@b.lit", "c@b.lit"]);
-    let Some(Err(error)) =
-        fixture.set_on_account(&request("block", &["d@b.lit"]), SenderRelation::Own)
-    else {
+    let Some(Err(error)) = fixture.set_on_account(
+        &request("block", &["d@b.lit"]),
+        SenderRelationToAccount::Own,
+    ) else {
         panic!("the list must be full")
     };
     assert_eq!(error.condition, Condition::ResourceConstraint);
@@ -383,7 +385,10 @@ fn a_block_that_fails_to_be_stored_is_not_applied() {
     let fixture = TestHost::new();
     let failure = rookery_storage::StoreError::Unavailable("the test says so".to_owned());
     fixture.store.inject_failure(Some(failure));
-    let answer = fixture.set_on_account(&request("block", &["a@b.lit"]), SenderRelation::Own);
+    let answer = fixture.set_on_account(
+        &request("block", &["a@b.lit"]),
+        SenderRelationToAccount::Own,
+    );
     assert_eq!(answer, Some(Err(Condition::ResourceConstraint.into())));
     assert!(fixture.orders().is_empty());
     assert_eq!(inbound(&fixture, "a@b.lit", CHAT), FilterVerdict::Pass);
@@ -392,7 +397,10 @@ fn a_block_that_fails_to_be_stored_is_not_applied() {
 #[test]
 fn other_users_cannot_read_or_change_the_list() {
     let fixture = blocking(&["romeo@montague.net"]);
-    for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
+    for relation in [
+        SenderRelationToAccount::Subscriber,
+        SenderRelationToAccount::Stranger,
+    ] {
         assert_eq!(fixture.get_on_account(LIST, relation), None);
         assert_eq!(
             fixture.set_on_account(&request("unblock", &[]), relation),
@@ -406,7 +414,10 @@ fn other_users_cannot_read_or_change_the_list() {
 fn requests_with_the_wrong_iq_type_are_refused_s3() {
     let fixture = TestHost::new();
     let bad = Some(Err(Condition::BadRequest.into()));
-    assert_eq!(fixture.set_on_account(LIST, SenderRelation::Own), bad);
+    assert_eq!(
+        fixture.set_on_account(LIST, SenderRelationToAccount::Own),
+        bad
+    );
     assert_eq!(fixture.get_on_own(&request("block", &["a@b.lit"])), bad);
     assert_eq!(fixture.get_on_own(&request("unblock", &[])), bad);
 }

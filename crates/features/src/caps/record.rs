@@ -76,8 +76,6 @@ impl CapsBySession {
     }
 }
 
-// === impl From ===
-
 impl From<&SessionCaps> for SessionCapsProto {
     fn from(known: &SessionCaps) -> Self {
         let CapsAnnouncement {

@@ -14,7 +14,7 @@ use rookery_auth::{ClientRegistry, KnownClient, RevokeClientAccessResult};
 use rookery_delivery::SessionCloseReason;
 use rookery_extension::{
     Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqAnswerWithActions, IqContext,
-    IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelation, SupportStatus,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelationToAccount, SupportStatus,
     SupportedStandard,
 };
 use rookery_stanza::{BareJid, ClientId, Condition, StanzaError, date};
@@ -28,7 +28,7 @@ const NAMESPACE: &str = "urn:xmpp:cam:0";
 /// Only the account's owner may list or revoke its clients (§"Security Considerations").
 const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(SenderRelation::Own),
+    account: Some(SenderRelationToAccount::Own),
 };
 
 /// Lists clients and revokes their access.

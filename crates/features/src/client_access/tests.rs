@@ -1,7 +1,7 @@
 //! Tests of the client list that an account's owner sees.
 
 use rookery_auth::KnownClient;
-use rookery_extension::SenderRelation;
+use rookery_extension::SenderRelationToAccount;
 use rookery_stanza::{ClientId, Condition};
 
 use super::{ConnectedClients, NAMESPACE};
@@ -60,7 +60,7 @@ fn only_the_account_owner_can_list_clients_by_s_security_considerations() {
     let fixture = TestHost::new();
     assert!(
         fixture
-            .get_on_account(LIST, SenderRelation::Subscriber)
+            .get_on_account(LIST, SenderRelationToAccount::Subscriber)
             .is_none()
     );
     assert!(fixture.get_on_host(LIST).is_none());

@@ -6,8 +6,8 @@ mod tests;
 
 use rookery_extension::{
     AccountDiscoNodes, DiscoIdentity, Feature, FeatureRegistry, FeatureSpec, IqAddressee, IqAnswer,
-    IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, OwnerOnlyDiscoNode, SenderRelation,
-    SupportStatus, SupportedStandard,
+    IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, OwnerOnlyDiscoNode,
+    SenderRelationToAccount, SupportStatus, SupportedStandard,
 };
 use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
@@ -39,7 +39,7 @@ struct QueriedDiscoNode(Option<String>);
 /// `service-unavailable` for disco#info, and an empty disco#items.
 const SCOPE: IqHandlerScope = IqHandlerScope {
     host: true,
-    account: Some(SenderRelation::Stranger),
+    account: Some(SenderRelationToAccount::Stranger),
 };
 
 // === impl DiscoFeature ===
@@ -254,11 +254,11 @@ impl QueriedDiscoNode {
         let node = self.0.as_deref();
         let node = node.and_then(|node| context.features.account_node(node));
         match relation {
-            SenderRelation::Own => Ok(node),
+            SenderRelationToAccount::Own => Ok(node),
             // Other users may not query an owner-only node, whether or not the account exists (XEP-0013 §2.3).
             _ if node.is_some() => Err(Condition::Forbidden),
-            SenderRelation::Stranger => Err(Condition::ServiceUnavailable),
-            SenderRelation::Subscriber => Ok(None),
+            SenderRelationToAccount::Stranger => Err(Condition::ServiceUnavailable),
+            SenderRelationToAccount::Subscriber => Ok(None),
         }
     }
 }

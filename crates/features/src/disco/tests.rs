@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_extension::{SenderRelation, VirtualHost};
+use rookery_extension::{SenderRelationToAccount, VirtualHost};
 use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 
@@ -48,7 +48,10 @@ fn host_is_a_server_with_at_least_disco_info_by_s3_1() {
 
 #[test]
 fn an_account_has_the_registered_identity_by_s3_1() {
-    for relation in [SenderRelation::Own, SenderRelation::Subscriber] {
+    for relation in [
+        SenderRelationToAccount::Own,
+        SenderRelationToAccount::Subscriber,
+    ] {
         let info = TestHost::new().account_reply(INFO, relation);
         assert_eq!(
             identities(&info),
@@ -87,13 +90,16 @@ fn host_lists_its_components_by_s4_1() {
     let items = fixture.host_reply(ITEMS);
     let listed = items.children().filter_map(|item| item.attribute("jid"));
     assert_eq!(listed.collect::<Vec<_>>(), ["irc.montague.example"]);
-    let own = fixture.account_reply(ITEMS, SenderRelation::Own);
+    let own = fixture.account_reply(ITEMS, SenderRelationToAccount::Own);
     assert_eq!(own, Element::new("query", ns::DISCO_ITEMS));
 }
 
 #[test]
 fn account_without_items_gives_an_empty_answer_by_s4_1() {
-    for relation in [SenderRelation::Own, SenderRelation::Subscriber] {
+    for relation in [
+        SenderRelationToAccount::Own,
+        SenderRelationToAccount::Subscriber,
+    ] {
         let items = TestHost::new().account_reply(ITEMS, relation);
         assert_eq!(items, Element::new("query", ns::DISCO_ITEMS));
     }
@@ -122,18 +128,18 @@ fn strangers_learn_nothing_of_accounts_by_s8() {
     for request in [INFO, INFO_NODE] {
         let refused = Some(Err(Condition::ServiceUnavailable.into()));
         assert_eq!(
-            fixture.get_on_account(request, SenderRelation::Stranger),
+            fixture.get_on_account(request, SenderRelationToAccount::Stranger),
             refused
         );
     }
     let nothing = Element::new("query", ns::DISCO_ITEMS);
     assert_eq!(
-        fixture.account_reply(ITEMS, SenderRelation::Stranger),
+        fixture.account_reply(ITEMS, SenderRelationToAccount::Stranger),
         nothing
     );
     let nothing = nothing.with_attribute("node", "nowhere");
     assert_eq!(
-        fixture.account_reply(ITEMS_NODE, SenderRelation::Stranger),
+        fixture.account_reply(ITEMS_NODE, SenderRelationToAccount::Stranger),
         nothing
     );
 }
@@ -141,7 +147,10 @@ fn strangers_learn_nothing_of_accounts_by_s8() {
 #[test]
 fn owner_only_nodes_are_forbidden_to_other_users_by_xep0013_s2_3() {
     let offline = "<query xmlns='http://jabber.org/protocol/disco#items' node='http://jabber.org/protocol/offline'/>";
-    for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
+    for relation in [
+        SenderRelationToAccount::Subscriber,
+        SenderRelationToAccount::Stranger,
+    ] {
         let refused = Some(Err(Condition::Forbidden.into()));
         assert_eq!(TestHost::new().get_on_account(offline, relation), refused);
     }

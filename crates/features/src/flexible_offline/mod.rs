@@ -16,7 +16,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use rookery_extension::{
     Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqAnswerWithActions, IqContext,
-    IqHandler, IqHandlerScope, OwnerOnlyDiscoNode, ResultMessageStream, SenderRelation,
+    IqHandler, IqHandlerScope, OwnerOnlyDiscoNode, ResultMessageStream, SenderRelationToAccount,
     SupportStatus, SupportedStandard,
 };
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
@@ -154,7 +154,7 @@ impl IqHandler for OfflineRetrievalHandler {
     // Accept any sender, so that other users get `forbidden`, as §2.4 requires.
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(SenderRelation::Stranger),
+        account: Some(SenderRelationToAccount::Stranger),
     };
     const NON_OWNER_ERROR: Option<Condition> = Some(Condition::Forbidden);
 

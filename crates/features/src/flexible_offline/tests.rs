@@ -1,13 +1,13 @@
 //! XEP-0013: flexible offline message retrieval by one of juliet's clients.
 
 use futures_util::FutureExt;
-use rookery_extension::{FeatureAction, SenderRelation};
+use rookery_extension::{FeatureAction, SenderRelationToAccount};
 use rookery_stanza::{Condition, Stanza, StoredMessageId, ns};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, MessageLogPaging as _, MessageRow, MessageStoragePurpose, StanzaDedupId,
 };
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_xml::Element;
 
 use super::request::OfflineRetrievalRequest;
@@ -21,7 +21,7 @@ const ITEMS: &str = "<query xmlns='http://jabber.org/protocol/disco#items' node=
 fn fixture(messages: u64) -> (TestHost, Vec<StoredMessageId>) {
     let fixture = TestHost::new();
     let append = |count: u64, purpose| {
-        let message = UnnumberedMessageRow {
+        let message = MessageRowWithoutId {
             ingress: StanzaDedupId { session: 1, count },
             received: 1_700_000_000_000 + count * 1000,
             origin: None,
@@ -221,14 +221,17 @@ fn an_unknown_node_is_item_not_found_and_changes_nothing_s2_4_s2_5() {
 #[test]
 fn other_users_are_forbidden_s2_4() {
     let (fixture, ids) = fixture(1);
-    for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
+    for relation in [
+        SenderRelationToAccount::Subscriber,
+        SenderRelationToAccount::Stranger,
+    ] {
         let view = fixture.get_on_account(&items("view", &ids), relation);
         assert_eq!(condition(view), Condition::Forbidden);
         let purge = fixture.set_on_account(&offline("<purge/>"), relation);
         assert_eq!(condition(purge), Condition::Forbidden);
     }
     for node in [INFO, ITEMS] {
-        let refused = fixture.get_on_account(node, SenderRelation::Stranger);
+        let refused = fixture.get_on_account(node, SenderRelationToAccount::Stranger);
         assert_eq!(condition(refused), Condition::Forbidden);
     }
 }

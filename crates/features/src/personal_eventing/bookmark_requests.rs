@@ -32,9 +32,9 @@ struct BookmarkRequest {
 
 /// A roster that contains only the account itself, so that no contact is notified of bookmark
 /// changes.
-struct OwnerOnlyPubsubRoster<'a>(&'a BareJid);
+struct EmptyBookmarkRoster<'a>(&'a BareJid);
 
-impl OwnerRoster for OwnerOnlyPubsubRoster<'_> {
+impl OwnerRoster for EmptyBookmarkRoster<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {
         jid.bare_str() == self.0.as_str()
     }
@@ -216,7 +216,7 @@ impl BookmarkRequest {
             address: &self.account,
             profile: PubsubServiceKind::Personal,
             nodes: &self.state.nodes,
-            contacts: &OwnerOnlyPubsubRoster(&self.account),
+            contacts: &EmptyBookmarkRoster(&self.account),
             limits: &self.eventing.node_limits(),
             now: self.now,
             id_prefix: &random_id(),

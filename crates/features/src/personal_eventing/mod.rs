@@ -19,7 +19,8 @@ use std::future::ready;
 use futures_util::FutureExt;
 use rookery_extension::{
     AccountData, AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer,
-    IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelation,
+    IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest,
+    SenderRelationToAccount,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_pubsub::{
@@ -325,7 +326,7 @@ impl Feature for PepFeature {
 /// model. An account that does not exist looks like one without nodes.
 const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(SenderRelation::Stranger),
+    account: Some(SenderRelationToAccount::Stranger),
 };
 
 impl IqHandler for PepRequestHandler {

@@ -1,6 +1,6 @@
 //! XEP-0163: published items, and their conversion for legacy clients.
 
-use rookery_extension::{FeatureAction, SenderRelation};
+use rookery_extension::{FeatureAction, SenderRelationToAccount};
 use rookery_stanza::{Condition, StoredMessageId};
 use rookery_xml::Element;
 
@@ -27,7 +27,7 @@ fn items(fixture: &TestHost, node: &str) -> String {
     let items = format!(
         "<pubsub xmlns='http://jabber.org/protocol/pubsub'><items node='{node}'/></pubsub>"
     );
-    text(&fixture.account_reply(&items, SenderRelation::Own))
+    text(&fixture.account_reply(&items, SenderRelationToAccount::Own))
 }
 
 #[test]
@@ -40,7 +40,8 @@ fn a_published_avatar_is_the_photo_of_the_vcard_xep0398() {
          <info id='{HASH}' type='image/png' bytes='8'/></metadata>"
     );
     publish(&fixture, "urn:xmpp:avatar:metadata", HASH, &metadata);
-    let vcard = text(&fixture.account_reply("<vCard xmlns='vcard-temp'/>", SenderRelation::Own));
+    let vcard =
+        text(&fixture.account_reply("<vCard xmlns='vcard-temp'/>", SenderRelationToAccount::Own));
     assert!(
         vcard.contains(IMAGE) && vcard.contains("image/png"),
         "{vcard}"
@@ -94,7 +95,7 @@ fn bookmarks_are_the_same_for_old_and_new_clients_xep0402_s5() {
         "ball@conference.montague.lit",
         ball,
     );
-    let older = text(&fixture.account_reply(&private(""), SenderRelation::Own));
+    let older = text(&fixture.account_reply(&private(""), SenderRelationToAccount::Own));
     for room in ["play@conference.montague.lit", "The Ball"] {
         assert!(older.contains(room), "{older}");
     }
@@ -102,7 +103,7 @@ fn bookmarks_are_the_same_for_old_and_new_clients_xep0402_s5() {
     let ask = "<pubsub xmlns='http://jabber.org/protocol/pubsub'>\
         <items node='urn:xmpp:bookmarks:1'/></pubsub>";
     let refused = fixture
-        .get_on_account(ask, SenderRelation::Subscriber)
+        .get_on_account(ask, SenderRelationToAccount::Subscriber)
         .unwrap();
     assert_eq!(refused.unwrap_err().condition, Condition::NotAllowed);
 
@@ -217,7 +218,9 @@ fn an_oversized_vcard_is_accepted_if_its_photo_is_the_current_avatar_xep0398() {
         "<metadata xmlns='urn:xmpp:avatar:metadata'><info id='{hash}' type='image/png'/></metadata>"
     );
     publish(&fixture, "urn:xmpp:avatar:metadata", &hash, &metadata);
-    let read = || text(&fixture.account_reply("<vCard xmlns='vcard-temp'/>", SenderRelation::Own));
+    let read = || {
+        text(&fixture.account_reply("<vCard xmlns='vcard-temp'/>", SenderRelationToAccount::Own))
+    };
     let edited = read().replace("<PHOTO>", "<NICKNAME>Jule</NICKNAME><PHOTO>");
     assert_eq!(fixture.set_on_own(&edited), Some(Ok(None)));
     assert_eq!(read(), edited);

@@ -14,7 +14,7 @@ mod tests;
 use futures_util::FutureExt;
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateUpdate,
-    IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, SenderRelation,
+    IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, SenderRelationToAccount,
     SessionView, SupportStatus, SupportedStandard,
 };
 use rookery_lifecycle::ReloadableSettings;
@@ -345,7 +345,7 @@ impl IqHandler for PrivacyListHandler {
     /// Only the account itself manages its lists.
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(SenderRelation::Own),
+        account: Some(SenderRelationToAccount::Own),
     };
 
     fn handle(&self, request: PrivacyListRequest, context: IqContext<'_>) -> IqAnswer {

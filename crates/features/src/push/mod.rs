@@ -10,8 +10,8 @@ use rookery_archive::{ConversationSide, MessageClassification, PushUrgency};
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
     FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope,
-    IqMethod, IqRequest, SenderRelation, SupportStatus, SupportedStandard, UndeliveredMessage,
-    UndeliveredMessageHandler,
+    IqMethod, IqRequest, SenderRelationToAccount, SupportStatus, SupportedStandard,
+    UndeliveredMessage, UndeliveredMessageHandler,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::data_form::{DataForm, FormType};
@@ -113,7 +113,7 @@ struct DisablePushRequest {
 /// Only the account itself manages its push services (§5).
 const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(SenderRelation::Own),
+    account: Some(SenderRelationToAccount::Own),
 };
 
 // === impl PushConfig ===

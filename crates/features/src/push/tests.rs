@@ -1,6 +1,6 @@
 //! XEP-0357: enabling services, and the contents of notifications.
 
-use rookery_extension::{FeatureAction, SenderRelation};
+use rookery_extension::{FeatureAction, SenderRelationToAccount};
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StanzaErrorType};
 use rookery_xml::Element;
 
@@ -153,7 +153,7 @@ fn invalid_enable_requests_get_their_error_conditions() {
         Some(Err(Condition::ResourceConstraint))
     );
     assert_eq!(
-        fixture.set_on_account(ENABLE, SenderRelation::Stranger),
+        fixture.set_on_account(ENABLE, SenderRelationToAccount::Stranger),
         None
     );
 }

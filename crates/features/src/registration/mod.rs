@@ -19,7 +19,7 @@ use rookery_auth::{AccountError, AccountManager};
 use rookery_delivery::SessionCloseReason;
 use rookery_extension::{
     Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqAnswerWithActions, IqContext,
-    IqHandler, IqHandlerScope, SenderRelation, SupportStatus, SupportedStandard,
+    IqHandler, IqHandlerScope, SenderRelationToAccount, SupportStatus, SupportedStandard,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::jid::enforce_localpart;
@@ -385,7 +385,7 @@ impl IqHandler for PasswordAndRemovalHandler {
     // own account.
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
-        account: Some(SenderRelation::Own),
+        account: Some(SenderRelationToAccount::Own),
     };
 
     fn handle(&self, request: RegistrationRequest, context: IqContext<'_>) -> IqAnswer {

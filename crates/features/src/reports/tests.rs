@@ -1,6 +1,6 @@
 //! Tests of reports from local users and from other servers.
 
-use rookery_extension::SenderRelation;
+use rookery_extension::SenderRelationToAccount;
 use rookery_stanza::{Condition, StanzaError};
 
 use super::*;
@@ -30,7 +30,7 @@ fn forwarding() -> AbuseReportsConfig {
 /// Sends a block request and returns the report messages that it triggers.
 fn messages(fixture: &TestHost, block: &str) -> Vec<Stanza> {
     assert_eq!(
-        fixture.set_on_account(block, SenderRelation::Own),
+        fixture.set_on_account(block, SenderRelationToAccount::Own),
         Some(Ok(None))
     );
     let sent = fixture
@@ -174,7 +174,7 @@ fn a_block_applies_even_if_its_report_is_malformed_by_s6() {
         let list = "<blocklist xmlns='urn:xmpp:blocking'/>";
         assert_eq!(
             fixture
-                .account_reply(list, SenderRelation::Own)
+                .account_reply(list, SenderRelationToAccount::Own)
                 .children()
                 .count(),
             1
@@ -188,7 +188,7 @@ fn request_that_is_refused_reports_nothing_by_s6() {
     let bad = block("reason='urn:xmpp:reporting:spam'>").replace("romeo@example.net", "@");
     let refused: StanzaError = Condition::JidMalformed.into();
     assert_eq!(
-        fixture.set_on_account(&bad, SenderRelation::Own),
+        fixture.set_on_account(&bad, SenderRelationToAccount::Own),
         Some(Err(refused))
     );
     assert!(fixture.orders().is_empty());

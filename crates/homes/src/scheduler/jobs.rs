@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::{FinishedStoreJob, ScheduledStep};
+use super::{FinishedStoreJob, HomeWritesAndActions};
 
 /// Maximum concurrent store jobs of one home. Later inputs wait, and are then batched into one job.
 const MAX_JOBS: usize = 4;
@@ -34,7 +34,7 @@ struct RunningStoreJob<S, A> {
     answer: Option<A>,
 }
 
-impl<S: ScheduledStep, A> RunningStoreJobs<S, A> {
+impl<S: HomeWritesAndActions, A> RunningStoreJobs<S, A> {
     pub(super) fn new() -> Self {
         Self {
             // Allocate room for one store job, the usual case. A `VecDeque` would otherwise

@@ -23,7 +23,7 @@ use jobs::RunningStoreJobs;
 const MAX_BATCH: usize = 256;
 
 /// The store writes, and the actions that follow them, that result from one input of a home.
-pub trait ScheduledStep {
+pub trait HomeWritesAndActions {
     /// Whether the step reads or writes the store.
     fn has_writes(&self) -> bool;
 
@@ -41,7 +41,7 @@ pub trait ScheduledStep {
 /// Tracks the lifecycle and store jobs of one home. `S` is the type of its steps, `A` the store's result for a job.
 #[derive(Debug)]
 pub struct HomeScheduler<S, A> {
-    phase: StoreAccessPhase<S, A>,
+    phase: StoreActivityState<S, A>,
     /// The account or room must be loaded before the next input: it never was, or memory may differ from the store.
     pub is_stale: bool,
     /// Another owner has taken over the account or room in the store, so no more work is started.
@@ -51,7 +51,7 @@ pub struct HomeScheduler<S, A> {
 }
 
 #[derive(Debug)]
-enum StoreAccessPhase<S, A> {
+enum StoreActivityState<S, A> {
     Idle,
     Opening,
     Writing(RunningStoreJobs<S, A>),
@@ -98,7 +98,7 @@ pub struct FinishedStoreJob<S, A> {
     pub unblocked: Vec<S>,
 }
 
-impl<S: ScheduledStep, C> ScheduledStep for (S, C) {
+impl<S: HomeWritesAndActions, C> HomeWritesAndActions for (S, C) {
     fn has_writes(&self) -> bool {
         self.0.has_writes()
     }
@@ -118,10 +118,10 @@ impl<S: ScheduledStep, C> ScheduledStep for (S, C) {
 
 // === impl HomeScheduler ===
 
-impl<S: ScheduledStep, A> Default for HomeScheduler<S, A> {
+impl<S: HomeWritesAndActions, A> Default for HomeScheduler<S, A> {
     fn default() -> Self {
         Self {
-            phase: StoreAccessPhase::Idle,
+            phase: StoreActivityState::Idle,
             is_stale: true,
             is_fenced: false,
             is_leaving: false,
@@ -129,15 +129,15 @@ impl<S: ScheduledStep, A> Default for HomeScheduler<S, A> {
     }
 }
 
-impl<S: ScheduledStep, A> HomeScheduler<S, A> {
+impl<S: HomeWritesAndActions, A> HomeScheduler<S, A> {
     /// Records that the account or room is being loaded from the store.
     pub fn begin_opening(&mut self) {
-        self.phase = StoreAccessPhase::Opening;
+        self.phase = StoreActivityState::Opening;
     }
 
     /// Records that loading has succeeded or failed. The caller clears `is_stale` after a success.
     pub fn end_opening(&mut self) {
-        self.phase = StoreAccessPhase::Idle;
+        self.phase = StoreActivityState::Idle;
     }
 
     /// Starts a batch of inputs. The batch begins with `steps`, the pending writes and actions of
@@ -148,17 +148,17 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
         let is_closed = is_paused || self.is_fenced || self.is_leaving;
         let takes_more = steps.is_empty() && !is_paused && self.admits_concurrent_inputs();
         match &mut self.phase {
-            StoreAccessPhase::Writing(jobs) if takes_more => Some(HomeInputBatch {
+            StoreActivityState::Writing(jobs) if takes_more => Some(HomeInputBatch {
                 steps,
                 is_writing: true,
                 sends: jobs.sends(),
                 is_closed,
             }),
-            StoreAccessPhase::Writing(jobs) => {
+            StoreActivityState::Writing(jobs) => {
                 jobs.retry_later(steps);
                 None
             }
-            StoreAccessPhase::Idle | StoreAccessPhase::Opening => Some(HomeInputBatch {
+            StoreActivityState::Idle | StoreActivityState::Opening => Some(HomeInputBatch {
                 is_closed: is_closed || steps.iter().any(S::ends_batch),
                 ..HomeInputBatch::closed(steps)
             }),
@@ -174,8 +174,8 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     pub fn end(&mut self, turn: HomeInputBatch<S>) -> SchedulerAction<S> {
         if !turn.steps.is_empty() {
             let steps = match &mut self.phase {
-                StoreAccessPhase::Writing(jobs) => jobs.join(turn.steps),
-                StoreAccessPhase::Idle | StoreAccessPhase::Opening => Some(turn.steps),
+                StoreActivityState::Writing(jobs) => jobs.join(turn.steps),
+                StoreActivityState::Idle | StoreActivityState::Opening => Some(turn.steps),
             };
             return steps.map_or(SchedulerAction::Wait, SchedulerAction::Write);
         }
@@ -193,29 +193,29 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     /// Records that a store job has started for the writes in `steps`. While an exclusive job runs,
     /// no other job starts.
     pub fn start_job(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
-        if !matches!(self.phase, StoreAccessPhase::Writing(_)) {
-            self.phase = StoreAccessPhase::Writing(RunningStoreJobs::new());
+        if !matches!(self.phase, StoreActivityState::Writing(_)) {
+            self.phase = StoreActivityState::Writing(RunningStoreJobs::new());
         }
-        if let StoreAccessPhase::Writing(jobs) = &mut self.phase {
+        if let StoreActivityState::Writing(jobs) = &mut self.phase {
             jobs.start(number, steps, is_exclusive);
         }
     }
 
     /// Records the store's answer to a job.
     pub fn answered(&mut self, number: u64, answer: A) {
-        if let StoreAccessPhase::Writing(jobs) = &mut self.phase {
+        if let StoreActivityState::Writing(jobs) = &mut self.phase {
             jobs.answered(number, answer);
         }
     }
 
     /// Removes the oldest job if it is done.
     pub fn take_done(&mut self) -> Option<FinishedStoreJob<S, A>> {
-        let StoreAccessPhase::Writing(jobs) = &mut self.phase else {
+        let StoreActivityState::Writing(jobs) = &mut self.phase else {
             return None;
         };
         let done = jobs.take_done();
         if jobs.is_empty() {
-            self.phase = StoreAccessPhase::Idle;
+            self.phase = StoreActivityState::Idle;
         }
         done
     }
@@ -223,24 +223,24 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     /// Whether the home may handle more inputs while its store jobs are still running.
     pub fn admits_concurrent_inputs(&self) -> bool {
         let is_serving = !self.is_stale && !self.is_fenced && !self.is_leaving;
-        is_serving && matches!(&self.phase, StoreAccessPhase::Writing(jobs) if jobs.has_room())
+        is_serving && matches!(&self.phase, StoreActivityState::Writing(jobs) if jobs.has_room())
     }
 
     /// Whether the home is being loaded or has a store job running.
     pub fn is_busy(&self) -> bool {
-        !matches!(self.phase, StoreAccessPhase::Idle)
+        !matches!(self.phase, StoreActivityState::Idle)
     }
 
     /// Whether the account or room is being loaded from the store.
     pub fn is_opening(&self) -> bool {
-        matches!(self.phase, StoreAccessPhase::Opening)
+        matches!(self.phase, StoreActivityState::Opening)
     }
 
     /// Iterates over the writes and actions that wait for the store.
     pub fn steps(&self) -> impl Iterator<Item = &S> {
         let jobs = match &self.phase {
-            StoreAccessPhase::Writing(jobs) => Some(jobs),
-            StoreAccessPhase::Idle | StoreAccessPhase::Opening => None,
+            StoreActivityState::Writing(jobs) => Some(jobs),
+            StoreActivityState::Idle | StoreActivityState::Opening => None,
         };
         jobs.into_iter().flat_map(RunningStoreJobs::steps)
     }
@@ -248,7 +248,7 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
 
 // === impl HomeInputBatch ===
 
-impl<S: ScheduledStep> HomeInputBatch<S> {
+impl<S: HomeWritesAndActions> HomeInputBatch<S> {
     /// Creates a batch that accepts no new input and holds only `steps`: the writes and actions
     /// that are left to do after a store job has finished.
     pub fn closed(steps: Vec<S>) -> Self {

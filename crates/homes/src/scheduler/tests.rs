@@ -14,7 +14,7 @@ enum StoreAccess {
     Read,
 }
 
-impl ScheduledStep for StoreAccess {
+impl HomeWritesAndActions for StoreAccess {
     fn has_writes(&self) -> bool {
         *self != Self::Nothing
     }
@@ -75,7 +75,7 @@ impl FakeShell {
             then => return Some(then),
         };
         self.started += 1;
-        let only_appends = steps.iter().all(ScheduledStep::only_appends);
+        let only_appends = steps.iter().all(HomeWritesAndActions::only_appends);
         self.jobs.push((self.started, only_appends));
         self.scheduler.start_job(self.started, steps, false);
         None

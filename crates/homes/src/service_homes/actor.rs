@@ -16,7 +16,7 @@ use super::{
     ServiceActors, ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine,
     StoredServiceState,
 };
-use crate::{HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction};
+use crate::{HomeInputBatch, HomeScheduler, HomeWritesAndActions, SchedulerAction};
 
 /// How often the actor of an unused room or pubsub service checks for activity. It stops after a whole interval
 /// without input.
@@ -36,14 +36,14 @@ const MAX_DEFERRED: usize = 10_000;
 const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The store writes and actions that result from one input, with the stanza that caused them.
-type StepWithInputStanza<E> = (<E as ServiceStateMachine>::Step, Option<ServiceStanza>);
+type ActionsWithCausingStanza<E> = (<E as ServiceStateMachine>::Step, Option<ServiceStanza>);
 
 pub(super) struct ServiceActor<E: ServiceStateMachine> {
     homes: Arc<ServiceActors<E>>,
     service: Arc<E::Service>,
     key: BareJid,
     entity: Option<E>,
-    scheduler: HomeScheduler<StepWithInputStanza<E>, Result<E::Written, StoreError>>,
+    scheduler: HomeScheduler<ActionsWithCausingStanza<E>, Result<E::Written, StoreError>>,
     queue: VecDeque<ServiceActorInput<E::Event>>,
     /// Stanzas that must not be bounced during a store failure, and so wait until the store works again.
     deferred: Vec<ServiceStanza>,
@@ -114,7 +114,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
 
     fn handle_input(
         &mut self,
-        turn: &mut HomeInputBatch<StepWithInputStanza<E>>,
+        turn: &mut HomeInputBatch<ActionsWithCausingStanza<E>>,
         input: ServiceActorInput<E::Event>,
     ) {
         let Some(entity) = &mut self.entity else {
@@ -138,8 +138,8 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
 
     fn perform_or_hold(
         &mut self,
-        turn: &mut HomeInputBatch<StepWithInputStanza<E>>,
-        step: StepWithInputStanza<E>,
+        turn: &mut HomeInputBatch<ActionsWithCausingStanza<E>>,
+        step: ActionsWithCausingStanza<E>,
     ) {
         if step.has_writes() || turn.is_waiting() {
             turn.hold(step);
@@ -148,7 +148,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
         }
     }
 
-    fn perform(&mut self, (step, cause): StepWithInputStanza<E>) {
+    fn perform(&mut self, (step, cause): ActionsWithCausingStanza<E>) {
         if let Some(entity) = &mut self.entity {
             entity.perform(step, cause.as_ref(), &mut self.output);
         }
@@ -237,7 +237,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
         self.process_queue(steps, cx);
     }
 
-    fn write(&mut self, mut steps: Vec<StepWithInputStanza<E>>, context: &mut Context<Self>) {
+    fn write(&mut self, mut steps: Vec<ActionsWithCausingStanza<E>>, context: &mut Context<Self>) {
         let Some(entity) = &mut self.entity else {
             return;
         };

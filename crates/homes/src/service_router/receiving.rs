@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    FederationBlockNotice, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, RejectedStanza,
+    FederationBlockUpdate, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, RejectedStanza,
     ReturnedPeerMessages, RoutedPayload, ServiceStanza, StanzaSourceNode, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
@@ -98,7 +98,7 @@ impl ServiceRouter {
             from.domain() == to.domain() && services.is_remote_domain(to.domain())
         });
         if is_notice {
-            services.notify(&FederationBlockNotice::from_stanza(stanza.stanza));
+            services.notify(&FederationBlockUpdate::from_stanza(stanza.stanza));
             return Ok(());
         }
         self.count(|it| it.received(stanza.stanza.kind));

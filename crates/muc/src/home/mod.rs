@@ -8,7 +8,7 @@
 //! increasing.
 
 use rookery_delivery::InFlightCounter;
-use rookery_homes::ScheduledStep as _;
+use rookery_homes::HomeWritesAndActions as _;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Jid, Stanza, StanzaDedupId, StoredMessageId};
 use rookery_storage::AccountRecordWrite;
@@ -132,7 +132,7 @@ impl RoomWritesAndActions {
     }
 }
 
-impl rookery_homes::ScheduledStep for RoomWritesAndActions {
+impl rookery_homes::HomeWritesAndActions for RoomWritesAndActions {
     fn has_writes(&self) -> bool {
         !self.write.messages.is_empty() || !self.only_appends()
     }

@@ -8,7 +8,7 @@ use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
 use rookery_xml::Element;
 
 use super::erasure::EraseUserMessagesCommand;
-use super::step::{EffectsAroundIqResult, RoomInputOutcome};
+use super::step::{RoomInputOutcome, RoomIqEffectCollector};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 
@@ -120,7 +120,7 @@ impl Room {
                     }
                 }
             } else {
-                let mut split = EffectsAroundIqResult {
+                let mut split = RoomIqEffectCollector {
                     main: step,
                     deferred: &mut after,
                 };

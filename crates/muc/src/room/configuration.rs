@@ -9,7 +9,7 @@ use super::lists::ActorAndReason;
 use super::presence::{self, MucPresenceAnnotations, status, status_element};
 use super::record::RoomConfigRecord;
 use super::settings::{AdminAndOwnerLists, RoomSettings};
-use super::step::{EffectsAroundIqResult, RoomInputOutcome};
+use super::step::{RoomInputOutcome, RoomIqEffectCollector};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -79,7 +79,7 @@ impl Room {
         self.write_settings(step);
         step.send(request.result_reply(None));
         let mut after = RoomInputOutcome::default();
-        let mut split = EffectsAroundIqResult {
+        let mut split = RoomIqEffectCollector {
             main: step,
             deferred: &mut after,
         };
@@ -148,7 +148,7 @@ impl Room {
     fn apply_settings_to_occupants(
         &mut self,
         before: &RoomSettings,
-        split: &mut EffectsAroundIqResult<'_>,
+        split: &mut RoomIqEffectCollector<'_>,
     ) {
         let is_moderated = self.settings.messaging.is_moderated;
         let is_closed = self.settings.access.is_members_only && !before.access.is_members_only;

@@ -11,7 +11,7 @@ use sha1::{Digest, Sha1};
 use super::commands::{AdHocCommandStage, RoomAdHocCommand, bad_payload};
 use super::presence::{MucPresenceAnnotations, status};
 use super::record::HatRecord;
-use super::step::{EffectsAroundIqResult, RoomInputOutcome};
+use super::step::{RoomInputOutcome, RoomIqEffectCollector};
 use super::{Room, refuse};
 use crate::ns;
 
@@ -127,7 +127,7 @@ impl Room {
         &mut self,
         command: RoomAdHocCommand,
         form: Option<&DataForm>,
-        split: &mut EffectsAroundIqResult<'_>,
+        split: &mut RoomIqEffectCollector<'_>,
     ) -> Result<AdHocCommandStage, Box<StanzaError>> {
         let form = match (command, form) {
             (RoomAdHocCommand::ListHats, _) => {

@@ -7,7 +7,7 @@ use super::presence::{
     self, MucPresenceAnnotations, OccupantPresenceDetails, PresenceRecipient, status,
 };
 use super::record::{OccupantRecord, RoomDeliveryProgressRecord};
-use super::step::{EffectsAroundIqResult, RoomEffect, RoomInputOutcome};
+use super::step::{RoomEffect, RoomInputOutcome, RoomIqEffectCollector};
 use super::{IncomingRoomStanza, Room};
 use crate::affiliation::Affiliation;
 
@@ -93,7 +93,7 @@ impl Room {
             let mut occupant = left;
             occupant.clients.push(last);
             let mut rest = RoomInputOutcome::default();
-            let mut split = EffectsAroundIqResult {
+            let mut split = RoomIqEffectCollector {
                 main: step,
                 deferred: &mut rest,
             };

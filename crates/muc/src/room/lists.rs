@@ -9,7 +9,7 @@ use super::join::write_occupant;
 use super::occupants::Occupant;
 use super::presence::{MucPresenceAnnotations, status};
 use super::record::AffiliationRecord;
-use super::step::{EffectsAroundIqResult, RoomInputOutcome};
+use super::step::{RoomInputOutcome, RoomIqEffectCollector};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -120,7 +120,7 @@ impl Room {
             }
         }
         let mut after = RoomInputOutcome::default();
-        let mut split = EffectsAroundIqResult {
+        let mut split = RoomIqEffectCollector {
             main: step,
             deferred: &mut after,
         };
@@ -193,7 +193,7 @@ impl Room {
         account: &BareJid,
         mut entry: AffiliationEntry,
         decision: &ActorAndReason,
-        split: &mut EffectsAroundIqResult<'_>,
+        split: &mut RoomIqEffectCollector<'_>,
     ) {
         let before = self.affiliations.of(account);
         entry.reason = None;
@@ -229,7 +229,7 @@ impl Room {
         nick: &str,
         before: Affiliation,
         decision: &ActorAndReason,
-        split: &mut EffectsAroundIqResult<'_>,
+        split: &mut RoomIqEffectCollector<'_>,
     ) {
         let Some(occupant) = self.occupants.named(nick) else {
             return;

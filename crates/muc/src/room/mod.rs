@@ -96,7 +96,7 @@ pub struct Room {
     /// may be resent, and must then be recognised as a duplicate.
     replayed_joins: Vec<occupants::OccupantClient>,
     replaced_sessions: Vec<sessions::ReplacedSession>,
-    late_departures: Vec<sessions::LateDeparture>,
+    late_departures: Vec<sessions::LateUnavailablePresence>,
     /// Whether the room is not configured yet, so that only its owner may join (XEP-0045 §10.1).
     is_locked: bool,
     /// The vCard and the hash of its avatar (XEP-0486).

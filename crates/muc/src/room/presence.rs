@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::Room;
 use super::occupants::{Occupant, OccupantClient};
-use super::step::{EffectsAroundIqResult, RoomInputOutcome};
+use super::step::{RoomInputOutcome, RoomIqEffectCollector};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -222,7 +222,7 @@ impl Room {
         occupant: &Occupant,
         goodbye: &Stanza,
         note: &MucPresenceAnnotations,
-        split: &mut EffectsAroundIqResult<'_>,
+        split: &mut RoomIqEffectCollector<'_>,
     ) {
         for client in &occupant.clients {
             let last = OccupantClient {

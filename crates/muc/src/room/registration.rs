@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::lists::ActorAndReason;
-use super::step::{EffectsAroundIqResult, RoomInputOutcome};
+use super::step::{RoomInputOutcome, RoomIqEffectCollector};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -136,7 +136,7 @@ impl Room {
             ..entry
         };
         let mut after = RoomInputOutcome::default();
-        let mut split = EffectsAroundIqResult {
+        let mut split = RoomIqEffectCollector {
             main: step,
             deferred: &mut after,
         };
@@ -171,7 +171,7 @@ impl Room {
             ..entry
         };
         let mut after = RoomInputOutcome::default();
-        let mut split = EffectsAroundIqResult {
+        let mut split = RoomIqEffectCollector {
             main: step,
             deferred: &mut after,
         };

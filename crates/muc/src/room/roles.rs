@@ -8,7 +8,7 @@ use super::lists::ActorAndReason;
 use super::occupants::Occupant;
 use super::presence::{self, MucPresenceAnnotations, status};
 use super::record::OccupantRecord;
-use super::step::{EffectsAroundIqResult, RoomInputOutcome};
+use super::step::{RoomInputOutcome, RoomIqEffectCollector};
 use super::{Room, StanzaHandlingResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -104,7 +104,7 @@ impl Room {
         &mut self,
         nick: &str,
         note: &MucPresenceAnnotations,
-        split: &mut EffectsAroundIqResult<'_>,
+        split: &mut RoomIqEffectCollector<'_>,
     ) -> Option<Occupant> {
         let occupant = self.occupants.remove_all(nick)?;
         for client in &occupant.clients {
@@ -121,7 +121,7 @@ impl Room {
         nick: &str,
         role: Role,
         decision: &ActorAndReason,
-        split: &mut EffectsAroundIqResult<'_>,
+        split: &mut RoomIqEffectCollector<'_>,
     ) {
         if role == Role::None {
             let note = MucPresenceAnnotations {

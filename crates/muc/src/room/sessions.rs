@@ -27,7 +27,7 @@ pub(super) struct ReplacedSession {
 /// JID. The room's messages to the old session may still bounce, and a bounce does not say which
 /// session it is for.
 #[derive(Debug)]
-pub(super) struct LateDeparture {
+pub(super) struct LateUnavailablePresence {
     jid: Jid,
     /// When the presence arrived, in unix milliseconds.
     since: u64,
@@ -84,7 +84,8 @@ impl Room {
             .retain(|it| it.jid != *from && now < it.since + RESENT_JOIN_WINDOW_MS);
         if stays {
             let (jid, since) = (from.clone(), now);
-            self.late_departures.push(LateDeparture { jid, since });
+            self.late_departures
+                .push(LateUnavailablePresence { jid, since });
         }
         stays
     }

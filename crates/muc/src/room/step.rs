@@ -107,7 +107,7 @@ pub struct MessageErasureRequest {
 /// Two [`RoomInputOutcome`]s: one for the stanzas to send before an IQ result, and one for those to
 /// send after it. A kick needs this order (XEP-0045 §8.2).
 #[derive(Debug)]
-pub(crate) struct EffectsAroundIqResult<'a> {
+pub(crate) struct RoomIqEffectCollector<'a> {
     /// Collects all store writes, and the stanzas to send before the IQ result.
     pub(crate) main: &'a mut RoomInputOutcome,
     /// Collects the stanzas to send after the IQ result. The caller appends them to `main`.

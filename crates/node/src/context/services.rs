@@ -10,7 +10,7 @@ use rookery_homes::ServiceActorDeps;
 use rookery_lifecycle::Clock;
 use rookery_muc::MucService;
 use rookery_pubsub_service::PubsubService;
-use rookery_relay::{PassService, Socks5ProxyXmppService};
+use rookery_relay::{ProxyAcceptSocketService, Socks5ProxyXmppService};
 use rookery_shards::AccountRouter;
 use rookery_sip::SipGateway;
 use rookery_storage::StoreAndMessageLog;
@@ -31,7 +31,7 @@ pub(crate) struct BuiltInServices {
     pub(crate) rooms: MucService,
     pubsub: PubsubService,
     pub(crate) relay: Socks5ProxyXmppService,
-    pub(crate) pass: PassService,
+    pub(crate) pass: ProxyAcceptSocketService,
     pub(crate) sip: SipGateway,
     upload: UploadService,
 }

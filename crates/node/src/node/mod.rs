@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use rookery_admin::{AdminOperations, SessionControl};
 use rookery_c2s::RunningClientListeners;
 use rookery_cluster::ClusterSessionTransfer;
-use rookery_delivery::{AccountHomes, RestartClusterView};
-use rookery_lifecycle::{DrainTrigger, NodeWaitStatus};
+use rookery_delivery::{AccountHomes, ClusterViewForSessionRestore};
+use rookery_lifecycle::{DrainTrigger, StartStopProgressReporter};
 use rookery_shards::{AccountRouter, SessionSaver};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::MetricRegistry;
@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 use crate::administration::ClusterAdmin;
 use crate::build;
 use crate::clients::SessionDependencies;
-use crate::cluster::{AppliedEntryReceiver, ClusterMembership};
+use crate::cluster::{AppliedRaftEntryReceiver, ClusterMembership};
 use crate::context::NodeContext;
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
@@ -54,7 +54,7 @@ pub(crate) struct ServerNode {
 }
 
 /// The subsystems that are started before a node joins its cluster.
-struct SubsystemsBeforeJoining {
+struct SubsystemsBeforeClusterJoin {
     context: NodeContext,
     drain: DrainTrigger,
     stopwatch: StartupStopwatch,
@@ -95,7 +95,7 @@ impl ServerNode {
         let joined = ClusterMembership::join(&context, &stores, &certificates).await?;
         let (cluster, events) = joined.unzip();
         watch.lap(StartupPhase::Cluster);
-        let base = SubsystemsBeforeJoining {
+        let base = SubsystemsBeforeClusterJoin {
             context,
             drain,
             stopwatch: watch,
@@ -118,11 +118,11 @@ impl ServerNode {
     /// Starts the account actors, the services such as rooms, and the listeners. The node must have joined its
     /// cluster, unless it is standalone.
     async fn open(
-        mut base: SubsystemsBeforeJoining,
+        mut base: SubsystemsBeforeClusterJoin,
         cluster: Option<ClusterMembership>,
-        events: Option<AppliedEntryReceiver>,
+        events: Option<AppliedRaftEntryReceiver>,
     ) -> Result<Self, NodeError> {
-        let SubsystemsBeforeJoining {
+        let SubsystemsBeforeClusterJoin {
             context,
             stopwatch: watch,
             certificates,
@@ -198,7 +198,7 @@ impl ServerNode {
     }
 
     /// The step that the node is waiting for while it starts, drains or stops.
-    pub(crate) fn wait_status(&self) -> &NodeWaitStatus {
+    pub(crate) fn wait_status(&self) -> &StartStopProgressReporter {
         self.context.health.wait_status()
     }
 
@@ -264,14 +264,14 @@ impl ServerNode {
     }
 }
 
-fn peers(others: ClusterSessionTransfer) -> Arc<dyn RestartClusterView> {
+fn peers(others: ClusterSessionTransfer) -> Arc<dyn ClusterViewForSessionRestore> {
     Arc::new(others)
 }
 
 /// Returns the interface through which sessions reach their account's actor. In a cluster, that may be on any node.
 fn homes(
     router: &AccountRouter,
-    joined: Option<(&ClusterMembership, AppliedEntryReceiver)>,
+    joined: Option<(&ClusterMembership, AppliedRaftEntryReceiver)>,
     context: &NodeContext,
 ) -> Result<Arc<dyn AccountHomes>, NodeError> {
     match joined {

@@ -24,7 +24,7 @@ pub struct PubsubNodeChange {
     /// Whether the node's own record must be rewritten, for example because its configuration or subscriptions
     /// changed.
     pub(crate) is_reconfigured: bool,
-    pub(crate) items: ItemsChange,
+    pub(crate) items: PubsubItemsChange,
     pub(crate) answer: Option<Element>,
     /// The recipients of item notifications.
     pub(crate) audience: NotificationRecipients,
@@ -40,7 +40,7 @@ pub struct PubsubNodeChange {
 
 /// The change to a node's items.
 #[derive(Debug)]
-pub(crate) enum ItemsChange {
+pub(crate) enum PubsubItemsChange {
     /// The node's items do not change.
     Untouched,
     /// Publishes an item. `None` is a publish request without an item, which only notifies the
@@ -119,7 +119,7 @@ impl PubsubNodeChange {
             published: self.now,
         };
         let items = items.into_iter().map(item).collect();
-        self.items = ItemsChange::Replace(items, gone);
+        self.items = PubsubItemsChange::Replace(items, gone);
         self
     }
 
@@ -140,13 +140,13 @@ impl PubsubNodeChange {
     /// empty for a purge; check for that with [`Self::empties`].
     pub fn items(&self) -> (Vec<&PubsubItem>, Vec<&str>) {
         match &self.items {
-            ItemsChange::Publish(item) => (item.iter().collect(), Vec::new()),
-            ItemsChange::Replace(items, gone) => (
+            PubsubItemsChange::Publish(item) => (item.iter().collect(), Vec::new()),
+            PubsubItemsChange::Replace(items, gone) => (
                 items.iter().collect(),
                 gone.iter().map(|id| &**id).collect(),
             ),
-            ItemsChange::Retract { id, .. } => (Vec::new(), vec![id]),
-            ItemsChange::Untouched | ItemsChange::Clear | ItemsChange::Trim => {
+            PubsubItemsChange::Retract { id, .. } => (Vec::new(), vec![id]),
+            PubsubItemsChange::Untouched | PubsubItemsChange::Clear | PubsubItemsChange::Trim => {
                 (Vec::new(), Vec::new())
             }
         }
@@ -154,12 +154,12 @@ impl PubsubNodeChange {
 
     /// Whether all items are removed, by a purge or by deleting the node.
     pub fn empties(&self) -> bool {
-        self.node.is_none() || matches!(self.items, ItemsChange::Clear)
+        self.node.is_none() || matches!(self.items, PubsubItemsChange::Clear)
     }
 
     /// Whether the change only removes items.
     pub fn is_removal(&self) -> bool {
-        self.empties() || matches!(self.items, ItemsChange::Retract { .. })
+        self.empties() || matches!(self.items, PubsubItemsChange::Retract { .. })
     }
 
     fn configuration(&self) -> Option<&PubsubNodeConfig> {
@@ -172,8 +172,8 @@ impl PubsubNodeChange {
         &mut self,
         records: &QuotaLimitedRecordStore,
     ) -> Result<ItemEditOutcome, StanzaError> {
-        let items = std::mem::replace(&mut self.items, ItemsChange::Untouched);
-        if self.node.is_some() && matches!(items, ItemsChange::Untouched) {
+        let items = std::mem::replace(&mut self.items, PubsubItemsChange::Untouched);
+        if self.node.is_some() && matches!(items, PubsubItemsChange::Untouched) {
             return Ok(ItemEditOutcome::default());
         }
         let index = store::index(records, &self.address, &self.name).await;
@@ -194,11 +194,11 @@ impl PubsubNodeChange {
             outcome: ItemEditOutcome::default(),
         };
         match items {
-            ItemsChange::Untouched => {}
-            ItemsChange::Clear => editing.clear(),
-            ItemsChange::Trim => editing.trim(),
-            ItemsChange::Publish(item) => editing.publish(item.as_ref())?,
-            ItemsChange::Replace(items, gone) => {
+            PubsubItemsChange::Untouched => {}
+            PubsubItemsChange::Clear => editing.clear(),
+            PubsubItemsChange::Trim => editing.trim(),
+            PubsubItemsChange::Publish(item) => editing.publish(item.as_ref())?,
+            PubsubItemsChange::Replace(items, gone) => {
                 for id in &gone {
                     editing.remove(id, true);
                 }
@@ -206,7 +206,7 @@ impl PubsubNodeChange {
                     editing.publish(Some(item))?;
                 }
             }
-            ItemsChange::Retract { id, by, notify } => {
+            PubsubItemsChange::Retract { id, by, notify } => {
                 editing.retract(&id, by.as_ref(), notify)?;
             }
         }

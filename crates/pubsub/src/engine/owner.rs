@@ -4,7 +4,7 @@ use rookery_stanza::payload::data_form::{DataForm, FormType};
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_xml::Element;
 
-use super::change::{ItemsChange, PubsubNodeChange};
+use super::change::{PubsubItemsChange, PubsubNodeChange};
 use super::subscribe::AUTHORIZATION;
 use super::{PubsubAction, PubsubRequestProcessor};
 use crate::access::PubsubRequester;
@@ -123,7 +123,7 @@ impl PubsubRequestProcessor<'_> {
             notices = self.broadcast(changed, &node);
         }
         let mut change = self.reconfigure(name, node);
-        change.items = ItemsChange::Trim;
+        change.items = PubsubItemsChange::Trim;
         change.notices = notices;
         Ok(PubsubAction::Change(Box::new(change)))
     }
@@ -161,7 +161,7 @@ impl PubsubRequestProcessor<'_> {
         }
         let purged = Element::new("purge", EVENT).with_attribute("node", name.to_owned());
         let mut change = self.change(name, node.clone());
-        change.items = ItemsChange::Clear;
+        change.items = PubsubItemsChange::Clear;
         change.notices = self.broadcast(purged, node);
         Ok(PubsubAction::Change(Box::new(change)))
     }

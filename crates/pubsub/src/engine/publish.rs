@@ -4,7 +4,7 @@ use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Condition, StanzaError};
 use rookery_xml::Element;
 
-use super::change::{ItemsChange, PubsubNodeChange};
+use super::change::{PubsubItemsChange, PubsubNodeChange};
 use super::{PubsubAction, PubsubRequestProcessor};
 use crate::access::PubsubRequester;
 use crate::affiliation::PubsubAffiliation;
@@ -55,7 +55,7 @@ impl PubsubRequestProcessor<'_> {
         let audience = self.audience(&node, Some(requester.jid));
         let mut change = self.change(name, node);
         change.is_reconfigured = is_new;
-        change.items = ItemsChange::Publish(item);
+        change.items = PubsubItemsChange::Publish(item);
         change.audience = audience;
         change.answer = Some(Element::new("pubsub", PUBSUB).with_child(publish));
         Ok(PubsubAction::Change(Box::new(change)))
@@ -148,7 +148,7 @@ impl PubsubRequestProcessor<'_> {
         }
         let audience = self.audience(node, None);
         let mut change = self.change(name, PubsubNode::clone(node));
-        change.items = ItemsChange::Retract { id, by, notify };
+        change.items = PubsubItemsChange::Retract { id, by, notify };
         change.audience = audience;
         Ok(PubsubAction::Change(Box::new(change)))
     }
@@ -221,7 +221,7 @@ impl PubsubRequestProcessor<'_> {
             name: name.into(),
             node: Some(node),
             is_reconfigured: false,
-            items: ItemsChange::Untouched,
+            items: PubsubItemsChange::Untouched,
             answer: None,
             audience: crate::event::NotificationRecipients::default(),
             notices: Vec::new(),

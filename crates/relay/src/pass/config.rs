@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// It is off unless `range` is set. Current clients use `[listener.relay]` instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct PassConfig {
+pub struct ProxyAcceptSocketConfig {
     /// The first and the last port that the service may open, such as `[20000, 20099]`. Each user's port needs a second
     /// one while a connection is set up.
     pub range: Vec<u16>,
@@ -23,7 +23,7 @@ pub struct PassConfig {
     pub max_per_account: usize,
 }
 
-impl Default for PassConfig {
+impl Default for ProxyAcceptSocketConfig {
     fn default() -> Self {
         Self {
             range: Vec::new(),
@@ -35,7 +35,7 @@ impl Default for PassConfig {
     }
 }
 
-impl PassConfig {
+impl ProxyAcceptSocketConfig {
     /// Whether the service is on.
     pub fn is_enabled(&self) -> bool {
         !self.range.is_empty()

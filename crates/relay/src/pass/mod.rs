@@ -28,14 +28,14 @@ use rookery_xml::Element;
 use tokio::net::TcpListener;
 
 use crate::Socks5Relay;
-use crate::discovery::ProxyIdentity;
+use crate::discovery::ProxyDiscoIdentity;
 use crate::relay::LISTENER_OPTIONS;
-pub use config::PassConfig;
-use port::PassPort;
+pub use config::ProxyAcceptSocketConfig;
+use port::ProxyAcceptSocketPort;
 
 const NAMESPACE: &str = "jabber:iq:pass";
 
-const IDENTITY: ProxyIdentity = ProxyIdentity {
+const IDENTITY: ProxyDiscoIdentity = ProxyDiscoIdentity {
     kind: "pass",
     name: "Proxy Accept Socket Service",
     feature: NAMESPACE,
@@ -43,16 +43,16 @@ const IDENTITY: ProxyIdentity = ProxyIdentity {
 
 /// The Proxy Accept Socket Service (XEP-0003). Cheap to clone.
 #[derive(Clone)]
-pub struct PassService {
+pub struct ProxyAcceptSocketService {
     domains: Arc<[BareJid]>,
-    state: Arc<OnceLock<Arc<PassState>>>,
+    state: Arc<OnceLock<Arc<ProxyAcceptSocketState>>>,
 }
 
 /// The dependencies of the service.
 #[derive(Debug)]
-pub struct PassDependencies {
+pub struct ProxyAcceptSocketDeps {
     /// The `[listener.pass]` settings.
-    pub config: PassConfig,
+    pub config: ProxyAcceptSocketConfig,
     /// The XMPP domains whose users may open ports.
     pub hosts: BTreeSet<String>,
     /// The SOCKS5 relay. This service uses it to copy bytes, and so shares its rate limit and
@@ -68,19 +68,19 @@ pub struct PassDependencies {
     pub scope: TaskScope,
 }
 
-struct PassState {
-    dependencies: PassDependencies,
+struct ProxyAcceptSocketState {
+    dependencies: ProxyAcceptSocketDeps,
     /// The TCP ports that users have opened, by port number. A closed port stays here, and counts
     /// towards its owner's limit, until its last transfer ends.
-    ports: Mutex<BTreeMap<u16, Arc<PassPort>>>,
+    ports: Mutex<BTreeMap<u16, Arc<ProxyAcceptSocketPort>>>,
     /// The index in the port range at which the next search for a free port starts. It advances, so
     /// that a closed port is not reused at once.
     next_port: AtomicUsize,
 }
 
-// === impl PassService ===
+// === impl ProxyAcceptSocketService ===
 
-impl PassService {
+impl ProxyAcceptSocketService {
     /// Creates the service for these domains. It accepts no stanzas until it is opened.
     pub fn new(domains: &[String]) -> Self {
         Self {
@@ -93,9 +93,9 @@ impl PassService {
     }
 
     /// Starts to accept stanzas.
-    pub fn open(&self, dependencies: PassDependencies) {
+    pub fn open(&self, dependencies: ProxyAcceptSocketDeps) {
         self.state.get_or_init(|| {
-            Arc::new(PassState {
+            Arc::new(ProxyAcceptSocketState {
                 dependencies,
                 ports: Mutex::default(),
                 next_port: AtomicUsize::new(0),
@@ -104,7 +104,7 @@ impl PassService {
     }
 }
 
-impl DomainService for PassService {
+impl DomainService for ProxyAcceptSocketService {
     fn domains(&self) -> Vec<String> {
         self.domains.iter().map(ToString::to_string).collect()
     }
@@ -160,8 +160,9 @@ impl DomainService for PassService {
             return;
         };
         let nodes = state.dependencies.nodes.as_ref();
-        let has_moved =
-            |port: &&Arc<PassPort>| nodes.is_some_and(|it| it.home(&port.domain).is_some());
+        let has_moved = |port: &&Arc<ProxyAcceptSocketPort>| {
+            nodes.is_some_and(|it| it.home(&port.domain).is_some())
+        };
         state
             .ports
             .lock()
@@ -171,15 +172,15 @@ impl DomainService for PassService {
     }
 }
 
-impl fmt::Debug for PassService {
+impl fmt::Debug for ProxyAcceptSocketService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.domains.iter()).finish()
     }
 }
 
-// === impl PassState ===
+// === impl ProxyAcceptSocketState ===
 
-impl PassState {
+impl ProxyAcceptSocketState {
     /// Handles an IQ that opens or closes a TCP port, and returns the payload of the IQ result.
     fn answer(self: &Arc<Self>, request: &Stanza) -> Result<Element, StanzaError> {
         let query = request.child("query", NAMESPACE).ok().flatten();
@@ -207,7 +208,7 @@ impl PassState {
         owner: &Jid,
         service: &Jid,
     ) -> Result<u16, StanzaError> {
-        let PassDependencies { config, scope, .. } = &self.dependencies;
+        let ProxyAcceptSocketDeps { config, scope, .. } = &self.dependencies;
         let asked = query
             .child("expire", NAMESPACE)
             .map(|it| it.text().trim().parse::<u64>());
@@ -216,7 +217,7 @@ impl PassState {
             Duration::from_secs(asked.unwrap_or(u64::MAX).min(config.max_seconds.into()));
         let domain = BareJid::parse(service.domain()).map_err(|_| Condition::JidMalformed)?;
         let mut ports = self.ports.lock();
-        let is_own = |port: &&Arc<PassPort>| port.owner.bare_str() == owner.bare_str();
+        let is_own = |port: &&Arc<ProxyAcceptSocketPort>| port.owner.bare_str() == owner.bare_str();
         if ports.values().filter(is_own).count() >= config.max_per_account {
             return Err(StanzaError::new(Condition::ResourceConstraint)
                 .with_text("this account has too many open ports"));
@@ -232,7 +233,12 @@ impl PassState {
         let bound = has_room.then(|| self.bind(|number| !ports.contains_key(&number)));
         let (number, listener) = bound.flatten().ok_or_else(none_left)?;
         let is_oneshot = query.child("oneshot", NAMESPACE).is_some();
-        let port = Arc::new(PassPort::new(number, owner.clone(), domain, is_oneshot));
+        let port = Arc::new(ProxyAcceptSocketPort::new(
+            number,
+            owner.clone(),
+            domain,
+            is_oneshot,
+        ));
         let task = port::serve(Arc::clone(self), Arc::clone(&port), listener, lifetime);
         scope.spawn("PASS port", task).map_err(|_| none_left())?;
         ports.insert(number, port);
@@ -267,7 +273,7 @@ impl PassState {
 
     /// Listens on a free port of the range.
     fn bind(&self, is_allowed: impl Fn(u16) -> bool) -> Option<(u16, TcpListener)> {
-        let PassDependencies { config, scope, .. } = &self.dependencies;
+        let ProxyAcceptSocketDeps { config, scope, .. } = &self.dependencies;
         let (numbers, _runtime) = (self.port_numbers(), scope.runtime().enter());
         let start = self
             .next_port

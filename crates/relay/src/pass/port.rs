@@ -15,7 +15,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{NAMESPACE, PassState, address_element};
+use super::{NAMESPACE, ProxyAcceptSocketState, address_element};
 
 /// How long the port's owner has to accept an incoming connection and to connect to the proxy.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
 
 /// A public TCP port that a user, its owner, has opened through the service.
 #[derive(Debug)]
-pub(super) struct PassPort {
+pub(super) struct ProxyAcceptSocketPort {
     number: u16,
     pub(super) owner: Jid,
     /// The XMPP domain of the service to which the owner sent the request to open this port.
@@ -43,7 +43,7 @@ pub(super) struct PassPort {
     awaited: Mutex<Option<(String, oneshot::Sender<bool>)>>,
 }
 
-impl PassPort {
+impl ProxyAcceptSocketPort {
     pub(super) fn new(number: u16, owner: Jid, domain: BareJid, is_oneshot: bool) -> Self {
         Self {
             number,
@@ -97,8 +97,8 @@ impl PassPort {
 
 /// Serves a port until it has closed and its last transfer has ended.
 pub(super) async fn serve(
-    state: Arc<PassState>,
-    port: Arc<PassPort>,
+    state: Arc<ProxyAcceptSocketState>,
+    port: Arc<ProxyAcceptSocketPort>,
     listener: TcpListener,
     lifetime: Duration,
 ) {
@@ -146,7 +146,11 @@ pub(super) async fn serve(
 
 /// Waits for an incoming TCP connection that the port's owner accepts. Returns that connection and
 /// the one that the owner has opened for it.
-async fn next_pair(state: &PassState, port: &PassPort, listener: &TcpListener) -> [TcpStream; 2] {
+async fn next_pair(
+    state: &ProxyAcceptSocketState,
+    port: &ProxyAcceptSocketPort,
+    listener: &TcpListener,
+) -> [TcpStream; 2] {
     loop {
         if let Some((caller, address)) = handle_accept(listener.accept().await, "pass").await
             && let Ok(Some(owner)) =
@@ -161,8 +165,8 @@ async fn next_pair(state: &PassState, port: &PassPort, listener: &TcpListener) -
 /// Asks the port's owner to accept a connection from `caller`, and waits for the owner to connect
 /// to a second port (XEP-0003, "Incoming Connections").
 async fn connect_owner(
-    state: &PassState,
-    port: &PassPort,
+    state: &ProxyAcceptSocketState,
+    port: &ProxyAcceptSocketPort,
     caller: SocketAddr,
 ) -> Option<TcpStream> {
     let owner_address = owner_address(state, port).await?;
@@ -189,7 +193,10 @@ async fn connect_owner(
 }
 
 /// The IP address of the owner's XMPP connection, which may be on another node.
-async fn owner_address(state: &PassState, port: &PassPort) -> Option<IpAddr> {
+async fn owner_address(
+    state: &ProxyAcceptSocketState,
+    port: &ProxyAcceptSocketPort,
+) -> Option<IpAddr> {
     if let Some(address) = state.dependencies.clients.get(&port.owner) {
         return Some(address);
     }

@@ -73,8 +73,8 @@ pub(crate) fn write(arena: &mut Vec<u8>, key: SessionTableKey<'_>, routes: &[Ses
         let entrusted = route.moved_to.map_or(0, |_| MOVED);
         arena.push(available | entrusted);
         arena.extend(route.priority.unwrap_or_default().to_le_bytes());
-        if let Some(custodian) = route.moved_to {
-            put_varint(arena, u64::from(custodian.0));
+        if let Some(destination) = route.moved_to {
+            put_varint(arena, u64::from(destination.0));
         }
     }
 }
@@ -195,14 +195,14 @@ mod tests {
 
     #[test]
     fn an_account_record_round_trips() {
-        let route = |resource: &str, session, priority, custodian| SessionRoute {
+        let route = |resource: &str, session, priority, destination| SessionRoute {
             resource: resource.into(),
             session_ref: SessionRef {
                 run: NodeProcessId(300),
                 session: SessionId(session),
             },
             priority,
-            moved_to: custodian,
+            moved_to: destination,
         };
         let routes = [
             route("orchard", 0, None, None),

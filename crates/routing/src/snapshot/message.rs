@@ -4,7 +4,7 @@ use prost::Message;
 use rookery_delivery::SessionId;
 
 use super::{SnapshotDecodeError, VERSION};
-use crate::claims::{ComponentRoutes, RoomOwnership};
+use crate::claims::{ComponentRoutes, RoomNodeAssignment};
 use crate::members::{
     ClusterMember, ClusterMembers, LiveNodeProcess, MemberId, MemberState, NodeProcessId,
     ProtocolVersionRange,
@@ -110,7 +110,7 @@ pub(super) struct SnapshotRouteProto {
     #[prost(sint32, optional, tag = "4")]
     pub(super) priority: Option<i32>,
     #[prost(uint32, optional, tag = "5")]
-    pub(super) custodian: Option<u32>,
+    pub(super) destination: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -137,13 +137,13 @@ impl TryFrom<SnapshotRouteProto> for SessionRoute {
                 session: SessionId(message.session),
             },
             priority: priority.map_err(|_| SnapshotDecodeError::Field("priority"))?,
-            moved_to: message.custodian.map(NodeProcessId),
+            moved_to: message.destination.map(NodeProcessId),
         })
     }
 }
 
 impl SnapshotRoomProto {
-    pub(super) fn of(name: &str, room: RoomOwnership) -> Self {
+    pub(super) fn of(name: &str, room: RoomNodeAssignment) -> Self {
         Self {
             room: name.to_owned(),
             owner: room.owner.0,

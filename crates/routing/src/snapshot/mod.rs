@@ -11,7 +11,9 @@ use std::sync::atomic::Ordering;
 use prost::{DecodeError, Message};
 use rookery_stanza::BareJid;
 
-use crate::claims::{ComponentRoutes, RoomOwnership, RoomOwnershipPartition, RoomOwnershipTable};
+use crate::claims::{
+    ComponentRoutes, RoomNodeAssignment, RoomNodeAssignmentPartition, RoomNodeAssignmentTable,
+};
 use crate::members::{ClusterMembers, NodeProcessId};
 use crate::sessions::{DomainNames, SessionRef, SessionRoute, SessionTable, SessionTablePartition};
 use crate::table::ClusterRoutingTable;
@@ -31,7 +33,7 @@ pub struct RoutingTableSnapshot {
     components: Arc<ComponentRoutes>,
     shards: Vec<Arc<SessionTablePartition>>,
     domains: DomainNames,
-    rooms: Vec<Arc<RoomOwnershipPartition>>,
+    rooms: Vec<Arc<RoomNodeAssignmentPartition>>,
 }
 
 /// Rebuilds a routing table from the frames of a snapshot.
@@ -39,7 +41,7 @@ pub struct RoutingTableSnapshot {
 pub struct SnapshotDecoder {
     header: Option<TableSnapshotHeader>,
     sessions: SessionTable,
-    rooms: RoomOwnershipTable,
+    rooms: RoomNodeAssignmentTable,
 }
 
 /// Why a snapshot cannot be decoded.
@@ -174,7 +176,7 @@ impl RoutingTableSnapshot {
                 run: route.session_ref.run.0,
                 session: route.session_ref.session.0,
                 priority: route.priority.map(i32::from),
-                custodian: route.moved_to.map(|run| run.0),
+                destination: route.moved_to.map(|run| run.0),
             })
             .collect();
         let local = local.to_owned();
@@ -200,7 +202,7 @@ impl SnapshotDecoder {
         Self {
             header: None,
             sessions: SessionTable::new(),
-            rooms: RoomOwnershipTable::new(),
+            rooms: RoomNodeAssignmentTable::new(),
         }
     }
 
@@ -235,7 +237,7 @@ impl SnapshotDecoder {
         for room in frame.rooms {
             self.rooms.put(
                 &BareJid::from_prepared(&room.room),
-                RoomOwnership {
+                RoomNodeAssignment {
                     owner: NodeProcessId(room.owner),
                     standby: room.standby.map(NodeProcessId),
                     epoch: room.epoch,

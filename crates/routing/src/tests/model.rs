@@ -41,7 +41,7 @@ enum TableStep {
     Bind(ChangeTarget, OnResourceConflict),
     Unbind(ChangeTarget),
     Presence(ChangeTarget, Option<i8>),
-    Entrust(ChangeTarget, u32),
+    Move(ChangeTarget, u32),
     Down(u32),
     Sweep,
     Snapshot,
@@ -143,10 +143,14 @@ impl Model {
         }
     }
 
-    fn entrust(&mut self, target: ChangeTarget, custodian: NodeProcessId) -> RouteChangeOutcome {
+    fn move_session(
+        &mut self,
+        target: ChangeTarget,
+        destination: NodeProcessId,
+    ) -> RouteChangeOutcome {
         self.alter(target, |route| {
             if route.hosting_run() == NodeProcessId(target.by) {
-                route.moved_to = Some(custodian);
+                route.moved_to = Some(destination);
             }
         })
     }
@@ -172,11 +176,11 @@ impl Model {
                 let outcome = self.alter(target, |route| route.priority = priority);
                 Some((target, change, outcome))
             }
-            TableStep::Entrust(target, custodian) => {
-                let custodian = NodeProcessId(custodian);
-                let change = RouteChange::MoveSession(target.named(), custodian);
-                let outcome = if self.is_alive(custodian) {
-                    self.entrust(target, custodian)
+            TableStep::Move(target, destination) => {
+                let destination = NodeProcessId(destination);
+                let change = RouteChange::MoveSession(target.named(), destination);
+                let outcome = if self.is_alive(destination) {
+                    self.move_session(target, destination)
                 } else {
                     RouteChangeOutcome::Unknown
                 };
@@ -211,7 +215,7 @@ fn step() -> impl Strategy<Value = TableStep> {
         8 => (target(), conflict).prop_map(|(target, conflict)| TableStep::Bind(target, conflict)),
         6 => target().prop_map(TableStep::Unbind),
         3 => (target(), any::<Option<i8>>()).prop_map(|(target, priority)| TableStep::Presence(target, priority)),
-        2 => (target(), 1..=3u32).prop_map(|(target, custodian)| TableStep::Entrust(target, custodian)),
+        2 => (target(), 1..=3u32).prop_map(|(target, destination)| TableStep::Move(target, destination)),
         1 => (1..=3u32).prop_map(TableStep::Down),
         1 => Just(TableStep::Sweep),
         1 => Just(TableStep::Snapshot),
@@ -239,7 +243,7 @@ fn take(cluster: &mut TestCluster, model: &mut Model, step: &TableStep) {
         TableStep::Bind(target, _)
         | TableStep::Unbind(target)
         | TableStep::Presence(target, _)
-        | TableStep::Entrust(target, _)
+        | TableStep::Move(target, _)
             if !model.is_alive(NodeProcessId(target.by)) =>
         {
             let by = NodeProcessId(target.by);

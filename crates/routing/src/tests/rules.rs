@@ -7,9 +7,9 @@ use rookery_stanza::BareJid;
 
 use super::{TestCluster, VERSIONS, bind, named, parts};
 use crate::{
-    MemberId, MemberState, NodeProcessId, OnResourceConflict, ProtocolVersionRange, RoomOwnership,
-    RouteChange, RouteChangeOutcome, RoutingCommand, RoutingCommandRefusal, RoutingCommandResult,
-    RoutingEvent, SessionRef,
+    MemberId, MemberState, NodeProcessId, OnResourceConflict, ProtocolVersionRange,
+    RoomNodeAssignment, RouteChange, RouteChangeOutcome, RoutingCommand, RoutingCommandRefusal,
+    RoutingCommandResult, RoutingEvent, SessionRef,
 };
 
 const BALCONY: &str = "juliet@example.com/balcony";
@@ -315,7 +315,7 @@ fn a_room_has_one_owner_and_each_owner_a_greater_epoch() {
     );
     assert_eq!(
         cluster.table.room(&room),
-        Some(RoomOwnership {
+        Some(RoomNodeAssignment {
             owner,
             standby,
             epoch

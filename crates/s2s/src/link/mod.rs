@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant as Moment;
 
 use crate::header;
-use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, PeerStanzaSizeEstimate};
+use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, PeerStanzaSizeLimitEstimate};
 use crate::received::ReceivedStanzaCounts;
 
 /// Approximate size of one write.
@@ -93,7 +93,7 @@ pub(crate) struct RemoteServerQueue {
     /// Number of stanzas at the front of `sent` that are completely written to the socket. They are
     /// kept only in case the peer rejects one as too large.
     flushed: usize,
-    large: PeerStanzaSizeEstimate,
+    large: PeerStanzaSizeLimitEstimate,
     /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
     pub(crate) ascii_domain: Option<String>,
 }
@@ -122,7 +122,7 @@ impl RemoteServerQueue {
             suspect_count: 0,
             has_stream_management: false,
             flushed: 0,
-            large: PeerStanzaSizeEstimate::default(),
+            large: PeerStanzaSizeLimitEstimate::default(),
             ascii_domain: None,
         }
     }

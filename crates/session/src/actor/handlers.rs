@@ -4,7 +4,7 @@ use super::{
     CloseSession, DeliverStanzas, SessionActor, SessionConnectionState, SessionHandleDropped,
 };
 use crate::link::{
-    ClientInputBatch, ConnectionClosed, MessagesWrittenToSocket, NonStanzaInputWithIndex,
+    ClientInputBatch, ConnectionClosed, IndexedNonzaOrRejectedStanza, MessagesWrittenToSocket,
     SessionToConnectionMessage,
 };
 use actix::Handler;
@@ -35,7 +35,7 @@ impl Handler<ClientInputBatch> for SessionActor {
             return self.submit(stanzas, permit, ctx);
         }
         let (mut rest, mut taken) = (stanzas.into_iter(), 0);
-        for NonStanzaInputWithIndex {
+        for IndexedNonzaOrRejectedStanza {
             stanzas_before: behind,
             input: what,
         } in asides

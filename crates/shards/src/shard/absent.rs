@@ -15,7 +15,7 @@ use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
 use super::ShardStanzaBatch;
 use super::store_jobs::StoreJobBatcher;
-use crate::shard::RemovalNotifier;
+use crate::shard::AccountRemovalNotifier;
 
 /// The capacity of the cache of existing accounts. A full cache is cleared.
 const MAX_CACHED_ACCOUNTS: usize = 65_536;
@@ -105,7 +105,7 @@ impl StoreJobBatcher {
         rules: &SharedAccountContext,
         clock: &Clock,
     ) {
-        let removal = RemovalNotifier {
+        let removal = AccountRemovalNotifier {
             shards: Arc::clone(&self.tasks.shards),
             store: Arc::clone(&self.entities.store),
             hosts: rules.hosts.clone(),

@@ -29,12 +29,12 @@ struct AppendBatch {
     messages: Vec<NewMessageRow>,
     bytes: usize,
     /// The jobs that the messages belong to, in order.
-    parts: Vec<AppendBatchPart>,
+    parts: Vec<AccountAppendsInBatch>,
 }
 
 /// The share of one account's store job in a batch of appends.
 #[derive(Debug)]
-struct AppendBatchPart {
+struct AccountAppendsInBatch {
     slot_index: AccountSlotIndex,
     number: u64,
     count: usize,
@@ -52,7 +52,7 @@ impl StoreJobBatcher {
         messages: Vec<NewMessageRow>,
         span: Option<TraceSpan>,
     ) -> Option<StoreJobsFinished> {
-        let part = AppendBatchPart {
+        let part = AccountAppendsInBatch {
             slot_index: place,
             number,
             count: messages.len(),
@@ -89,7 +89,7 @@ impl StoreJobBatcher {
 impl PendingAppendBatches {
     /// Adds the messages of one account's store job to the newest batch. Returns false if they
     /// start a new batch, for which the caller must spawn a write task.
-    fn add(&self, part: AppendBatchPart, mut messages: Vec<NewMessageRow>) -> bool {
+    fn add(&self, part: AccountAppendsInBatch, mut messages: Vec<NewMessageRow>) -> bool {
         let mut batches = self.0.lock();
         let bytes = size(&messages);
         if let Some(batch) = batches.back_mut()
@@ -128,7 +128,7 @@ fn size(rows: &[NewMessageRow]) -> usize {
 /// Splits the result of a shared write among the accounts' jobs that it covered. If `appended` is `None`, it is
 /// unknown whether any of them was written.
 fn split_results(
-    parts: Vec<AppendBatchPart>,
+    parts: Vec<AccountAppendsInBatch>,
     appended: Option<Vec<AppendOutcome>>,
 ) -> StoreJobsFinished {
     let mut appended = appended.map(Vec::into_iter);

@@ -27,13 +27,13 @@ const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// Clients' delivery confirmations that wait to be written to the message log together, by account.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryConfirmationBatch {
-    accounts: Mutex<BTreeMap<BareJid, UnpersistedConfirmations>>,
+    accounts: Mutex<BTreeMap<BareJid, UnsavedDeliveryConfirmations>>,
     hurry: Notify,
 }
 
 /// One account's delivery confirmations that wait to be written to the message log.
 #[derive(Debug)]
-struct UnpersistedConfirmations {
+struct UnsavedDeliveryConfirmations {
     rows: Vec<StoredMessageId>,
     /// Whether this is a retry of a failed write.
     is_retry: bool,
@@ -52,7 +52,7 @@ impl DeliveryConfirmationBatch {
     }
 
     /// Waits for the batching delay, then takes the batch.
-    async fn next(&self) -> BTreeMap<BareJid, UnpersistedConfirmations> {
+    async fn next(&self) -> BTreeMap<BareJid, UnsavedDeliveryConfirmations> {
         // The timeout and an early flush both end the wait.
         drop(tokio::time::timeout(BATCH_DELAY, self.hurry.notified()).await);
         std::mem::take(&mut *self.accounts.lock())
@@ -77,7 +77,7 @@ impl StoreJobBatcher {
             return pending.rows.extend(rows);
         }
         let is_first = accounts.is_empty();
-        let pending = UnpersistedConfirmations::new(slot, rows, false);
+        let pending = UnsavedDeliveryConfirmations::new(slot, rows, false);
         accounts.insert(slot.home.account.jid().clone(), pending);
         drop(accounts);
         if !is_first {
@@ -123,7 +123,7 @@ impl StoreJobBatcher {
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
         let (account, pending) = (
             slot.home.account.jid().clone(),
-            UnpersistedConfirmations::new(slot, rows, again),
+            UnsavedDeliveryConfirmations::new(slot, rows, again),
         );
         self.tasks.spawn_here("log-confirm", async move {
             let tell = |noted| shards.send_to_shard(index, noted);
@@ -179,9 +179,9 @@ impl WorkerLocalAccounts {
     }
 }
 
-// === impl UnpersistedConfirmations ===
+// === impl UnsavedDeliveryConfirmations ===
 
-impl UnpersistedConfirmations {
+impl UnsavedDeliveryConfirmations {
     fn new(slot: &mut LoadedAccountHome, rows: Vec<StoredMessageId>, again: bool) -> Self {
         Self {
             rows,

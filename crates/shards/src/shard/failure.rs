@@ -2,8 +2,8 @@
 //! unavailable presence.
 
 use rookery_accounts::{
-    Account, AccountEffect, AccountEffects, AccountInput, AccountWrite, ActionsAwaitingStore,
-    InputOrigin,
+    Account, AccountEffect, AccountEffects, AccountInput, AccountWriteAndActions,
+    ActionsAwaitingStore, InputOrigin,
 };
 use rookery_delivery::{FlowControlPermit, SessionCloseReason, SessionId};
 use rookery_stanza::{BareJid, Condition, StanzaError};
@@ -44,7 +44,7 @@ impl WorkerLocalAccounts {
         tracing::error!(%account, sessions = sessions.len(), "bug: an account state machine panicked; closing that account's sessions");
         self.end_sessions(account, sessions, binding);
         for (step, cause) in steps {
-            let failed = |(write, after): (AccountWrite, AccountEffects)| {
+            let failed = |(write, after): (AccountWriteAndActions, AccountEffects)| {
                 write.into_failed().0.into_iter().chain(after.0)
             };
             let writes = step.writes.into_iter().flat_map(failed);

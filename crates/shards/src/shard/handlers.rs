@@ -15,8 +15,8 @@ use super::message::{
 };
 use super::sessions::{BindReply, BindingSession};
 use super::{
-    AccountWorkerActor, BindSession, CloseAccount, CloseAllSessions, CountSessions,
-    FindSessionByJid, HasPendingClusterWork, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged,
+    AccountWorkerActor, BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions,
+    CountSessions, FindSessionByJid, HasPendingClusterWork, HomeMoved, NodeDown, NodesChanged,
     PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached,
     SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession,
     TICK_INTERVAL, UnbindSession,
@@ -225,12 +225,12 @@ impl Handler<SessionConnected> for AccountWorkerActor {
     }
 }
 
-impl Handler<MessagesConfirmed> for AccountWorkerActor {
+impl Handler<ClientAcknowledgedMessages> for AccountWorkerActor {
     type Result = ();
 
-    fn handle(&mut self, confirmed: MessagesConfirmed, context: &mut Self::Context) {
+    fn handle(&mut self, confirmed: ClientAcknowledgedMessages, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
-            let MessagesConfirmed { session, rows } = confirmed;
+            let ClientAcknowledgedMessages { session, rows } = confirmed;
             let input = AccountInput::Confirmed {
                 session: session.id,
                 rows,

@@ -3,7 +3,7 @@
 use rookery_accounts::{AccountContext, AccountInput, ActionsAwaitingStore};
 use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
-use rookery_storage::EntityOpenOutcome;
+use rookery_storage::AccountOrServiceOpenResult;
 
 use super::WorkerLocalAccounts;
 use super::message::AccountLoaded;
@@ -22,12 +22,12 @@ impl WorkerLocalAccounts {
         };
         slot.home.scheduler.end_opening();
         let kept = |(opening, debt)| match opening {
-            EntityOpenOutcome::Found(state, tail) => {
+            AccountOrServiceOpenResult::Found(state, tail) => {
                 let kept = self.env.features.load_account_data(&state.data)?;
                 Ok(Ok((Some((state, kept, tail)), debt)))
             }
-            EntityOpenOutcome::Missing => Ok(Ok((None, debt))),
-            EntityOpenOutcome::Fenced { epoch } => Ok(Err(epoch)),
+            AccountOrServiceOpenResult::Missing => Ok(Ok((None, debt))),
+            AccountOrServiceOpenResult::Fenced { epoch } => Ok(Err(epoch)),
         };
         match state.and_then(kept) {
             Ok(Err(epoch)) => {

@@ -9,7 +9,7 @@ use rookery_delivery::{
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
-use rookery_storage::{EntityOpenOutcome, StoreError};
+use rookery_storage::{AccountOrServiceOpenResult, StoreError};
 use tokio::sync::oneshot;
 
 use super::slots::AccountSlotIndex;
@@ -55,7 +55,7 @@ pub(crate) struct SessionConnected(pub(crate) SessionKey, pub(crate) ClientState
 /// A client has confirmed that it received these stored messages.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct MessagesConfirmed {
+pub(crate) struct ClientAcknowledgedMessages {
     pub(crate) session: SessionKey,
     pub(crate) rows: Vec<StoredMessageId>,
 }
@@ -85,7 +85,7 @@ pub(crate) struct FindSessionByJid(pub(crate) Jid);
 #[rtype(result = "()")]
 pub(crate) struct AccountLoaded {
     pub(crate) account: BareJid,
-    pub(super) state: Result<(EntityOpenOutcome, UnconfirmedMessageSummary), StoreError>,
+    pub(super) state: Result<(AccountOrServiceOpenResult, UnconfirmedMessageSummary), StoreError>,
 }
 
 /// The results of finished store jobs.

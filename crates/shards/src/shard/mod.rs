@@ -54,13 +54,13 @@ use crate::metrics::{QueueKindLabel, RouterMetrics, StateMachineLabel};
 pub(crate) use addresses::AccountWorkerAddresses;
 use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
-    BindSession, CloseAccount, CloseAllSessions, CountSessions, FindSessionByJid,
-    HasPendingClusterWork, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged, PeerMessageBatch,
+    BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions, CountSessions,
+    FindSessionByJid, HasPendingClusterWork, HomeMoved, NodeDown, NodesChanged, PeerMessageBatch,
     ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached, SessionMovedAway,
     SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession, UnbindSession,
 };
 use remote::AccountHomeRouter;
-pub(crate) use removal::RemovalNotifier;
+pub(crate) use removal::AccountRemovalNotifier;
 use todo::ShardFollowUp;
 
 /// How often to check for closed sessions that have failed to unbind, and for idle accounts to unload.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_accounts::removal_notice;
 use rookery_delivery::{
-    CompletedStanzaNumbers, FlowControlPermit, RoutedPayload, RoutedStanzas, SenderCredit,
+    FinishedStanzaSeqNumbers, FlowControlPermit, RoutedPayload, RoutedStanzas, SenderCredit,
     ServiceStanza, StanzaAndByteCount,
 };
 use rookery_extension::VirtualHosts;
@@ -35,7 +35,7 @@ const MAX_ATTEMPTS: usize = 3;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends removal notices to the contacts of an account.
-pub(crate) struct RemovalNotifier {
+pub(crate) struct AccountRemovalNotifier {
     pub(crate) shards: Arc<AccountWorkerAddresses>,
     pub(crate) store: Arc<dyn AccountDataStore>,
     pub(crate) hosts: VirtualHosts,
@@ -43,9 +43,9 @@ pub(crate) struct RemovalNotifier {
     pub(crate) metrics: RouterMetrics,
 }
 
-// === impl RemovalNotifier ===
+// === impl AccountRemovalNotifier ===
 
-impl RemovalNotifier {
+impl AccountRemovalNotifier {
     /// Makes the account's home reload the account. If the account was removed, also notifies its contacts and waits
     /// until the local ones have ended their subscriptions.
     pub(crate) async fn reload_and_notify(&self, account: &BareJid) {
@@ -106,7 +106,7 @@ impl RemovalNotifier {
 
     /// Sends stanzas to their recipients' accounts, and waits until those have processed them.
     async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
-        let settlements = CompletedStanzaNumbers::new();
+        let settlements = FinishedStanzaSeqNumbers::new();
         let load = StanzaAndByteCount {
             stanzas: 1,
             bytes: 0,
@@ -156,8 +156,9 @@ impl RemovalNotifier {
     }
 }
 
-impl fmt::Debug for RemovalNotifier {
+impl fmt::Debug for AccountRemovalNotifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RemovalNotifier").finish_non_exhaustive()
+        f.debug_struct("AccountRemovalNotifier")
+            .finish_non_exhaustive()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rookery_accounts::{
     AccountActionsAndWrites, AccountContext, AccountEffect, AccountInput, AccountInputBatch,
     AccountNextAction, AccountPanic, ActionsAwaitingStore, FinishedAccountJob, InputOrigin,
-    QueuedInput, StoreJobFollowUp,
+    QueuedInput, WorkAfterStoreJobs,
 };
 use rookery_delivery::{ExceededLimit, FlowControlPermit, StanzaSourceNode};
 use rookery_stanza::{BareJid, Condition, StanzaType};
@@ -294,7 +294,7 @@ impl WorkerLocalAccounts {
             must_be_durable: true,
             is_only_home: self.remote.is_none(),
         };
-        let StoreJobFollowUp {
+        let WorkAfterStoreJobs {
             steps,
             mut turn,
             has_panicked: is_broken,

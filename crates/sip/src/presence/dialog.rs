@@ -4,7 +4,7 @@
 use prost::Message;
 use rookery_cpim::{HeaderValue, UriScheme, jid_to_uri};
 
-use super::SipUsers;
+use super::SipAndXmppUserPair;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
 
 /// Maximum encoded size of a SIP dialog's state. The limit is needed because most of that state
@@ -38,7 +38,7 @@ pub(super) struct Dialog {
 
 impl Dialog {
     /// Starts a dialog from the XMPP user to the SIP user. `None` if one of them has no SIP URI.
-    pub(super) fn start(users: &SipUsers) -> Option<Self> {
+    pub(super) fn start(users: &SipAndXmppUserPair) -> Option<Self> {
         let local = jid_to_uri(users.xmpp.as_jid(), UriScheme::Sip).ok()?;
         let target = jid_to_uri(users.sip.as_jid(), UriScheme::Sip).ok()?;
         Some(Self {

@@ -32,7 +32,7 @@ const OUTCOME_TIMEOUT_MS: u64 = 45_000;
 
 /// The two users of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SipUsers {
+pub(crate) struct SipAndXmppUserPair {
     pub(crate) sip: BareJid,
     pub(crate) xmpp: BareJid,
 }
@@ -54,9 +54,9 @@ pub(crate) struct PresenceActions {
     now: u64,
     pub(crate) writes: Vec<AccountRecordWrite>,
     pub(crate) stanzas: Vec<Stanza>,
-    pub(crate) requests: Vec<(SipUsers, SipRequest)>,
+    pub(crate) requests: Vec<(SipAndXmppUserPair, SipRequest)>,
     /// Subscriptions for which the caller must find out whether the XMPP user has a session.
-    pub(crate) session_checks: Vec<SipUsers>,
+    pub(crate) session_checks: Vec<SipAndXmppUserPair>,
     /// Whether a limit has refused a subscription.
     pub(crate) is_over_limit: bool,
 }
@@ -69,9 +69,9 @@ pub(crate) struct PresenceGateway {
     watchers: SubscriptionTable<Watchers>,
 }
 
-// === impl SipUsers ===
+// === impl SipAndXmppUserPair ===
 
-impl SipUsers {
+impl SipAndXmppUserPair {
     /// Builds presence from the SIP user to the XMPP user.
     fn presence(&self, kind: PresenceType) -> Stanza {
         Stanza::presence(kind)
@@ -133,7 +133,7 @@ impl PresenceGateway {
         else {
             return;
         };
-        let users = SipUsers {
+        let users = SipAndXmppUserPair {
             sip: to.bare(),
             xmpp: from.bare(),
         };
@@ -163,7 +163,7 @@ impl PresenceGateway {
     /// Adds an XMPP user's subscription, unless it exists.
     fn admit_subscription(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         actions: &mut PresenceActions,
     ) -> Result<(), StanzaError> {
         for user in [&users.sip, &users.xmpp] {
@@ -180,7 +180,7 @@ impl PresenceGateway {
     /// Handles a SUBSCRIBE or NOTIFY from a SIP user.
     pub(crate) fn handle_request(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         request: &SipRequest,
         actions: &mut PresenceActions,
     ) -> SipResponse {
@@ -206,7 +206,7 @@ impl PresenceGateway {
     /// Handles a SIP user's SUBSCRIBE. Returns `None` if the request belongs to an unknown dialog.
     fn handle_subscribe(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         request: &SipRequest,
         actions: &mut PresenceActions,
     ) -> Option<SipResponse> {
@@ -255,7 +255,7 @@ impl PresenceGateway {
     /// Handles the final response to one of the gateway's requests.
     pub(crate) fn handle_response(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         request: &SipRequest,
         response: &SipResponse,
         actions: &mut PresenceActions,
@@ -274,7 +274,7 @@ impl PresenceGateway {
     /// Handles the answer to one of [`PresenceActions::session_checks`].
     pub(crate) fn handle_session_check(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         has_session: bool,
         actions: &mut PresenceActions,
     ) {

@@ -14,7 +14,7 @@ use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::dialog::Dialog;
 use super::table::SubscriptionState;
-use super::{OUTCOME_TIMEOUT_MS, PresenceActions, SipUsers};
+use super::{OUTCOME_TIMEOUT_MS, PresenceActions, SipAndXmppUserPair};
 use crate::config::MAX_SUBSCRIPTION_SECONDS;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, parse_number};
 use crate::status;
@@ -82,7 +82,7 @@ impl Subscription {
     /// Handles the XMPP user's subscription request or probe.
     pub(super) fn request_presence(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         stanza: &Stanza,
         seconds: u32,
         actions: &mut PresenceActions,
@@ -119,7 +119,11 @@ impl Subscription {
     }
 
     /// Ends the subscription (RFC 8048 §5.2.3).
-    pub(super) fn unsubscribe(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
+    pub(super) fn unsubscribe(
+        &mut self,
+        users: &SipAndXmppUserPair,
+        actions: &mut PresenceActions,
+    ) {
         if let Some(dialog) = self.dialog.as_mut().filter(|it| it.is_established()) {
             actions
                 .requests
@@ -130,7 +134,7 @@ impl Subscription {
 
     pub(super) fn handle_session_check(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         has_session: bool,
         seconds: u32,
         actions: &mut PresenceActions,
@@ -148,7 +152,7 @@ impl Subscription {
     /// triggered it, if any.
     fn subscribe(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         seconds: u32,
         id: Option<&str>,
         actions: &mut PresenceActions,
@@ -167,7 +171,7 @@ impl Subscription {
 
     pub(super) fn handle_response(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         request: &SipRequest,
         response: &SipResponse,
         actions: &mut PresenceActions,
@@ -228,7 +232,7 @@ impl Subscription {
     /// Handles a NOTIFY (RFC 6665 §4.1.3). `None` if it belongs to another dialog.
     pub(super) fn handle_notify(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         request: &SipRequest,
         actions: &mut PresenceActions,
     ) -> Option<SipResponse> {
@@ -288,7 +292,7 @@ impl Subscription {
     /// user.
     fn show_body(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         request: &SipRequest,
         actions: &mut PresenceActions,
     ) -> Result<(), MappingError> {
@@ -319,7 +323,7 @@ impl Subscription {
     /// changed or disappeared since the last NOTIFY (RFC 3922 §6.3.1).
     fn show(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         tuples: Vec<PresenceTuple>,
         language: Option<&str>,
         actions: &mut PresenceActions,
@@ -354,7 +358,7 @@ impl Subscription {
     }
 
     /// Shows the SIP user as offline to the XMPP user, because their presence is no longer known.
-    fn withdraw(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
+    fn withdraw(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions) {
         self.show(users, Vec::new(), None, actions);
         self.is_current = false;
     }
@@ -362,7 +366,7 @@ impl Subscription {
     /// Drops the dialog, and starts a new one after a pause of at least `seconds`.
     fn retry_later(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         seconds: Option<u32>,
         actions: &mut PresenceActions,
     ) {
@@ -375,14 +379,14 @@ impl Subscription {
     }
 
     /// Removes the subscription from the XMPP user's roster too, because the SIP side has refused it.
-    fn cancel(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
+    fn cancel(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions) {
         self.end(users, actions);
         actions
             .stanzas
             .push(users.presence(PresenceType::Unsubscribed));
     }
 
-    fn end(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
+    fn end(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions) {
         self.withdraw(users, actions);
         self.phase = SubscriptionPhase::Ended;
     }
@@ -395,7 +399,7 @@ impl SubscriptionState for Subscription {
         (self.phase != SubscriptionPhase::Ended).then_some(self.timer)
     }
 
-    fn handle_timer(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
+    fn handle_timer(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions) {
         if self.phase == SubscriptionPhase::Subscribing {
             return self.retry_later(users, None, actions);
         }

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use rookery_stanza::BareJid;
 use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 
-use super::{PresenceActions, PresenceLimits, RECORD_KIND, SipUsers};
+use super::{PresenceActions, PresenceLimits, RECORD_KIND, SipAndXmppUserPair};
 
 /// Maximum number of subscription timers handled per tick. The limit spreads out the SIP requests
 /// after a restart, when all timers are due at once.
@@ -22,7 +22,7 @@ pub(super) trait SubscriptionState: Default {
     fn next_timer(&self) -> Option<u64>;
 
     /// Handles the expiry of this subscription's timer.
-    fn handle_timer(&mut self, users: &SipUsers, actions: &mut PresenceActions);
+    fn handle_timer(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions);
 
     fn to_record(&self) -> Vec<u8>;
 
@@ -38,7 +38,7 @@ struct SubscriptionKey {
 }
 
 #[derive(Debug, Default)]
-struct TableEntry<S> {
+struct SubscriptionTableEntry<S> {
     state: S,
     timer: u64,
     /// The hash of this subscription's record in the store; `None` if it has no record.
@@ -47,7 +47,7 @@ struct TableEntry<S> {
 
 #[derive(Debug, Default)]
 pub(super) struct SubscriptionTable<S> {
-    entries: BTreeMap<SubscriptionKey, Box<TableEntry<S>>>,
+    entries: BTreeMap<SubscriptionKey, Box<SubscriptionTableEntry<S>>>,
     timers: BTreeSet<(u64, SubscriptionKey)>,
 }
 
@@ -72,7 +72,7 @@ impl<S: SubscriptionState> SubscriptionTable<S> {
                     subscriber: BareJid::from_prepared(subscriber),
                     contact: BareJid::from_prepared(contact),
                 };
-                let entry = TableEntry {
+                let entry = SubscriptionTableEntry {
                     state: S::from_record(&record.value)?,
                     timer: 0,
                     stored: Some(hash(&record.value)),
@@ -84,8 +84,8 @@ impl<S: SubscriptionState> SubscriptionTable<S> {
         Ok(table)
     }
 
-    fn key(users: &SipUsers) -> SubscriptionKey {
-        let SipUsers { sip, xmpp } = users.clone();
+    fn key(users: &SipAndXmppUserPair) -> SubscriptionKey {
+        let SipAndXmppUserPair { sip, xmpp } = users.clone();
         let (subscriber, contact) = if S::IS_INBOUND {
             (sip, xmpp)
         } else {
@@ -97,7 +97,7 @@ impl<S: SubscriptionState> SubscriptionTable<S> {
         }
     }
 
-    fn users(key: SubscriptionKey) -> SipUsers {
+    fn users(key: SubscriptionKey) -> SipAndXmppUserPair {
         let SubscriptionKey {
             subscriber,
             contact,
@@ -107,20 +107,20 @@ impl<S: SubscriptionState> SubscriptionTable<S> {
         } else {
             (contact, subscriber)
         };
-        SipUsers { sip, xmpp }
+        SipAndXmppUserPair { sip, xmpp }
     }
 
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    pub(super) fn get(&self, users: &SipUsers) -> Option<&S> {
+    pub(super) fn get(&self, users: &SipAndXmppUserPair) -> Option<&S> {
         Some(&self.entries.get(&Self::key(users))?.state)
     }
 
     /// Adds an empty subscription unless one exists; the caller must then [`update`](Self::update)
     /// it. Returns false if a subscription limit has been reached.
-    pub(super) fn admit(&mut self, users: &SipUsers, limits: PresenceLimits) -> bool {
+    pub(super) fn admit(&mut self, users: &SipAndXmppUserPair, limits: PresenceLimits) -> bool {
         let key = Self::key(users);
         if self.entries.contains_key(&key) {
             return true;
@@ -138,7 +138,7 @@ impl<S: SubscriptionState> SubscriptionTable<S> {
     /// Changes a subscription, if it exists. Then resets its timer, and stores or removes its record.
     pub(super) fn update<T>(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         actions: &mut PresenceActions,
         change: impl FnOnce(&mut S, &mut PresenceActions) -> T,
     ) -> Option<T> {

@@ -11,7 +11,7 @@ use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
 use super::dialog::Dialog;
 use super::table::SubscriptionState;
-use super::{OUTCOME_TIMEOUT_MS, PresenceActions, SipUsers};
+use super::{OUTCOME_TIMEOUT_MS, PresenceActions, SipAndXmppUserPair};
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
 
 /// Maximum number of one SIP user's devices that may subscribe to one XMPP user. A further device
@@ -94,7 +94,7 @@ impl Watchers {
     /// Handles a SUBSCRIBE (RFC 6665 §4.2.1). `None` if it belongs to an unknown dialog.
     pub(super) fn handle_subscribe(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         request: &SipRequest,
         max_seconds: u32,
         actions: &mut PresenceActions,
@@ -136,7 +136,7 @@ impl Watchers {
     /// one-time fetch, a presence probe.
     fn add(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         dialog: Dialog,
         request: &SipRequest,
         actions: &mut PresenceActions,
@@ -173,7 +173,7 @@ impl Watchers {
     /// subscription request.
     pub(super) fn handle_stanza(
         &mut self,
-        users: &SipUsers,
+        users: &SipAndXmppUserPair,
         stanza: &Stanza,
         actions: &mut PresenceActions,
     ) {
@@ -249,7 +249,7 @@ impl Watchers {
     }
 
     /// Sends the NOTIFY requests that are due.
-    fn notify(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
+    fn notify(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions) {
         let now = actions.now;
         let is_due =
             |it: &Watcher| it.awaited_until.is_none() && it.notify_at.is_some_and(|at| at <= now);
@@ -275,14 +275,19 @@ impl Watchers {
 
     /// Builds the body of a NOTIFY from the XMPP user's presence; `None` while that presence is
     /// unknown (RFC 8048 §5.3.2).
-    fn body(&self, users: &SipUsers) -> Option<MimeEntity> {
+    fn body(&self, users: &SipAndXmppUserPair) -> Option<MimeEntity> {
         let document = || pidf(users, &self.devices);
         self.secured
             .clone()
             .or_else(|| document().filter(|_| !self.devices.is_empty()))
     }
 
-    fn terminate_all(&mut self, users: &SipUsers, reason: &str, actions: &mut PresenceActions) {
+    fn terminate_all(
+        &mut self,
+        users: &SipAndXmppUserPair,
+        reason: &str,
+        actions: &mut PresenceActions,
+    ) {
         for mut watcher in self.watchers.drain(..) {
             let request = watcher.request(&format!("terminated;reason={reason}"), None);
             actions.requests.push((users.clone(), request));
@@ -291,7 +296,7 @@ impl Watchers {
 
     /// Sends the final NOTIFY for each expired or cancelled subscription, and for each one-time
     /// fetch that is due.
-    fn terminate_expired(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
+    fn terminate_expired(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions) {
         let now = actions.now;
         let expired: Vec<_> = self
             .watchers
@@ -329,7 +334,7 @@ impl SubscriptionState for Watchers {
         Some(if self.is_restored { 0 } else { earliest })
     }
 
-    fn handle_timer(&mut self, users: &SipUsers, actions: &mut PresenceActions) {
+    fn handle_timer(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions) {
         self.terminate_expired(users, actions);
         if std::mem::take(&mut self.is_restored) && !self.watchers.is_empty() {
             // After a restart, ask the XMPP user's account again. The reply also shows whether the
@@ -434,7 +439,7 @@ impl VersionedRecord for WatchersRecord {
 
 /// Builds the PIDF presence document for the XMPP user's devices. Its content type has no `charset`
 /// parameter, because the SIP client baresip refuses one.
-fn pidf(users: &SipUsers, devices: &[PresenceTuple]) -> Option<MimeEntity> {
+fn pidf(users: &SipAndXmppUserPair, devices: &[PresenceTuple]) -> Option<MimeEntity> {
     let document = write_pidf(&users.xmpp, devices, UriScheme::Sip).ok()?;
     Some(MimeEntity::new(PIDF, document.content))
 }

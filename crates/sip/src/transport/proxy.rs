@@ -46,13 +46,13 @@ pub(crate) struct SipProxy {
     certificate_host: String,
     endpoint: Arc<SipEndpoint>,
     /// The outcome of the last attempt to connect, and its time.
-    link: Mutex<Option<(Option<ProxyLink>, Instant)>>,
+    link: Mutex<Option<(Option<SipProxyConnection>, Instant)>>,
     last_warning: parking_lot::Mutex<Option<Instant>>,
 }
 
 /// An open connection or UDP socket to the SIP proxy, with the addresses of both ends.
 #[derive(Clone)]
-struct ProxyLink {
+struct SipProxyConnection {
     proxy: SocketAddr,
     /// The address at which the proxy reaches this node's listener.
     local: SocketAddr,
@@ -206,9 +206,9 @@ impl SipProxy {
     }
 
     /// Returns the connection or UDP socket to the proxy, and connects first if necessary.
-    async fn link(&self) -> Option<ProxyLink> {
+    async fn link(&self) -> Option<SipProxyConnection> {
         let mut last = self.link.lock().await;
-        let is_valid = |(link, since): &&(Option<ProxyLink>, Instant)| match link
+        let is_valid = |(link, since): &&(Option<SipProxyConnection>, Instant)| match link
             .as_ref()
             .map(|it| &it.socket)
         {
@@ -229,7 +229,7 @@ impl SipProxy {
     }
 
     /// Connects to the first address of the proxy that works.
-    async fn connect(&self) -> io::Result<ProxyLink> {
+    async fn connect(&self) -> io::Result<SipProxyConnection> {
         let mut outcome = Err(io::Error::other(
             "it cannot reach any address that the gateway listens on",
         ));
@@ -253,11 +253,11 @@ impl SipProxy {
         proxy: SocketAddr,
         listener: SocketAddr,
         index: usize,
-    ) -> io::Result<ProxyLink> {
+    ) -> io::Result<SipProxyConnection> {
         let (endpoint, transport) = (&self.endpoint, self.config.transport);
         let local = SocketAddr::new(source_address(listener.ip(), proxy).await?, listener.port());
         if let (SipTransport::Udp, Some(socket)) = (transport, endpoint.udp.get(index)) {
-            return Ok(ProxyLink {
+            return Ok(SipProxyConnection {
                 proxy,
                 local,
                 socket: ProxySocket::Udp(Arc::clone(socket)),
@@ -298,7 +298,7 @@ impl SipProxy {
                 ));
             }
         };
-        Ok(ProxyLink {
+        Ok(SipProxyConnection {
             proxy,
             local,
             socket: ProxySocket::Stream(stream),

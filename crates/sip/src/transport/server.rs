@@ -23,7 +23,7 @@ use crate::config::SipTransport;
 use crate::context::GatewayContext;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
 use crate::metrics::{RequestDirection, ResponseClass, SipRefusalReason};
-use crate::order::{InboundOrder, OrderGuard};
+use crate::order::{InboundMessageSequencer, MessageSequenceGuard};
 use crate::{inbound, pager, status};
 
 const ALLOW: &str = "MESSAGE, SUBSCRIBE, NOTIFY, OPTIONS";
@@ -145,7 +145,7 @@ async fn admit_all(
     mut received: mpsc::Receiver<ReceivedMessage>,
     mut transactions: TransactionReceiver,
 ) {
-    let mut order = InboundOrder::default();
+    let mut order = InboundMessageSequencer::default();
     while let Some(message) = received.recv().await {
         let domain = admit(&context, message).await;
         // Empty the transaction queue of `rsipstack` after each message, because that queue is
@@ -296,7 +296,7 @@ async fn respond(
     domain: BareJid,
     mut transaction: Transaction,
     request: SipRequest,
-    order: OrderGuard,
+    order: MessageSequenceGuard,
 ) {
     let Some(proxy) = context.proxies.get(&domain) else {
         return;

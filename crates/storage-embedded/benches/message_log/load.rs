@@ -147,14 +147,14 @@ impl RunResult {
 
 /// Measures the disk without the message log, as a baseline: makes small writes to a preallocated
 /// file and syncs them.
-struct RawDisk {
+struct DiskSyncBaseline {
     _folder: TempDir,
     file: File,
     record: Vec<u8>,
     place: Cell<u64>,
 }
 
-impl RawDisk {
+impl DiskSyncBaseline {
     const FILE_BYTES: u64 = 16 << 20;
 
     fn new() -> Self {
@@ -185,7 +185,7 @@ impl RawDisk {
 
 /// Measures the raw disk's latency for a small synced write.
 pub(crate) async fn disk(time: Duration) -> RunResult {
-    let disk = RawDisk::new();
+    let disk = DiskSyncBaseline::new();
     closed_loop(1, time, async || disk.sync()).await
 }
 
@@ -200,7 +200,7 @@ impl DiskProbe {
         let stop = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            let (disk, mut delays) = (RawDisk::new(), delays());
+            let (disk, mut delays) = (DiskSyncBaseline::new(), delays());
             while !seen.load(Ordering::Acquire) {
                 let asked = Instant::now();
                 disk.sync();

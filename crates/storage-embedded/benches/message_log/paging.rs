@@ -7,7 +7,7 @@ use rookery_storage::message_log::{
     MessageLog, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::EmbeddedMessageLog;
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use tokio::time::Instant;
 
 use crate::load::{delays, micros, millis};
@@ -24,7 +24,7 @@ async fn fill(log: &EmbeddedMessageLog, rows: u64) -> Vec<StoredMessageId> {
             number if number % (rows / 3).max(1) == 7 => format!("{RARE_CONTACT}/balcony"),
             number => format!("friend{}@capulet.example/{}", number % 50, number % 3),
         };
-        UnnumberedMessageRow {
+        MessageRowWithoutId {
             ingress: StanzaDedupId {
                 session: number % 50,
                 count: number,

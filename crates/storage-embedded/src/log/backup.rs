@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::disk::FileSystemDirectory;
 use super::entry::{AccountMessageCopyProto, MessageLogEntry, MessageLogEvent, MessageStoredEvent};
 use super::group::LogWriteJob;
-use super::index::{self, PositionedLogEvent, StoredMessageLocation};
+use super::index::{self, LogEventWithPosition, StoredMessageLocation};
 use super::journal::{JournalError, JournalPosition, SegmentFiles};
 use super::reading::LogReadError;
 use super::tail::{CommittedLogEnd, UnindexedChanges};
@@ -145,7 +145,7 @@ impl MessageLogExporter {
         let mut records = self.segments.records(from);
         while let Some(record) = records.next().map_err(failure::of_journal)? {
             let event = MessageLogEntry::read(record.body)?.without_payload();
-            let change = PositionedLogEvent {
+            let change = LogEventWithPosition {
                 place: record.place,
                 event,
             };

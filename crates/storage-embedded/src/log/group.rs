@@ -9,7 +9,7 @@ use rookery_storage::message_log::{
 use tokio::sync::oneshot;
 
 use super::entry::{AccountMessageCopyProto, MessageLogEvent, MessageStoredEvent};
-use super::index::PositionedLogEvent;
+use super::index::LogEventWithPosition;
 use super::write_queue::WriteQueuePermit;
 
 /// Reply channel of a job.
@@ -61,7 +61,7 @@ pub(crate) enum PendingJobReply {
 /// Jobs that are written and synced together.
 #[derive(Default)]
 pub(crate) struct CommitGroup {
-    pub(crate) changes: Vec<PositionedLogEvent>,
+    pub(crate) changes: Vec<LogEventWithPosition>,
     pub(crate) replies: Vec<PendingJobReply>,
     /// The write queue capacity that these jobs have reserved. It is released after they are written.
     pub(crate) permits: Vec<WriteQueuePermit>,

@@ -13,7 +13,7 @@ use rusqlite::Connection;
 use super::failure;
 use super::index::StoredMessageLocation;
 use super::tail::UnindexedChanges;
-use super::view::{self, AccountAppendState, AccountLogSnapshot};
+use super::view::{self, AccountLogSnapshot, AccountLogWritePosition};
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
@@ -27,15 +27,15 @@ const MAX_NEW_SESSIONS: usize = 256;
 pub(crate) struct AccountLogPositionCache {
     tail: Arc<UnindexedChanges>,
     connection: Connection,
-    entries: HashMap<BareJid, CachedAppendState>,
+    entries: HashMap<BareJid, CachedAccountLogPosition>,
     /// Accounts whose cache entry has grown too large, because it tracks many senders' sessions to
     /// detect duplicate messages. The next `sweep` evicts these entries.
     stale: Vec<BareJid>,
 }
 
 #[derive(Debug)]
-struct CachedAppendState {
-    state: AccountAppendState,
+struct CachedAccountLogPosition {
+    state: AccountLogWritePosition,
     /// Whether this cache entry was used since the last eviction pass (`sweep`).
     used: bool,
     /// When this cache entry tracks this many senders' sessions (to detect duplicate messages), it
@@ -61,7 +61,7 @@ impl AccountLogPositionCache {
         &mut self,
         account: &BareJid,
         now: u64,
-    ) -> Result<&mut AccountAppendState, StoreError> {
+    ) -> Result<&mut AccountLogWritePosition, StoreError> {
         if !self.entries.contains_key(account) {
             self.load(account, now)?;
         }
@@ -80,7 +80,7 @@ impl AccountLogPositionCache {
 
     fn load(&mut self, account: &BareJid, now: u64) -> Result<(), StoreError> {
         let home = self.with_snapshot(account, |view| view.append_state(now))?;
-        let kept = CachedAppendState {
+        let kept = CachedAccountLogPosition {
             used: true,
             reload_at_sessions: MAX_NEW_SESSIONS + 2 * home.highest_counts.len(),
             state: home,

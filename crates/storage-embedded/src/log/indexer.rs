@@ -13,7 +13,7 @@ use super::compaction::{self, CompactionReplyReceiver};
 use super::erasing;
 use super::failure;
 use super::frame::RecordPosition;
-use super::index::{self, IndexFileOrigin, IndexThrottle, IndexUpdater};
+use super::index::{self, IndexFileCopyStatus, IndexThrottle, IndexUpdater};
 use super::journal::{JournalPosition, PendingSegmentSync, SegmentFiles};
 use super::metrics::{MessageLogMetrics, MessageLogPartLabel};
 use super::pace::IndexerPacer;
@@ -94,7 +94,7 @@ impl MessageLogIndexer {
         let Self {
             connection, lock, ..
         } = self;
-        let ended = IndexFileOrigin::mark_closed(&connection);
+        let ended = IndexFileCopyStatus::mark_closed(&connection);
         let closed = connection.close().map_err(|(_, error)| error);
         if let Err(error) = ended.and(closed) {
             tracing::warn!(%error, "cannot close the message log index cleanly; it will be recovered at the next start");

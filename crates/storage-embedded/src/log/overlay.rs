@@ -12,7 +12,7 @@ use super::entry::{
     AccountMessageCopyProto, MessageLogEvent, MessageStoredEvent, MessagesDeliveredEvent,
 };
 use super::frame::RecordPosition;
-use super::index::{PositionedLogEvent, StoredMessageLocation};
+use super::index::{LogEventWithPosition, StoredMessageLocation};
 
 /// The changes to one account's message log that the index does not contain yet.
 #[derive(Debug, Default)]
@@ -45,11 +45,11 @@ impl UnindexedAccountChanges {
     /// index already contains.
     pub(crate) fn of(
         account: &str,
-        changes: &[Arc<PositionedLogEvent>],
+        changes: &[Arc<LogEventWithPosition>],
         indexed: Option<RecordPosition>,
     ) -> Self {
         let mut fresh = Self::default();
-        let new = |change: &&Arc<PositionedLogEvent>| {
+        let new = |change: &&Arc<LogEventWithPosition>| {
             indexed.is_none_or(|indexed| change.place >= indexed)
         };
         for change in changes.iter().filter(new) {

@@ -11,9 +11,9 @@ use super::disk;
 use super::entry::MessageLogEntry;
 use super::failure;
 use super::frame::{self, RecordPosition};
-use super::index::{self, IndexFileOrigin, IndexUpdater, PositionedLogEvent};
+use super::index::{self, IndexFileCopyStatus, IndexUpdater, LogEventWithPosition};
 use super::journal::{
-    JournalError, JournalPosition, JournalPositionStatus, JournalWriter, SegmentFiles,
+    JournalEndCheckResult, JournalError, JournalPosition, JournalWriter, SegmentFiles,
 };
 use crate::open::EmbeddedOpenError;
 
@@ -62,7 +62,7 @@ pub(crate) fn recover(
         }
         other => other?,
     };
-    IndexFileOrigin::mark_in_use(&connection, file)?;
+    IndexFileCopyStatus::mark_in_use(&connection, file)?;
     Ok((connection, journal))
 }
 
@@ -75,10 +75,13 @@ fn check(
     let Some(position) = index::position(connection)? else {
         return Ok(());
     };
-    let (list, found) = (segments.list()?, IndexFileOrigin::detect(connection, file)?);
+    let (list, found) = (
+        segments.list()?,
+        IndexFileCopyStatus::detect(connection, file)?,
+    );
     // Only the segments that the index refers to must exist: compaction may have removed the others.
     if let Some(missing) = index::missing_segments(connection, &list)?.first() {
-        if found == IndexFileOrigin::Original || list.is_empty() {
+        if found == IndexFileCopyStatus::Original || list.is_empty() {
             return Err(LogRecoveryError::MissingSegment(*missing));
         }
         let begin = RecordPosition {
@@ -96,20 +99,20 @@ fn check(
         ));
     }
     match segments.check_position(position)? {
-        JournalPositionStatus::Reached => index::check(file, found)?,
-        JournalPositionStatus::EndsEarly(end) => {
+        JournalEndCheckResult::Reached => index::check(file, found)?,
+        JournalEndCheckResult::EndsEarly(end) => {
             log_missing_end(connection, end);
             return Err(LogRecoveryError::unusable_index(
                 "the index is ahead of the log",
             ));
         }
-        JournalPositionStatus::Diverged => {
+        JournalEndCheckResult::Diverged => {
             return Err(LogRecoveryError::unusable_index(
                 "the index belongs to another log",
             ));
         }
     }
-    if found == IndexFileOrigin::Copied {
+    if found == IndexFileCopyStatus::Copied {
         // The files were copied from a running server, one at a time, so any segment may be shorter
         // than the index expects. Check that each segment has its last indexed record.
         for last in index::last_record_positions(connection)? {
@@ -163,7 +166,7 @@ fn replay(
     let mut records = segments.records(from);
     while let Some(record) = records.next()? {
         let event = MessageLogEntry::read(record.body)?.without_payload();
-        changes.push(Arc::new(PositionedLogEvent {
+        changes.push(Arc::new(LogEventWithPosition {
             place: record.place,
             event,
         }));

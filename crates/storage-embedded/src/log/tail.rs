@@ -11,7 +11,7 @@ use rookery_storage::StoreError;
 use rusqlite::Connection;
 use tokio::time::Instant;
 
-use super::index::PositionedLogEvent;
+use super::index::LogEventWithPosition;
 use super::journal::{JournalPosition, PendingSegmentSync};
 
 /// Maximum unindexed changes in the buffer. When the buffer is full, the log writer waits for the indexer.
@@ -43,15 +43,15 @@ pub(crate) struct UnindexedChanges {
 
 #[derive(Default)]
 struct UnindexedChangesState {
-    changes: Vec<Arc<PositionedLogEvent>>,
+    changes: Vec<Arc<LogEventWithPosition>>,
     /// End of the message log after the last buffered change.
     end: Option<CommittedLogEnd>,
     /// Arrival time of the oldest buffered change.
     since: Option<Instant>,
     /// The buffered changes, by account hash.
-    buffered_by_account: HashMap<u64, Vec<Arc<PositionedLogEvent>>>,
+    buffered_by_account: HashMap<u64, Vec<Arc<LogEventWithPosition>>>,
     /// The changes that the indexer is applying, by account hash.
-    indexing_by_account: HashMap<u64, Vec<Arc<PositionedLogEvent>>>,
+    indexing_by_account: HashMap<u64, Vec<Arc<LogEventWithPosition>>>,
     tasks: Vec<IndexerTask>,
     is_urgent: bool,
     closed: bool,
@@ -70,7 +70,7 @@ pub(crate) struct CommittedLogEnd {
 /// A batch of work for the indexer.
 #[derive(Default)]
 pub(crate) struct IndexerWorkBatch {
-    pub(crate) changes: Vec<Arc<PositionedLogEvent>>,
+    pub(crate) changes: Vec<Arc<LogEventWithPosition>>,
     pub(crate) end: Option<CommittedLogEnd>,
     pub(crate) tasks: Vec<IndexerTask>,
     /// Whether the writer has stopped, so that no batch follows this one.
@@ -141,12 +141,12 @@ impl UnindexedChanges {
     }
 
     /// The unindexed changes of an account. May include those of accounts with the same hash.
-    pub(crate) fn changes_of(&self, account: &str) -> Vec<Arc<PositionedLogEvent>> {
+    pub(crate) fn changes_of(&self, account: &str) -> Vec<Arc<LogEventWithPosition>> {
         let account = hash(account);
         let mut state = self.state.lock();
         let changes = [&state.indexing_by_account, &state.buffered_by_account];
         let changes = changes.into_iter().filter_map(|some| some.get(&account));
-        let fresh: Vec<Arc<PositionedLogEvent>> = changes.flatten().cloned().collect();
+        let fresh: Vec<Arc<LogEventWithPosition>> = changes.flatten().cloned().collect();
         if fresh.len() >= ACCOUNT_INDEXING_THRESHOLD {
             self.request_indexing(&mut state);
         }
@@ -154,7 +154,7 @@ impl UnindexedChanges {
     }
 
     /// Buffers the changes of a commit, which ends at `end`.
-    pub(crate) fn push(&self, changes: Vec<PositionedLogEvent>, end: CommittedLogEnd) {
+    pub(crate) fn push(&self, changes: Vec<LogEventWithPosition>, end: CommittedLogEnd) {
         let mut state = self.state.lock();
         let before = state.changes.len();
         for change in changes {

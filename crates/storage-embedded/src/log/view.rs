@@ -15,7 +15,7 @@ use super::tail::UnindexedChanges;
 
 /// The state that the writer needs to append to an account's message log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AccountAppendState {
+pub(crate) struct AccountLogWritePosition {
     pub(crate) epoch: u64,
     pub(crate) last: Option<StoredMessageId>,
     /// Highest stanza sequence number stored from each sending session. A message with a higher number cannot be a
@@ -74,7 +74,7 @@ impl AccountLogSnapshot<'_> {
     }
 
     /// Loads what the writer needs to append to this account's message log at time `now`.
-    pub(crate) fn append_state(&self, now: u64) -> Result<AccountAppendState> {
+    pub(crate) fn append_state(&self, now: u64) -> Result<AccountLogWritePosition> {
         let since = self.dedup_window_start(now);
         let mut arrivals = self
             .indexed_account
@@ -90,7 +90,7 @@ impl AccountLogSnapshot<'_> {
                 *highest = ingress.count.max(*highest);
             }
         }
-        Ok(AccountAppendState {
+        Ok(AccountLogWritePosition {
             epoch: self.overlay.epoch.unwrap_or(self.indexed_account.epoch),
             last: self.last(),
             highest_counts: arrivals,

@@ -20,7 +20,7 @@ use super::frame::RecordPosition;
 use super::group::{CommitGroup, LogWriteJob, PendingJobReply};
 use super::health::{LogWriteError, MessageLogHealth};
 use super::homes::AccountLogPositionCache;
-use super::index::PositionedLogEvent;
+use super::index::LogEventWithPosition;
 use super::journal::{JournalError, JournalWriter, SegmentFiles};
 use super::metrics::MessageLogMetrics;
 use super::preallocator::SegmentPreallocator;
@@ -379,7 +379,7 @@ impl MessageLogWriter {
             self.health.record_result(Err(&error));
         }
         let place = staged.map_err(failure::of_journal)?;
-        group.changes.push(PositionedLogEvent {
+        group.changes.push(LogEventWithPosition {
             place,
             event: event.without_payload(),
         });

@@ -18,7 +18,7 @@ use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedStore, EmbeddedStoreConfig, MessageLogConfig,
 };
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 
 use crate::child;
@@ -219,8 +219,8 @@ async fn fills_the_disk_with_messages() {
 }
 
 /// An archive message whose size depends on `mark`.
-fn archived(mark: u64) -> UnnumberedMessageRow {
-    UnnumberedMessageRow {
+fn archived(mark: u64) -> MessageRowWithoutId {
+    MessageRowWithoutId {
         ingress: StanzaDedupId {
             session: 1,
             count: mark,

@@ -19,9 +19,9 @@ use rookery_storage::message_log::{
     MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig};
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::{Disk, SurvivingWrites};
+use rookery_testkit::{Disk, PowerLossWritePolicy};
 
 use crate::child::{self, KillableChild};
 
@@ -70,8 +70,8 @@ fn payload(sender: u64, mark: u64) -> Bytes {
 }
 
 /// The message that a sender writes to the next account, with rows for both.
-fn message(sender: u64, mark: u64, epochs: &[u64]) -> [UnnumberedMessageRow; 2] {
-    let row = |of: u64, with: u64, purpose| UnnumberedMessageRow {
+fn message(sender: u64, mark: u64, epochs: &[u64]) -> [MessageRowWithoutId; 2] {
+    let row = |of: u64, with: u64, purpose| MessageRowWithoutId {
         ingress: StanzaDedupId {
             session: sender,
             count: mark,
@@ -387,8 +387,8 @@ async fn every_message_confirmed_survives_a_loss_of_power() {
         let child = KillableChild::start(&mut child_command(&disk));
         acked.add(&child.kill_after(20 + round * 367 % 1700));
         let survivors = match round % 2 {
-            0 => SurvivingWrites::None,
-            _ => SurvivingWrites::Any {
+            0 => PowerLossWritePolicy::None,
+            _ => PowerLossWritePolicy::Any {
                 seed: RandomState::new().hash_one(round) | 1,
             },
         };
@@ -443,7 +443,7 @@ async fn without_syncs_a_power_loss_loses_messages() {
     let child = KillableChild::start(&mut child_command(&disk));
     let mut acked = AckedOperations::default();
     acked.add(&child.kill_after(1000));
-    disk.lose_power(SurvivingWrites::None).unwrap();
+    disk.lose_power(PowerLossWritePolicy::None).unwrap();
     let log = open(&disk.seen()).unwrap();
     let broken = acked.violations(&log).await;
     assert!(

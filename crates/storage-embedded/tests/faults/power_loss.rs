@@ -6,7 +6,7 @@ use std::process::Command;
 
 use rookery_storage_embedded::{EmbeddedStore, EmbeddedStoreConfig};
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::{Disk, SurvivingWrites};
+use rookery_testkit::{Disk, PowerLossWritePolicy};
 
 use crate::child::{self, KillableChild};
 use crate::workload::{self, ConfirmedWrites};
@@ -33,8 +33,8 @@ async fn confirmed_writes_survive_a_power_loss() {
         let child = KillableChild::start(&mut command(&disk));
         confirmed.add(&child.kill_after(5 + round * 151 % 1500));
         let survivors = match round % 2 {
-            0 => SurvivingWrites::None,
-            _ => SurvivingWrites::Any {
+            0 => PowerLossWritePolicy::None,
+            _ => PowerLossWritePolicy::Any {
                 seed: RandomState::new().hash_one(round) | 1,
             },
         };
@@ -77,7 +77,7 @@ async fn without_syncs_a_loss_of_power_is_noticed() {
     let child = KillableChild::start(child::without_sync(&mut command(&disk)));
     let mut confirmed = ConfirmedWrites::default();
     confirmed.add(&child.kill_after(500));
-    disk.lose_power(SurvivingWrites::None).unwrap();
+    disk.lose_power(PowerLossWritePolicy::None).unwrap();
     let store = EmbeddedStore::open(
         &path(&disk),
         &EmbeddedStoreConfig::default(),

@@ -2,14 +2,14 @@
 
 use rookery_storage::StoreError;
 use rookery_storage_redis::{RedisConfig, RedisDurability, RedisTopology};
-use rookery_storage_suite::backup::{self, BackupPorts};
+use rookery_storage_suite::backup::{self, BackupStoreUnderTest};
 
 use crate::servers::{RedisFixture, cluster};
 
 impl RedisFixture {
-    fn ports(&self) -> BackupPorts<'_> {
+    fn ports(&self) -> BackupStoreUnderTest<'_> {
         let store = &*self.store;
-        BackupPorts {
+        BackupStoreUnderTest {
             store,
             log: store,
             export: (store, store),

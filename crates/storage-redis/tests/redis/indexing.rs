@@ -5,7 +5,7 @@ use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageLog,
     MessageLogPaging as _, MessageRetention, MessageRow, RetentionOutcome,
 };
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 
 use crate::messages::{START, account, append, message};
 use crate::servers::RedisFixture;
@@ -14,14 +14,14 @@ const HOME: &str = "rookery:{romeo@montague.example}:home";
 const ROWS: &str = "rookery:{romeo@montague.example}:rows";
 
 /// A message between Romeo and Juliet, or between Romeo and the Nurse if `count` is odd.
-fn with_either(count: u64) -> UnnumberedMessageRow {
+fn with_either(count: u64) -> MessageRowWithoutId {
     let mut message = message(&account("romeo@montague.example"), count);
     message.with = correspondent(count).with;
     message
 }
 
 /// A draft whose `with` is the correspondent of message `count`.
-fn correspondent(count: u64) -> UnnumberedMessageRow {
+fn correspondent(count: u64) -> MessageRowWithoutId {
     let names = ["juliet@capulet.example", "nurse@capulet.example"];
     message(&account(names[usize::from(count % 2 == 1)]), count)
 }

@@ -6,7 +6,7 @@ use rookery_storage::message_log::{
     StoredMessageId,
 };
 use rookery_storage::{ScramCredentials, ScramKeys, StoreError};
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 
 /// Receive time of the first message, in milliseconds since the Unix epoch.
 pub(crate) const START: u64 = 1_700_000_000_000;
@@ -16,8 +16,8 @@ pub(crate) fn account(text: &str) -> BareJid {
 }
 
 /// A message that is both archived for the account and owed to it.
-pub(crate) fn message(account: &BareJid, count: u64) -> UnnumberedMessageRow {
-    UnnumberedMessageRow {
+pub(crate) fn message(account: &BareJid, count: u64) -> MessageRowWithoutId {
+    MessageRowWithoutId {
         ingress: StanzaDedupId { session: 1, count },
         received: START + count,
         origin: None,
@@ -31,7 +31,7 @@ pub(crate) fn message(account: &BareJid, count: u64) -> UnnumberedMessageRow {
 
 pub(crate) async fn append(
     log: &impl MessageLog,
-    message: UnnumberedMessageRow,
+    message: MessageRowWithoutId,
 ) -> Result<StoredMessageId, StoreError> {
     match log.append_drafts(vec![message]).await?.as_slice() {
         [AppendOutcome::Stored(id) | AppendOutcome::Duplicate(id)] => Ok(*id),

@@ -6,7 +6,7 @@ use super::{
     HOUR, START, add, all_owed, archive, fill, jid, juliet, message, open, owed, page, romeo, row,
     with_purpose,
 };
-use crate::{AppendDrafts as _, UnnumberedMessageRow};
+use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchivePageQuery, LastIdAndUndeliveredCount, MessageIdAssigner, MessageLog,
@@ -129,7 +129,7 @@ pub async fn deduplication_is_per_log(log: &impl MessageLog) -> Result<(), Store
 pub async fn rows_of_one_request_go_to_several_logs(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let other = UnnumberedMessageRow {
+    let other = MessageRowWithoutId {
         account: juliet(),
         with: jid("romeo@montague.example/orchard"),
         purpose: owed(),

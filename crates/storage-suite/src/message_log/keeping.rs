@@ -4,7 +4,7 @@ use super::{
     HOUR, START, add, all_owed, archive, fill, juliet, message, open, owed, romeo, row,
     with_purpose,
 };
-use crate::{AppendDrafts as _, UnnumberedMessageRow};
+use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome,
@@ -21,7 +21,7 @@ pub async fn a_tombstone_replaces_only_the_payload(
         message(0),
         &MessageStoragePurpose::Both(vec!["orchard".to_owned()]),
     );
-    let juliets = UnnumberedMessageRow {
+    let juliets = MessageRowWithoutId {
         account: juliet(),
         ..message(0)
     };

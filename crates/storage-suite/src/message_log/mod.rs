@@ -13,7 +13,7 @@ pub use paging::*;
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 
-use crate::{AppendDrafts as _, UnnumberedMessageRow};
+use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
@@ -106,8 +106,8 @@ fn juliet() -> BareJid {
 }
 
 /// A message for Romeo's archive, received `mark` milliseconds after `START`.
-fn message(mark: u64) -> UnnumberedMessageRow {
-    UnnumberedMessageRow {
+fn message(mark: u64) -> MessageRowWithoutId {
+    MessageRowWithoutId {
         ingress: StanzaDedupId {
             session: 7,
             count: mark,
@@ -128,15 +128,15 @@ fn payload(mark: u64) -> Bytes {
 
 /// Sets whether a test message is stored for the archive, for delivery, or both.
 fn with_purpose(
-    mut message: UnnumberedMessageRow,
+    mut message: MessageRowWithoutId,
     purpose: &MessageStoragePurpose,
-) -> UnnumberedMessageRow {
+) -> MessageRowWithoutId {
     message.purpose = purpose.clone();
     message
 }
 
 /// Sets the JID with which a test message was exchanged.
-fn with_correspondent(mut message: UnnumberedMessageRow, with: &str) -> UnnumberedMessageRow {
+fn with_correspondent(mut message: MessageRowWithoutId, with: &str) -> MessageRowWithoutId {
     message.with = jid(with);
     message
 }
@@ -149,7 +149,7 @@ fn owed() -> MessageStoragePurpose {
 
 /// The result that a lookup by id should return for `message`, once it is stored under `id`.
 #[expect(clippy::unnecessary_wraps, reason = "it is compared with lookups")]
-fn row(message: &UnnumberedMessageRow, id: StoredMessageId) -> Option<MessageRow> {
+fn row(message: &MessageRowWithoutId, id: StoredMessageId) -> Option<MessageRow> {
     Some(MessageRow {
         id,
         ingress: message.ingress,
@@ -163,7 +163,7 @@ fn row(message: &UnnumberedMessageRow, id: StoredMessageId) -> Option<MessageRow
 /// Appends a new message, and returns the id of its row.
 async fn add(
     log: &impl MessageLog,
-    message: UnnumberedMessageRow,
+    message: MessageRowWithoutId,
 ) -> Result<StoredMessageId, StoreError> {
     match log.append_drafts(vec![message]).await?[..] {
         [AppendOutcome::Stored(id)] => Ok(id),

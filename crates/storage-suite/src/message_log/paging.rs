@@ -6,7 +6,7 @@ use super::{
     HOUR, START, add, archive, fill, ids, jid, matching, message, owed, page, romeo, row,
     with_correspondent, with_purpose,
 };
-use crate::{AppendDrafts as _, UnnumberedMessageRow};
+use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
@@ -53,7 +53,7 @@ pub async fn paging_covers_the_archive_in_both_directions(
 pub async fn a_page_of_large_messages_has_fewer_rows(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let all: Vec<UnnumberedMessageRow> = (0..40)
+    let all: Vec<MessageRowWithoutId> = (0..40)
         .map(|mark| {
             let mut message = message(mark);
             message.payload = vec![b'x'; PAGE_BYTES / 16 + 1].into();

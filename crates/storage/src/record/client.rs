@@ -74,8 +74,6 @@ impl VersionedRecord for StoredClient {
     }
 }
 
-// === impl From ===
-
 impl From<&StoredFastToken> for FastTokenProto {
     fn from(token: &StoredFastToken) -> Self {
         Self {

@@ -144,8 +144,6 @@ impl StoredEntityKind {
     }
 }
 
-// === impl From ===
-
 impl From<&ScramKeys> for ScramKeysProto {
     fn from(keys: &ScramKeys) -> Self {
         Self {

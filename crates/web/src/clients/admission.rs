@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::{ClientNetwork, ReloadableSettings};
+use rookery_lifecycle::{ClientIpPrefix, ReloadableSettings};
 use rookery_telemetry::Gauge;
 
 use super::metrics::{HttpRejectionReason, WebMetrics};
@@ -48,10 +48,10 @@ pub(super) struct HttpConnectionLimiter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum HttpLimitCounterKey {
     Connections,
-    ConnectionsOf(ClientNetwork),
-    UnauthenticatedOf(ClientNetwork),
+    ConnectionsOf(ClientIpPrefix),
+    UnauthenticatedOf(ClientIpPrefix),
     LargeBodies,
-    LargeBodiesOf(ClientNetwork),
+    LargeBodiesOf(ClientIpPrefix),
 }
 
 /// Current counts of HTTP connections and large request bodies, in total and per client network.
@@ -124,7 +124,7 @@ impl HttpConnectionLimiter {
         client: IpAddr,
         is_short_of_memory: bool,
     ) -> Option<AddressConnectionSlot> {
-        let (limits, network) = (self.limits.get(), ClientNetwork::of(client));
+        let (limits, network) = (self.limits.get(), ClientIpPrefix::of(client));
         let share = self.capacity.div_ceil(ADDRESS_SHARE);
         let (max, reason) = match limits.connections_per_address.min(share) {
             max if is_short_of_memory => {
@@ -146,7 +146,7 @@ impl HttpConnectionLimiter {
 
     pub(super) fn large_body(&self, client: IpAddr) -> Option<[HttpLimitCounterGuard; 2]> {
         let (key, reason) = (
-            HttpLimitCounterKey::LargeBodiesOf(ClientNetwork::of(client)),
+            HttpLimitCounterKey::LargeBodiesOf(ClientIpPrefix::of(client)),
             HttpRejectionReason::LargeBodies,
         );
         Some([

@@ -23,7 +23,7 @@ const OUTPUT_LIMITS: XmlLimits = XmlLimits {
 
 /// Splits the server's output into standalone frames.
 #[derive(Debug)]
-pub(super) struct ServerOutputSplitter(StreamFramer);
+pub(super) struct XmppOutputFrameSplitter(StreamFramer);
 
 /// A frame of the server's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,9 +49,9 @@ pub(super) enum WebSocketMessageKind {
     Close,
 }
 
-// === impl ServerOutputSplitter ===
+// === impl XmppOutputFrameSplitter ===
 
-impl ServerOutputSplitter {
+impl XmppOutputFrameSplitter {
     pub(super) fn new() -> Self {
         Self(StreamFramer::new(&OUTPUT_LIMITS))
     }
@@ -219,7 +219,7 @@ mod tests {
         xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'>";
 
     fn pieces(written: &str) -> Vec<ServerOutputFrame> {
-        let mut from_server = ServerOutputSplitter::new();
+        let mut from_server = XmppOutputFrameSplitter::new();
         from_server.push(HEADER.as_bytes());
         from_server.push(written.as_bytes());
         std::iter::from_fn(|| from_server.next().unwrap()).collect()

@@ -8,7 +8,7 @@ use rookery_stream::TransportFraming;
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::translation::{
-    FRAMING, STREAM_END, ServerOutputFrame, ServerOutputSplitter, WebSocketMessageKind,
+    FRAMING, STREAM_END, ServerOutputFrame, WebSocketMessageKind, XmppOutputFrameSplitter,
     root_element, write_attributes,
 };
 
@@ -24,7 +24,7 @@ pub(super) struct WebSocketFraming {
     received: BytesMut,
     /// The fragments of an incomplete message.
     fragments: Option<BytesMut>,
-    from_server: ServerOutputSplitter,
+    from_server: XmppOutputFrameSplitter,
     /// The client has opened a stream, and the server has not answered yet.
     awaits_stream_header: bool,
     /// Whether a close frame was sent, after which nothing more may be sent (RFC 6455 §5.5.1).
@@ -42,7 +42,7 @@ impl WebSocketFraming {
             max_message_bytes: longest_message,
             received,
             fragments: None,
-            from_server: ServerOutputSplitter::new(),
+            from_server: XmppOutputFrameSplitter::new(),
             awaits_stream_header: false,
             has_closed: false,
         }

@@ -190,9 +190,8 @@ impl<'a> SceneRunner<'a> {
     }
 
     async fn log_in(&self, local: &str, resource: &str) -> Result<Client, StepError> {
-        let account = (local, HOST);
         let (address, password) = (self.server.c2s, Server::PASSWORD);
-        Ok(Client::log_in(address, self.trust, account, password, resource).await?)
+        Ok(Client::log_in(address, self.trust, local, HOST, password, resource).await?)
     }
 
     async fn negotiate(&mut self, name: &str, action: &Action) -> Result<(), StepError> {

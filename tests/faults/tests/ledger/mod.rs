@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use rookery_testkit::{
-    ClientError, Disk, Server, ServerOptions, SurvivingWrites, TestTlsConnector,
+    ClientError, Disk, PowerLossWritePolicy, Server, ServerOptions, TestTlsConnector,
 };
 
 use pair::PairLedger;
@@ -148,8 +148,8 @@ async fn play(plan: LedgerPlan) -> Vec<PairLedger> {
         if let Some(disk) = &plan.disk {
             disk.set_full(false).unwrap();
             let survivors = match number % 2 {
-                1 if plan.keeps_any => SurvivingWrites::Any { seed: seed | 1 },
-                _ => SurvivingWrites::None,
+                1 if plan.keeps_any => PowerLossWritePolicy::Any { seed: seed | 1 },
+                _ => PowerLossWritePolicy::None,
             };
             disk.lose_power(survivors).unwrap();
         }

@@ -137,8 +137,15 @@ async fn receive_plain(
 
 async fn log_in(round: &Round<'_>, index: usize) -> Result<Client, ClientError> {
     let (server, name) = (round.server(), recipient_name(index));
-    let account = (name.as_str(), "localhost");
-    Client::log_in(server.c2s, &round.trust, account, Server::PASSWORD, "here").await
+    Client::log_in(
+        server.c2s,
+        &round.trust,
+        name.as_str(),
+        "localhost",
+        Server::PASSWORD,
+        "here",
+    )
+    .await
 }
 
 /// Receives the remaining messages, up to a marker sent to itself. An account's queued messages arrive in order.

@@ -65,9 +65,16 @@ async fn send_without_acknowledgements(
 ) -> Result<(), ClientError> {
     let name = sender_name(index);
     let server = round.server();
-    let account = (name.as_str(), "localhost");
     let password = rookery_testkit::Server::PASSWORD;
-    let mut client = Client::log_in(server.c2s, &round.trust, account, password, "here").await?;
+    let mut client = Client::log_in(
+        server.c2s,
+        &round.trust,
+        name.as_str(),
+        "localhost",
+        password,
+        "here",
+    )
+    .await?;
     loop {
         for _ in 0..=rng.below(4) {
             let number = pair.borrow().sent + 1;

@@ -115,7 +115,8 @@ async fn a_slot_accepts_one_file_of_the_announced_size_and_type_xep_0363() {
     assert_eq!(fixture.put(&get, b"hello").await.status, 403);
     let typed = http::request(
         fixture.server.http,
-        ("PUT", &put),
+        "PUT",
+        &put,
         "Content-Type: text/html\r\n",
         b"hello",
     );

@@ -26,8 +26,8 @@ use actix_rt::Arbiter;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rookery_delivery::{
-    ClusterNodes, ComponentRouteRegistrar as _, LocalSessions, RestartClusterView, SenderCredit,
-    ServiceStanzaSink as _, StanzaAndByteCount,
+    ClusterNodes, ClusterViewForSessionRestore, ComponentRouteRegistrar as _, LocalSessions,
+    SenderCredit, ServiceStanzaSink as _, StanzaAndByteCount,
 };
 use rookery_extension::{FeatureRegistry, VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, TaskScope};
@@ -177,7 +177,7 @@ impl Node {
         services.open(&router, running);
         let inner = session_homes(&router, joined.as_ref(), &scope);
         let homes = InstrumentedHomes::new((context, node), &process, &stores.disk, inner);
-        let peers = |joined: &ClusterHandle| -> Arc<dyn RestartClusterView> {
+        let peers = |joined: &ClusterHandle| -> Arc<dyn ClusterViewForSessionRestore> {
             Arc::new(joined.peer_sessions())
         };
         let saved = SessionSaver::new(joined.as_ref().map(peers));

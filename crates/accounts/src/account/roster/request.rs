@@ -8,7 +8,7 @@ use rookery_xml::Element;
 use super::item::{self, RosterSet, RosterSetItem};
 use super::{RosterChange, blank, has_from, has_to};
 use crate::account::effect::{
-    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWriteAndActions,
 };
 use crate::account::{Account, AccountContext};
 use crate::decide::{StanzaDestination, destination_of};
@@ -129,7 +129,7 @@ impl Account {
         let mut then = AccountEffects::default();
         self.push(item::to_element(&item), &update, &mut then);
         self.respond(&request, None, &mut then);
-        let mut write = AccountWrite::new(AccountStoreOperation::Roster(update))
+        let mut write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
             .or_bounce(request, Condition::NotAllowed);
         write.on_success = then;
         step.write(write);
@@ -155,7 +155,7 @@ impl Account {
         {
             self.end_subscriptions(&item, &mut then);
         }
-        let mut write = AccountWrite::new(AccountStoreOperation::Roster(update))
+        let mut write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
             .or_bounce(request, Condition::NotAllowed);
         write.on_success = then;
         step.write(write);

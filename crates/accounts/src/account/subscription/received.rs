@@ -8,7 +8,8 @@ use super::state::RosterSubscriptionState;
 use super::{SubscriptionAction, is_visible, table, with_state};
 use crate::account::durable;
 use crate::account::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation,
+    AccountWriteAndActions,
 };
 use crate::account::roster::blank;
 use crate::account::{Account, AccountContext};
@@ -172,7 +173,7 @@ impl Account {
         item: RosterItem,
         stanza: &Stanza,
         cx: &AccountContext<'_>,
-    ) -> AccountWrite {
+    ) -> AccountWriteAndActions {
         let update = self
             .roster
             .put(&self.jid, item.clone(), Some(self.next_version(cx)));
@@ -181,9 +182,9 @@ impl Account {
         then.route(self.reply(PresenceType::Subscribed, stanza, &item.jid));
         self.push_item(&item, &update, &mut then);
         self.greet_subscriber(item.jid.as_jid(), cx, &mut then);
-        let write = AccountWrite::new(AccountStoreOperation::Roster(update))
+        let write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
             .or_bounce(stanza.clone(), Condition::NotAllowed);
-        AccountWrite {
+        AccountWriteAndActions {
             on_success: then,
             ..write
         }
@@ -197,7 +198,7 @@ impl Account {
         stanza: &Stanza,
         received: ReceivedSubscription,
         cx: &AccountContext<'_>,
-    ) -> AccountWrite {
+    ) -> AccountWriteAndActions {
         let ReceivedSubscription { action, row } = received;
         let mut then = AccountEffects::default();
         then.settled(stanza.kind, RoutingOutcome::Local);
@@ -223,9 +224,9 @@ impl Account {
                 then.route(self.reply(PresenceType::Unsubscribed, stanza, &after.jid));
             }
         }
-        let write = AccountWrite::new(AccountStoreOperation::Roster(update))
+        let write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
             .or_bounce(stanza.clone(), Condition::NotAllowed);
-        AccountWrite {
+        AccountWriteAndActions {
             on_success: then,
             ..write
         }

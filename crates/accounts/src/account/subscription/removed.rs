@@ -13,7 +13,8 @@ use rookery_storage::{
 use super::is_visible;
 use super::state::RosterSubscriptionState;
 use crate::account::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation,
+    AccountWriteAndActions,
 };
 use crate::account::roster::{has_from, has_to, removal};
 use crate::account::{Account, AccountContext, AccountInput};
@@ -118,7 +119,7 @@ impl Account {
         then.push(AccountEffect::Redo(Box::new(AccountInput::Received(
             notice, None,
         ))));
-        let mut write = AccountWrite::new(AccountStoreOperation::Roster(update));
+        let mut write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update));
         write.on_success = then;
         step.write(write);
     }
@@ -130,7 +131,7 @@ impl Account {
             kind,
             name: name.clone(),
         };
-        step.write(AccountWrite::new(AccountStoreOperation::Data(
+        step.write(AccountWriteAndActions::new(AccountStoreOperation::Data(
             AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes: [
@@ -163,7 +164,7 @@ impl Account {
                 name: after.jid.to_string(),
             }
         };
-        step.write(AccountWrite::new(AccountStoreOperation::Data(
+        step.write(AccountWriteAndActions::new(AccountStoreOperation::Data(
             AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes: vec![write],

@@ -7,7 +7,7 @@ use rookery_storage::RosterItem;
 use super::state::RosterSubscriptionState;
 use super::{SubscriptionAction, is_visible, table, with_state};
 use crate::account::effect::{
-    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWrite,
+    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWriteAndActions,
 };
 use crate::account::roster::blank;
 use crate::account::{Account, AccountContext};
@@ -61,7 +61,7 @@ impl Account {
         if row.state.has_from() && !state.has_from() {
             self.greet_subscriber(after.jid.as_jid(), cx, &mut then);
         }
-        let mut write = AccountWrite::new(AccountStoreOperation::Roster(update))
+        let mut write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
             .or_bounce(stanza, Condition::NotAllowed);
         write.on_success = then;
         step.write(write);

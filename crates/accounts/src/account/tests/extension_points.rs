@@ -6,8 +6,8 @@ use futures_util::FutureExt;
 use rookery_extension::{
     AccountData, AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec,
     FeatureStateUpdate, FilterVerdict, HostStanzaHandler, IqAnswer, IqAnswerWithActions, IqContext,
-    IqHandler, IqHandlerScope, IqMethod, IqRequest, IqToClient, PresenceEvent, SenderRelation,
-    SessionData, SessionEventHandler, StanzaFilter, VirtualHost,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, IqToClient, PresenceEvent,
+    SenderRelationToAccount, SessionData, SessionEventHandler, StanzaFilter, VirtualHost,
 };
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError};
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
@@ -83,7 +83,7 @@ impl IqHandler for LocalpartBlocker {
     type Request = BlockRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(SenderRelation::Own),
+        account: Some(SenderRelationToAccount::Own),
     };
 
     fn handle(&self, BlockRequest(name): BlockRequest, context: IqContext<'_>) -> IqAnswer {

@@ -9,7 +9,7 @@ use rookery_storage::message_log::{
     self, AppendOutcome, MemoryMessageLog, MessageLog, MessageLogPaging as _,
     MessageStoragePurpose, StanzaDedupId,
 };
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
@@ -78,7 +78,7 @@ impl TestArchive {
         purpose: MessageStoragePurpose,
         payload: String,
     ) {
-        let message = UnnumberedMessageRow {
+        let message = MessageRowWithoutId {
             ingress: StanzaDedupId {
                 session: 1,
                 count: number,

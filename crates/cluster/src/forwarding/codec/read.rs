@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rookery_delivery::{
-    BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationBlockNotice,
+    BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationBlockUpdate,
     HomeToSessionMessage, PeerMessage, ReturnedPeerMessages, RoutedPayload, SessionCloseReason,
     SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
     StanzaRecoveryMode, UnprocessedPeerMessageRef,
@@ -72,7 +72,7 @@ fn content_of(content: WireContent, now: Instant) -> Result<PeerMessage, PeerMes
             let ingress = single.ingress.map(ingress);
             let stanza = stanza(single.stanza)?;
             if single.notice {
-                PeerMessage::Notice(FederationBlockNotice::from_stanza(stanza))
+                PeerMessage::Notice(FederationBlockUpdate::from_stanza(stanza))
             } else if single.for_service {
                 PeerMessage::ForService(stanza, ingress)
             } else {

@@ -9,8 +9,8 @@ use proptest::option;
 use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
-    BatchRejectReason, BindParams, BoundResource, ClientStanza, CompletedStanzaNumbers,
-    FederationBlockNotice, FlowControlPermit, HomeToSessionMessage, PeerEnvelope, PeerMessage,
+    BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationBlockUpdate,
+    FinishedStanzaSeqNumbers, FlowControlPermit, HomeToSessionMessage, PeerEnvelope, PeerMessage,
     ReturnedPeerMessages, RoutedPayload, SenderCredit, SessionCloseReason, SessionDelivery,
     SessionId, SessionKey, SessionRegistration, SessionToHomeMessage, StanzaAndByteCount,
     StanzaRecoveryMode, UnprocessedPeerMessageRef,
@@ -253,7 +253,7 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
             Just(PeerMessage::Flush)
         ],
         returned_messages().prop_map(PeerMessage::Returned),
-        jids().prop_map(|it| PeerMessage::Notice(FederationBlockNotice::Suspended(it))),
+        jids().prop_map(|it| PeerMessage::Notice(FederationBlockUpdate::Suspended(it))),
         stanzas().prop_map(|stanza| PeerMessage::ForService(stanza, None)),
         (accounts(), closes()).prop_map(|(account, why)| PeerMessage::CloseAccount(account, why)),
     ]
@@ -268,7 +268,7 @@ fn permit(now: Instant, age: u64, is_awaited: bool) -> FlowControlPermit {
     };
     let permit = SenderCredit::new(nothing).take(nothing, before(now, age));
     if is_awaited {
-        permit.report_when_settled(&CompletedStanzaNumbers::new(), 1..2)
+        permit.report_when_settled(&FinishedStanzaSeqNumbers::new(), 1..2)
     } else {
         permit
     }

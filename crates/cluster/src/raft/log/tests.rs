@@ -11,7 +11,7 @@ use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id};
 use openraft::{RaftLogReader, Vote};
 use rookery_routing::ClusterRoutingTable;
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::{Disk, SurvivingWrites};
+use rookery_testkit::{Disk, PowerLossWritePolicy};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
@@ -203,7 +203,7 @@ fn a_segment_is_synced_before_the_next_one_begins() {
     let segment = |number| disk.seen().join(format!("{number:020}.log"));
     assert!(segment(2).exists());
     let before = std::fs::read(segment(1)).unwrap();
-    disk.lose_power(SurvivingWrites::None).unwrap();
+    disk.lose_power(PowerLossWritePolicy::None).unwrap();
     assert!(before == std::fs::read(segment(1)).unwrap());
 }
 

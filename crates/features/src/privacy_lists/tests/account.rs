@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use rookery_extension::{
     AccountSessionsView, AccountView, FeatureAction, FeatureRegistry, FeatureStateMap,
     FilterVerdict, InstalledFeatures, IqAddressee, IqAnswer, IqAnswerWithActions, IqContext,
-    IqMethod, RosterView, SenderRelation, SessionView, VirtualHost,
+    IqMethod, RosterView, SenderRelationToAccount, SessionView, VirtualHost,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{Condition, Jid, Stanza};
@@ -171,7 +171,7 @@ impl PrivacyAccount {
         let context = IqContext {
             method,
             from: &from,
-            addressee: &IqAddressee::Account(juliet(), SenderRelation::Own),
+            addressee: &IqAddressee::Account(juliet(), SenderRelationToAccount::Own),
             host: &self.host,
             account: self.view(&account),
             features: &self.features,

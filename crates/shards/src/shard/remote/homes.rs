@@ -11,7 +11,7 @@ use rookery_homes::HomeOutbox;
 use rookery_stanza::{BareJid, Condition};
 
 use super::AccountHomeRouter;
-use super::{HomeLocation, InputsAwaitingHomeMove, ShardClusterState};
+use super::{HomeLocation, InputsHeldDuringAccountMove, ShardClusterState};
 use crate::metrics::{FullQueueLabel, StaleRouteAction};
 
 /// The home of an account on another node.
@@ -257,8 +257,9 @@ impl AccountHomeRouter<'_> {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        let is_over =
-            |behind: &InputsAwaitingHomeMove| behind.former.iter().all(InFlightCounter::is_drained);
+        let is_over = |behind: &InputsHeldDuringAccountMove| {
+            behind.former.iter().all(InFlightCounter::is_drained)
+        };
         let over = remote
             .held_inputs
             .iter()

@@ -64,7 +64,7 @@ pub(super) struct ShardClusterState {
     homes: HashMap<BareJid, RemoteHome>,
     /// Inputs of local sessions that are held back after a home move, so that they do not overtake earlier stanzas
     /// that are still passing through the former home.
-    held_inputs: BTreeMap<BareJid, InputsAwaitingHomeMove>,
+    held_inputs: BTreeMap<BareJid, InputsHeldDuringAccountMove>,
     /// Homes on this node that are moving to another node, or may have to.
     leaving: BTreeSet<BareJid>,
     /// New homes on this node that wait for the account's sessions to register.
@@ -90,7 +90,7 @@ pub(super) struct ShardClusterState {
 /// Inputs that an account's sessions sent after its home moved, held back so that they do not overtake earlier ones.
 /// The sessions' flow control bounds their number.
 #[derive(Debug, Default)]
-struct InputsAwaitingHomeMove {
+struct InputsHeldDuringAccountMove {
     /// Counts the sessions' earlier stanzas that are still in flight through each former home.
     former: Vec<InFlightCounter>,
     waiting: InputQueue,

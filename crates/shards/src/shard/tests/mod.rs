@@ -21,13 +21,13 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId,
 };
-use rookery_storage_suite::{AppendDrafts as _, UnnumberedMessageRow};
+use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
 
 use fixture::{Client, ONE_STANZA, TestShards, parse, run, take_permit};
 
 /// Builds a message log entry for a message that no client of the account has confirmed.
-fn owed_draft(account: &BareJid, xml: &str) -> UnnumberedMessageRow {
-    UnnumberedMessageRow {
+fn owed_draft(account: &BareJid, xml: &str) -> MessageRowWithoutId {
+    MessageRowWithoutId {
         ingress: StanzaDedupId {
             session: 1,
             count: 1,

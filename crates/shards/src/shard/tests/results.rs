@@ -9,7 +9,7 @@ use rookery_accounts::RouterConfig;
 use rookery_delivery::{RejectedBatch, SessionCloseReason, SessionDelivery, SessionDeliverySink};
 use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler, IqHandlerScope,
-    IqMethod, IqRequest, ResultMessageSink, ResultMessageStream, SenderRelation,
+    IqMethod, IqRequest, ResultMessageSink, ResultMessageStream, SenderRelationToAccount,
 };
 use rookery_stanza::{Condition, MessageType, Stanza, StanzaError};
 use rookery_xml::Element;
@@ -36,7 +36,7 @@ impl IqHandler for TwoResults {
     type Request = ResultsRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(SenderRelation::Own),
+        account: Some(SenderRelationToAccount::Own),
     };
 
     fn handle(&self, _: ResultsRequest, context: IqContext<'_>) -> IqAnswer {

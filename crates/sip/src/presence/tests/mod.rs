@@ -16,7 +16,7 @@ const LIMITS: PresenceLimits = PresenceLimits {
 /// A gateway between `juliet@a.example` on XMPP and `romeo@b.example` on SIP.
 struct Fixture {
     gateway: PresenceGateway,
-    users: SipUsers,
+    users: SipAndXmppUserPair,
     now: u64,
     has_session: bool,
     store: BTreeMap<String, Vec<u8>>,
@@ -29,7 +29,7 @@ impl Fixture {
     fn new() -> Self {
         Self {
             gateway: PresenceGateway::restore(LIMITS, &[]).unwrap(),
-            users: SipUsers {
+            users: SipAndXmppUserPair {
                 sip: BareJid::parse("romeo@b.example").unwrap(),
                 xmpp: BareJid::parse("juliet@a.example").unwrap(),
             },
@@ -44,7 +44,7 @@ impl Fixture {
 
     fn run<T>(
         &mut self,
-        input: impl FnOnce(&mut PresenceGateway, &SipUsers, &mut PresenceActions) -> T,
+        input: impl FnOnce(&mut PresenceGateway, &SipAndXmppUserPair, &mut PresenceActions) -> T,
     ) -> T {
         let mut actions = PresenceActions::at(self.now);
         let result = input(&mut self.gateway, &self.users, &mut actions);
@@ -85,7 +85,7 @@ impl Fixture {
 
     /// Sends presence from the XMPP user. `resource` is empty or starts with a slash.
     fn send(&mut self, resource: &str, attributes: &str, children: &str) {
-        let SipUsers { sip, xmpp } = &self.users;
+        let SipAndXmppUserPair { sip, xmpp } = &self.users;
         let xml = format!(
             "<presence from='{xmpp}{resource}' to='{sip}' {attributes}>{children}</presence>"
         );

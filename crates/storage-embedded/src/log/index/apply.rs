@@ -23,7 +23,7 @@ const MAX_CHANGES_PER_TRANSACTION: usize = 1 << 14;
 
 /// One record of the message log with its position, but without its payload.
 #[derive(Debug)]
-pub(crate) struct PositionedLogEvent {
+pub(crate) struct LogEventWithPosition {
     pub(crate) place: RecordPosition,
     pub(crate) event: MessageLogEvent,
 }
@@ -80,7 +80,7 @@ impl IndexUpdater {
     pub(crate) fn apply(
         &mut self,
         connection: &mut Connection,
-        changes: &[Arc<PositionedLogEvent>],
+        changes: &[Arc<LogEventWithPosition>],
         position: JournalPosition,
     ) -> rusqlite::Result<()> {
         let done = self
@@ -99,13 +99,13 @@ impl IndexUpdater {
     fn collect_changes(
         &mut self,
         connection: &mut Connection,
-        changes: &[Arc<PositionedLogEvent>],
+        changes: &[Arc<LogEventWithPosition>],
     ) -> rusqlite::Result<IndexRowChangeBatch> {
         let transaction = begin(connection)?;
         let mut batch = IndexRowChangeBatch::default();
         for change in changes {
             self.pace();
-            let PositionedLogEvent { place, event } = &**change;
+            let LogEventWithPosition { place, event } = &**change;
             match event {
                 MessageLogEvent::Message(message) => {
                     self.add_message(&transaction, &mut batch, *place, message)?;

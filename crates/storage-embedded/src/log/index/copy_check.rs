@@ -14,7 +14,7 @@ use crate::open::{self, EmbeddedOpenError, IntegrityCheckDepth};
 
 /// Whether the index file is the original or a copy taken while it was in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum IndexFileOrigin {
+pub(crate) enum IndexFileCopyStatus {
     /// The file was not copied while in use: the server closed it or was killed. SQLite guarantees that it is
     /// consistent.
     Original,
@@ -31,7 +31,7 @@ fn identity(path: &Path) -> io::Result<String> {
     Ok(format!("{} {created}", metadata.ino()))
 }
 
-impl IndexFileOrigin {
+impl IndexFileCopyStatus {
     /// Detects whether the index at `path` is the original file, or a copy taken while it was in use.
     pub(crate) fn detect(connection: &Connection, path: &Path) -> rusqlite::Result<Self> {
         let file = connection.query_row("SELECT file FROM state", [], |row| row.get(0));
@@ -63,9 +63,9 @@ impl IndexFileOrigin {
 
 /// Checks the index for corruption. If the file is too large to check, it passes, unless it is a
 /// copy taken from a running server: then it counts as corrupt.
-pub(crate) fn check(path: &Path, found: IndexFileOrigin) -> Result<(), EmbeddedOpenError> {
+pub(crate) fn check(path: &Path, found: IndexFileCopyStatus) -> Result<(), EmbeddedOpenError> {
     let reader = open::open_reader(path)?;
-    if found == IndexFileOrigin::Original {
+    if found == IndexFileCopyStatus::Original {
         return open::check(path, &reader, IntegrityCheckDepth::Pages).map(drop);
     }
     let is_checked = open::check(path, &reader, IntegrityCheckDepth::Contents)?;

@@ -23,8 +23,8 @@ use super::frame::RecordPosition;
 use super::journal::JournalPosition;
 use crate::open::EmbeddedOpenError;
 
-pub(crate) use apply::{IndexThrottle, IndexUpdater, PositionedLogEvent};
-pub(crate) use copy_check::{IndexFileOrigin, check};
+pub(crate) use apply::{IndexThrottle, IndexUpdater, LogEventWithPosition};
+pub(crate) use copy_check::{IndexFileCopyStatus, check};
 pub(crate) use export::open_to_read;
 pub(crate) use lost::{
     delete_rows_in_range, delete_rows_in_segment, last_record_positions, lost, missing_segments,

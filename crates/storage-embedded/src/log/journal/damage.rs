@@ -23,7 +23,7 @@ const TRAILING_ZEROS: usize = 8;
 
 /// Whether the message log reaches a given position, such as the one stored in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum JournalPositionStatus {
+pub(crate) enum JournalEndCheckResult {
     /// The message log extends at least to the position.
     Reached,
     /// The message log ends at this earlier position.
@@ -53,7 +53,7 @@ impl SegmentFiles {
     pub(crate) fn check_position(
         &self,
         position: JournalPosition,
-    ) -> Result<JournalPositionStatus, JournalError> {
+    ) -> Result<JournalEndCheckResult, JournalError> {
         let RecordPosition { segment, offset } = position.place;
         let mut end = JournalPosition {
             place: RecordPosition { segment, offset: 0 },
@@ -65,10 +65,10 @@ impl SegmentFiles {
             end = records.position();
         }
         if end == position {
-            return Ok(JournalPositionStatus::Reached);
+            return Ok(JournalEndCheckResult::Reached);
         }
         if end.place >= position.place {
-            return Ok(JournalPositionStatus::Diverged);
+            return Ok(JournalEndCheckResult::Diverged);
         }
         // Reading stopped before `position`, either at the end of the log or at a damaged record.
         // Unwritten space is all zeros, so the log does reach `position` if the bytes just before
@@ -77,9 +77,9 @@ impl SegmentFiles {
         let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);
         self.get(segment)?.read_at(&mut last, place)?;
         Ok(if last == [0; TRAILING_ZEROS] {
-            JournalPositionStatus::EndsEarly(end.place)
+            JournalEndCheckResult::EndsEarly(end.place)
         } else {
-            JournalPositionStatus::Reached
+            JournalEndCheckResult::Reached
         })
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::disk::SegmentFile;
 use super::frame::{self, HEADER_LEN, PREAMBLE_LEN, RecordHeader, RecordPosition};
-pub(crate) use damage::{JournalPositionStatus, first_nonzero_byte};
+pub(crate) use damage::{JournalEndCheckResult, first_nonzero_byte};
 pub(crate) use records::JournalRecord;
 pub(crate) use segments::SegmentFiles;
 use unsynced::UnsyncedBytes;

@@ -28,7 +28,7 @@ use self::body::BoshBodyError;
 use self::session::{BoshEffect, BoshSession, BoshTerminalCondition, HTTPBIND};
 use super::activity::HttpConnectionActivity;
 use super::connection::HttpsMarker;
-use super::translation::{ServerOutputFrame, ServerOutputSplitter};
+use super::translation::{ServerOutputFrame, XmppOutputFrameSplitter};
 use super::{BoshForwarder, HttpBinding, HttpError, HttpHandlerContext, WebLimits, plain};
 
 /// Maximum number of queued requests per session.
@@ -80,7 +80,7 @@ struct BoshSessionTask {
     sessions: BoshSessions,
     is_authenticated: Arc<AtomicBool>,
     stream: DuplexStream,
-    from_server: ServerOutputSplitter,
+    from_server: XmppOutputFrameSplitter,
     answers: HashMap<u64, oneshot::Sender<Vec<u8>>>,
 }
 
@@ -216,7 +216,7 @@ async fn create_session(
         sessions: clients.bosh.clone(),
         is_authenticated: Arc::clone(&handle.is_authenticated),
         stream,
-        from_server: ServerOutputSplitter::new(),
+        from_server: XmppOutputFrameSplitter::new(),
     };
     let sessions = clients.bosh.clone();
     sessions.by_id.lock().insert(sid.clone(), handle);

@@ -43,7 +43,7 @@ impl TestServer {
         let entities = self.entities();
         let found = open_account(&entities, jid, WriteFencingToken::NONE, kinds);
         let (stored, owed_summary) = match found.now_or_never().unwrap() {
-            Ok((EntityOpenOutcome::Found(state, tail), owed_summary)) => {
+            Ok((AccountOrServiceOpenResult::Found(state, tail), owed_summary)) => {
                 let kept = self.rules.features.load_account_data(&state.data).unwrap();
                 (Some((state, kept, tail)), owed_summary)
             }
@@ -151,7 +151,7 @@ impl TestServer {
                 count(&done.steps) + count(&done.unblocked),
                 done.answer.fenced,
             );
-            let StoreJobFollowUp {
+            let WorkAfterStoreJobs {
                 steps,
                 mut turn,
                 has_panicked: is_broken,

@@ -13,7 +13,8 @@ use rookery_delivery::{
 };
 use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, InstalledFeatures, IqAddressee, IqAnswer, IqContext,
-    IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelation, VirtualHost, VirtualHosts,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelationToAccount, VirtualHost,
+    VirtualHosts,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::archive::ArchiveMetadata;
@@ -26,7 +27,7 @@ use rookery_storage::message_log::{
     MemoryMessageLog, MessageLog, MessageLogPaging as _, MessageRow, StanzaDedupId,
 };
 use rookery_storage::{
-    AccountRecordStore, AccountStore, EntityOpenOutcome, ScramCredentials, ScramKeys,
+    AccountOrServiceOpenResult, AccountRecordStore, AccountStore, ScramCredentials, ScramKeys,
     StoreAndMessageLog, StoreError, WriteFencingToken,
 };
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
@@ -34,7 +35,7 @@ use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use super::super::{
     Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountHome, AccountInput,
     AccountNextAction, AccountStoreOperation, ActionsAwaitingStore, InputOrigin, QueuedInput,
-    ResourceBindRequest, SharedAccountContext, StoreJobFollowUp, UnconfirmedMessageSummary,
+    ResourceBindRequest, SharedAccountContext, UnconfirmedMessageSummary, WorkAfterStoreJobs,
 };
 use crate::config::RouterConfig;
 use crate::job::{AccountStoreJob, open_account};

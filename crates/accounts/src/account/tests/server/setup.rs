@@ -20,15 +20,15 @@ impl IqHandler for RelationEcho {
     type Request = AskRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
-        account: Some(SenderRelation::Stranger),
+        account: Some(SenderRelationToAccount::Stranger),
     };
 
     fn handle(&self, _: AskRequest, context: IqContext<'_>) -> IqAnswer {
         let relation = match context.addressee {
             IqAddressee::Host => "host",
-            IqAddressee::Account(_, SenderRelation::Own) => "own",
-            IqAddressee::Account(_, SenderRelation::Subscriber) => "subscriber",
-            IqAddressee::Account(_, SenderRelation::Stranger) => {
+            IqAddressee::Account(_, SenderRelationToAccount::Own) => "own",
+            IqAddressee::Account(_, SenderRelationToAccount::Subscriber) => "subscriber",
+            IqAddressee::Account(_, SenderRelationToAccount::Stranger) => {
                 return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
             }
         };
