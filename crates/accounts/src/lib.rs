@@ -19,10 +19,11 @@ mod tombstones;
 pub use account::{
     Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEffects, AccountHome,
     AccountInput, AccountInputBatch, AccountNextAction, AccountPanic, AccountWriteAndActions,
-    ActionsAwaitingStore, CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob,
-    InputOrigin, InputQueue, IqResult, QueuedInput, ResourceBindRequest, SharedAccountContext,
-    StoreJobResults, UnconfirmedMessageIds, UnconfirmedMessageSummary, WorkAfterStoreJobs,
-    decode_legacy_sessions, messages, removal_notice, stamp_resent_message,
+    ActionsAfterStoreReply, ActionsAwaitingStore, CrashedSessionPresence, DeduplicationIdGenerator,
+    FinishedAccountJob, InputQueue, InputSourceAndPermit, IqReplyPayload, QueuedInput,
+    ResourceBindRequest, SharedAccountContext, StoreJobResults, UnconfirmedMessageIds,
+    UnconfirmedMessageSummary, decode_legacy_sessions, messages, removal_notice,
+    stamp_resent_message,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
 pub use decide::{StanzaDestination, destination_of};

@@ -132,7 +132,9 @@ impl AcmeClient {
             {
                 Ok(order) => return Ok(order),
                 Err(error) if self.retry_after().is_some() => return Err(error.into()),
-                Err(error) => tracing::debug!(%error, "ACME replacement order failed; retrying"),
+                Err(error) => {
+                    tracing::debug!(%error, "the ACME CA refused an order that names the certificate it replaces; retrying without that");
+                }
             }
         }
         Ok(account.new_order(&NewOrder::new(&identifiers)).await?)

@@ -181,7 +181,7 @@ impl CertificateRenewalTask {
             tracing::warn!(%error, directory, "cannot fetch the suggested renewal time from the ACME CA; keeping the current renewal schedule");
             None
         });
-        tracing::debug!(?window, "ACME renewal information");
+        tracing::debug!(?window, "the ACME CA suggested a renewal time");
         let random = getrandom::u64().unwrap_or_default();
         self.schedule.apply_renewal_info(self.now(), window, random);
     }

@@ -10,7 +10,7 @@ use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, AccountRecordWrite, EntityCreateOutcome,
-    ExternalAccountData, ScramCredentials, StoreError, WriteFencingToken, removal,
+    RemovedAccountCleanup, ScramCredentials, StoreError, WriteFencingToken, removal,
 };
 use zeroize::Zeroizing;
 
@@ -36,7 +36,7 @@ pub struct AccountManager {
     store: Arc<dyn AccountDataStore>,
     log: Option<Arc<dyn MessageLog>>,
     /// Deletes the data that a removed account has outside the store.
-    external_data: Option<Arc<dyn ExternalAccountData>>,
+    external_data: Option<Arc<dyn RemovedAccountCleanup>>,
     hashing: PasswordHashingPool,
     iterations: u32,
     parallel_hash_jobs: usize,
@@ -155,7 +155,7 @@ impl AccountManager {
 
     /// Sets the component that keeps account data outside the store. Deleting an account then deletes that data too.
     #[must_use]
-    pub fn with_external_data(self, belongings: Arc<dyn ExternalAccountData>) -> Self {
+    pub fn with_external_data(self, belongings: Arc<dyn RemovedAccountCleanup>) -> Self {
         let belongings = Some(belongings);
         Self {
             external_data: belongings,

@@ -379,18 +379,18 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Parser)]
-    struct Cli {
+    struct BenchCli {
         #[command(flatten)]
         command: BenchCommand,
     }
 
     fn parse(line: &str) -> Result<BenchCommand, clap::Error> {
-        Cli::try_parse_from(line.split(' ')).map(|cli| cli.command)
+        BenchCli::try_parse_from(line.split(' ')).map(|cli| cli.command)
     }
 
     #[test]
     fn clap_definition_is_valid() {
-        Cli::command().debug_assert();
+        BenchCli::command().debug_assert();
     }
 
     #[test]

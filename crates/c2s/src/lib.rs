@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use actix::ArbiterHandle;
 use rookery_auth::Authenticator;
-use rookery_delivery::{AccountHomes, ClientAddresses, LocalSessions, SessionTransfer};
+use rookery_delivery::{AccountHomes, ClientIpsByJid, LocalSessions, SessionTransfer};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_lifecycle::{Clock, DrainSignal, Lease, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_telemetry::MetricRegistry;
@@ -75,7 +75,7 @@ pub struct C2sDependencies {
     pub certificates: Arc<CertificateStore>,
     /// The table in which to record each connected client's IP address; `None` if no service needs
     /// it.
-    pub client_addresses: Option<ClientAddresses>,
+    pub client_addresses: Option<ClientIpsByJid>,
     /// Time source for timeouts and rate limits.
     pub clock: Clock,
     /// The enabled protocol extensions, which add their own entries to `<stream:features/>`.

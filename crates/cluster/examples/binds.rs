@@ -18,7 +18,7 @@ use node::Result;
 use rookery_cluster::ProposalQueue;
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey};
+use rookery_routing::{BindConflictAction, RouteChange, RouteChangeOutcome, RoutedSessionKey};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -161,7 +161,7 @@ async fn come_and_go(
         } else {
             Instant::now()
         };
-        let bind = RouteChange::Bind(named.clone(), OnResourceConflict::Displace);
+        let bind = RouteChange::Bind(named.clone(), BindConflictAction::Displace);
         if proposals.change(bind).await? != RouteChangeOutcome::Done {
             return Err("a session did not get its resource".into());
         }

@@ -15,7 +15,7 @@ use node::{Result, start};
 use rookery_cluster::{ClusterNode, ProposalQueue};
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey};
+use rookery_routing::{BindConflictAction, RouteChange, RouteChangeOutcome, RoutedSessionKey};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -89,7 +89,7 @@ async fn bind(proposals: &ProposalQueue, session: u64) -> Result<Duration> {
     };
     let began = Instant::now();
     match proposals
-        .change(RouteChange::Bind(named, OnResourceConflict::Displace))
+        .change(RouteChange::Bind(named, BindConflictAction::Displace))
         .await?
     {
         RouteChangeOutcome::Done => Ok(began.elapsed()),

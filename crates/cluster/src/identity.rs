@@ -41,7 +41,7 @@ pub(crate) struct NodeIdentity {
 #[derive(Debug, thiserror::Error)]
 pub enum NodeIdentityError {
     /// A file cannot be read or written.
-    #[error("{path}: {source}")]
+    #[error("cannot read or write the node identity at {path}: {source}")]
     Io {
         /// Path of the file or directory that could not be accessed.
         path: String,
@@ -49,7 +49,7 @@ pub enum NodeIdentityError {
         source: io::Error,
     },
     /// The identity file cannot be parsed.
-    #[error("{path}: {reason}")]
+    #[error("cannot parse the node identity file {path}: {reason}")]
     Unreadable {
         /// Path of the identity file.
         path: String,

@@ -55,7 +55,7 @@ pub use proposals::{ProposalQueue, ReplicatedLog, RouteChangeError};
 pub use raft::machine::AppliedRaftEntry;
 pub use reform::{cluster_in, mark_lost};
 pub use view::{
-    ClusterAccountHomes, ClusterRouter, ClusterRouterDependencies, ClusterSessionTransfer,
+    ClusterRouter, ClusterRouterDependencies, ClusterSessionBinder, ClusterSessionTransfer,
     ResourceConflictPolicy, SessionDrainOutcome, SessionTransferService,
 };
 

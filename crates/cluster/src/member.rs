@@ -303,7 +303,7 @@ impl RaftMember {
         match self.peers.propose(leader, address, command.clone()).await {
             Ok((index, answer)) => Ok(Some((index, RoutingCommandResult::decode(&answer)?))),
             Err(status) => {
-                tracing::debug!(%status, leader, "proposal to the leader failed");
+                tracing::debug!(%status, leader, "cannot send a routing table change to the Raft leader");
                 Ok(None)
             }
         }

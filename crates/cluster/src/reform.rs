@@ -129,7 +129,7 @@ pub(crate) async fn leave_if_replaced(
             cluster,
             leader,
             address,
-            "the cluster was marked as lost on this node but still has a leader; the mark is removed and the node \
+            "`rookery cluster reform` was run on this node, but the cluster still has a leader; the mark is removed and the node \
              stays a member"
         );
         fs::remove_file(directory.join(LOST_MARKER_FILE))
@@ -150,7 +150,7 @@ pub(crate) async fn leave_if_replaced(
         tracing::warn!(
             %directory,
             cluster,
-            "the cluster was marked as lost; this node moves its old cluster state aside and founds a new cluster"
+            "`rookery cluster reform` was run; this node moves its old cluster state aside and founds a new cluster"
         );
         return founder_identity(settings).map(Some);
     }

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, ServiceNodePlacement, ServiceStanza, UnreachableReason,
 };
 use rookery_stanza::{Jid, StanzaType};
 use rookery_telemetry::MetricRegistry;
@@ -278,9 +278,9 @@ impl DomainService for ComponentRegistry {
         self.names().map(str::to_owned).collect()
     }
 
-    fn placement(&self, to: &Jid) -> ServicePlacement {
+    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
         let is_here = self.with_outbox(to.domain(), |link| link.is_connected_here());
-        ServicePlacement::Connection {
+        ServiceNodePlacement::Connection {
             is_here: is_here.unwrap_or(false),
         }
     }

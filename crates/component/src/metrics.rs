@@ -3,7 +3,7 @@
 use rookery_delivery::StanzaKind;
 use rookery_stanza::StanzaType;
 use rookery_telemetry::{
-    Counter, CounterFamily, Gauge, MetricRegistry, MetricWithConfiguredLabel, label,
+    Counter, CounterFamily, Gauge, MetricRegistry, MetricWithBoundedLabelValues, label,
 };
 
 label! {
@@ -55,12 +55,13 @@ label! {
 pub(crate) struct ComponentMetrics {
     pub(crate) connections: Gauge,
     pub(crate) attempts: CounterFamily<ComponentConnectOutcome>,
-    pub(crate) replaced: MetricWithConfiguredLabel<Counter, ()>,
-    pub(crate) connected: MetricWithConfiguredLabel<Gauge, ()>,
-    pub(crate) stanzas: MetricWithConfiguredLabel<Counter, (ComponentStanzaDirection, StanzaKind)>,
-    pub(crate) refused: MetricWithConfiguredLabel<Counter, ()>,
-    pub(crate) returned: MetricWithConfiguredLabel<Counter, (ComponentBounceReason,)>,
-    pub(crate) queued: MetricWithConfiguredLabel<Gauge, ()>,
+    pub(crate) replaced: MetricWithBoundedLabelValues<Counter, ()>,
+    pub(crate) connected: MetricWithBoundedLabelValues<Gauge, ()>,
+    pub(crate) stanzas:
+        MetricWithBoundedLabelValues<Counter, (ComponentStanzaDirection, StanzaKind)>,
+    pub(crate) refused: MetricWithBoundedLabelValues<Counter, ()>,
+    pub(crate) returned: MetricWithBoundedLabelValues<Counter, (ComponentBounceReason,)>,
+    pub(crate) queued: MetricWithBoundedLabelValues<Gauge, ()>,
     pub(crate) shared: rookery_delivery::DeliveryMetrics,
 }
 

@@ -10,7 +10,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use rookery_stanza::Jid;
 use rookery_stanza::jid::enforce_localpart;
 
-use crate::MappingError;
+use crate::SipMappingError;
 use crate::jid_escaping::{escape, unescape};
 
 /// The bytes to percent-encode in every part of every URI.
@@ -67,18 +67,18 @@ impl UriScheme {
 ///
 /// # Errors
 /// The JID has no localpart, or another JID would map to the same URI.
-pub fn jid_to_uri(jid: &Jid, scheme: UriScheme) -> Result<String, MappingError> {
-    let localpart = jid.local().ok_or(MappingError::Address)?;
+pub fn jid_to_uri(jid: &Jid, scheme: UriScheme) -> Result<String, SipMappingError> {
+    let localpart = jid.local().ok_or(SipMappingError::Address)?;
     let name = unescape(localpart);
     if name_to_localpart(&name)? != localpart {
-        return Err(MappingError::Address);
+        return Err(SipMappingError::Address);
     }
     let reserved = match scheme {
         UriScheme::Sip => RESERVED_IN_SIP_USER,
         UriScheme::Im | UriScheme::Pres => RESERVED_IN_MAILBOX,
     };
     let user = utf8_percent_encode(&name, reserved);
-    let host = idna::domain_to_ascii(jid.domain()).map_err(|_| MappingError::Address)?;
+    let host = idna::domain_to_ascii(jid.domain()).map_err(|_| SipMappingError::Address)?;
     let mut uri = format!("{}:{user}@{host}", scheme.as_str());
     if let (UriScheme::Sip, Some(resource)) = (scheme, jid.resource()) {
         uri.push_str(";gr=");
@@ -92,16 +92,16 @@ pub fn jid_to_uri(jid: &Jid, scheme: UriScheme) -> Result<String, MappingError> 
 ///
 /// # Errors
 /// The URI has another scheme, names no user, or does not map to a unique JID.
-pub fn uri_to_jid(uri: &str) -> Result<Jid, MappingError> {
-    let (scheme, rest) = uri.split_once(':').ok_or(MappingError::Address)?;
+pub fn uri_to_jid(uri: &str) -> Result<Jid, SipMappingError> {
+    let (scheme, rest) = uri.split_once(':').ok_or(SipMappingError::Address)?;
     let schemes = [UriScheme::Sip, UriScheme::Im, UriScheme::Pres];
     if !schemes
         .iter()
         .any(|it| it.as_str().eq_ignore_ascii_case(scheme))
     {
-        return Err(MappingError::Scheme);
+        return Err(SipMappingError::Scheme);
     }
-    let (user, rest) = rest.split_once('@').ok_or(MappingError::Address)?;
+    let (user, rest) = rest.split_once('@').ok_or(SipMappingError::Address)?;
     // Drop the password from `user:password` (RFC 3261 §19.1.1).
     let user = user.split_once(':').map_or(user, |(user, _)| user);
     let rest = rest.split_once('?').map_or(rest, |(rest, _)| rest);
@@ -116,21 +116,21 @@ pub fn uri_to_jid(uri: &str) -> Result<Jid, MappingError> {
     let resource = instance.map(|(_, value)| decode(value)).transpose()?;
     let resource = resource.as_deref().filter(|it| !it.is_empty());
     let localpart = name_to_localpart(&decode(user)?)?;
-    Jid::from_parts(Some(&localpart), host, resource).map_err(|_| MappingError::Address)
+    Jid::from_parts(Some(&localpart), host, resource).map_err(|_| SipMappingError::Address)
 }
 
-fn decode(text: &str) -> Result<Cow<'_, str>, MappingError> {
+fn decode(text: &str) -> Result<Cow<'_, str>, SipMappingError> {
     let decoded = percent_decode_str(text).decode_utf8();
-    decoded.map_err(|_| MappingError::Address)
+    decoded.map_err(|_| SipMappingError::Address)
 }
 
 /// Converts the user name of a URI to a JID localpart, with XEP-0106 escapes. Refuses a name that
 /// JID normalisation would change, such as one in fullwidth letters.
-fn name_to_localpart(name: &str) -> Result<String, MappingError> {
+fn name_to_localpart(name: &str) -> Result<String, SipMappingError> {
     let escaped = escape(&name.to_lowercase());
     // XEP-0106 §3.2: a localpart must not start or end with an escaped space.
     let is_trimmed = name.trim_matches(' ') == name;
     let enforced = enforce_localpart(&escaped).ok();
     let unchanged = enforced.filter(|it| is_trimmed && *it == escaped);
-    unchanged.ok_or(MappingError::Address)
+    unchanged.ok_or(SipMappingError::Address)
 }

@@ -3,7 +3,7 @@
 /// Why an address, stanza or CPIM object cannot be mapped between XMPP and SIP. The error messages
 /// never quote the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MappingError {
+pub enum SipMappingError {
     /// The JID or URI is invalid, or has no unique counterpart in the other protocol.
     #[error("the address cannot be mapped between XMPP and SIP")]
     Address,

@@ -19,7 +19,7 @@ mod text;
 mod tuple;
 
 pub use address::{UriScheme, jid_to_uri, uri_to_jid};
-pub use error::MappingError;
+pub use error::SipMappingError;
 pub use header::{HeaderValue, split_list};
 pub use mime::MimeEntity;
 pub use object::{CPIM, CpimObject};

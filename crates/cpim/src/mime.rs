@@ -3,7 +3,7 @@
 use data_encoding::BASE64_MIME;
 use rookery_xml::is_xml_text;
 
-use crate::{HeaderValue, MappingError};
+use crate::{HeaderValue, SipMappingError};
 
 const CONTENT_TYPE: &str = "Content-Type";
 const TRANSFER_ENCODING: &str = "Content-Transfer-Encoding";
@@ -45,7 +45,7 @@ impl MimeEntity {
     pub fn from_parts<'a>(
         headers: impl IntoIterator<Item = (&'a str, &'a str)>,
         content: Vec<u8>,
-    ) -> Result<Self, MappingError> {
+    ) -> Result<Self, SipMappingError> {
         let mut entity = Self {
             headers: Vec::new(),
             content,
@@ -57,7 +57,7 @@ impl MimeEntity {
             };
             let value = value.trim().replace('\t', " ");
             if value.contains(char::is_control) {
-                return Err(MappingError::Malformed(
+                return Err(SipMappingError::Malformed(
                     "a MIME header has a control character",
                 ));
             }
@@ -72,7 +72,7 @@ impl MimeEntity {
     ///
     /// # Errors
     /// The headers are malformed, or no empty line follows them.
-    pub fn parse(bytes: &[u8]) -> Result<Self, MappingError> {
+    pub fn parse(bytes: &[u8]) -> Result<Self, SipMappingError> {
         let (lines, content) = split_header_lines(bytes)?;
         let mut headers: Vec<(&str, String)> = Vec::new();
         for line in lines {
@@ -81,7 +81,7 @@ impl MimeEntity {
                     value.extend([" ", line.trim()]);
                 }
                 (_, Some((name, value))) => headers.push((name, value.to_owned())),
-                (_, None) => return Err(MappingError::Malformed("a MIME header has no colon")),
+                (_, None) => return Err(SipMappingError::Malformed("a MIME header has no colon")),
             }
         }
         let headers = headers.iter().map(|(name, value)| (*name, value.as_str()));
@@ -140,31 +140,31 @@ impl MimeEntity {
     /// # Errors
     /// The entity has another type, a transfer encoding, or a charset other than UTF-8 and US-ASCII (RFC 3922
     /// §4.2.9); or the content is not valid text.
-    pub fn text(&self, media_type: &str) -> Result<&str, MappingError> {
+    pub fn text(&self, media_type: &str) -> Result<&str, SipMappingError> {
         let content_type = self.content_type();
         let charset = content_type.parameter("charset").map(HeaderValue::parse);
         let is_utf8 = charset.is_none_or(|it| it.is("utf-8") || it.is("us-ascii"));
         if !content_type.is(media_type) || !is_utf8 || self.is_encoded() {
-            return Err(MappingError::ContentType);
+            return Err(SipMappingError::ContentType);
         }
         // Strip trailing NUL bytes: some SIP clients send the terminator of a C string.
         let text = str::from_utf8(&self.content).map(|it| it.trim_end_matches('\0'));
         let text = text.ok().filter(|it| is_xml_text(it));
-        text.ok_or(MappingError::Malformed(
+        text.ok_or(SipMappingError::Malformed(
             "the text is not UTF-8, or has control characters",
         ))
     }
 }
 
 /// Splits `bytes` at the first empty line, into the lines before it and the bytes after it.
-pub(crate) fn split_header_lines(bytes: &[u8]) -> Result<(Vec<&str>, &[u8]), MappingError> {
+pub(crate) fn split_header_lines(bytes: &[u8]) -> Result<(Vec<&str>, &[u8]), SipMappingError> {
     let (mut lines, mut rest) = (Vec::new(), bytes);
     loop {
         let split = memchr::memchr(b'\n', rest).and_then(|at| rest.split_at_checked(at + 1));
         let (line, after) =
-            split.ok_or(MappingError::Malformed("no empty line ends the headers"))?;
-        let line =
-            str::from_utf8(line).map_err(|_| MappingError::Malformed("a header is not UTF-8"))?;
+            split.ok_or(SipMappingError::Malformed("no empty line ends the headers"))?;
+        let line = str::from_utf8(line)
+            .map_err(|_| SipMappingError::Malformed("a header is not UTF-8"))?;
         match line.trim_end_matches(['\r', '\n']) {
             "" => return Ok((lines, after)),
             line => lines.push(line),

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 use crate::header::split_unquoted;
 use crate::mime::split_header_lines;
 use crate::{
-    HeaderValue, LocalisedText, MappingError, MimeEntity, UriScheme, jid_to_uri, parse_pidf,
+    HeaderValue, LocalisedText, MimeEntity, SipMappingError, UriScheme, jid_to_uri, parse_pidf,
     uri_to_jid,
 };
 
@@ -36,7 +36,7 @@ impl CpimObject {
         to: &Jid,
         scheme: UriScheme,
         content: MimeEntity,
-    ) -> Result<Self, MappingError> {
+    ) -> Result<Self, SipMappingError> {
         Ok(Self {
             from: jid_to_uri(from.bare().as_jid(), scheme)?,
             to: jid_to_uri(to.bare().as_jid(), scheme)?,
@@ -51,14 +51,14 @@ impl CpimObject {
     ///
     /// # Errors
     /// The message has no body, or an address is missing or has no URI.
-    pub fn from_message(message: &Stanza, scheme: UriScheme) -> Result<Self, MappingError> {
+    pub fn from_message(message: &Stanza, scheme: UriScheme) -> Result<Self, SipMappingError> {
         let (Some(from), Some(to)) = (&message.from, &message.to) else {
-            return Err(MappingError::Address);
+            return Err(SipMappingError::Address);
         };
         let children = message.children().unwrap_or_default();
         let bodies = LocalisedText::all(&children, "body", ns::CLIENT);
         let body = LocalisedText::preferred(&bodies);
-        let body = body.ok_or(MappingError::Malformed("the message has no body"))?;
+        let body = body.ok_or(SipMappingError::Malformed("the message has no body"))?;
         Ok(Self {
             subjects: LocalisedText::all(&children, "subject", ns::CLIENT),
             ..Self::new(from, to, scheme, MimeEntity::plain_text(&body.text))?
@@ -69,9 +69,9 @@ impl CpimObject {
     ///
     /// # Errors
     /// The content is not plain text, an address has no JID, or the object requires an extension.
-    pub fn to_message(&self) -> Result<Stanza, MappingError> {
+    pub fn to_message(&self) -> Result<Stanza, SipMappingError> {
         if self.has_require_header {
-            return Err(MappingError::RequiredExtension);
+            return Err(SipMappingError::RequiredExtension);
         }
         let body = Element::new("body", ns::CLIENT).with_text(self.content.text("text/plain")?);
         let subjects = self.subjects.iter().map(|it| it.to_element("subject"));
@@ -86,7 +86,7 @@ impl CpimObject {
     ///
     /// # Errors
     /// The content is not PIDF, or an address has no JID.
-    pub fn to_presences(&self) -> Result<Vec<Stanza>, MappingError> {
+    pub fn to_presences(&self) -> Result<Vec<Stanza>, SipMappingError> {
         let (from, to) = (uri_to_jid(&self.from)?.bare(), uri_to_jid(&self.to)?);
         let tuples = parse_pidf(&self.content)?;
         let stanzas = tuples
@@ -109,7 +109,7 @@ impl CpimObject {
     ///
     /// # Errors
     /// The object is malformed, or has no sender or recipient.
-    pub fn parse(bytes: &[u8]) -> Result<Self, MappingError> {
+    pub fn parse(bytes: &[u8]) -> Result<Self, SipMappingError> {
         let (mut lines, mut rest) = split_header_lines(bytes)?;
         // Skip a leading `Content-Type` header block. The examples in RFC 3862 start with one, and
         // some senders copy that.
@@ -124,7 +124,7 @@ impl CpimObject {
         for line in lines {
             let header = line.split_once(':');
             let (name, value) =
-                header.ok_or(MappingError::Malformed("a CPIM header has no colon"))?;
+                header.ok_or(SipMappingError::Malformed("a CPIM header has no colon"))?;
             let address = || Some(HeaderValue::parse(value).value.to_owned());
             match name.to_ascii_lowercase().as_str() {
                 "from" => from = from.or_else(address),
@@ -135,10 +135,12 @@ impl CpimObject {
             }
         }
         Ok(Self {
-            from: from.ok_or(MappingError::Malformed(
+            from: from.ok_or(SipMappingError::Malformed(
                 "the CPIM object has no From header",
             ))?,
-            to: to.ok_or(MappingError::Malformed("the CPIM object has no To header"))?,
+            to: to.ok_or(SipMappingError::Malformed(
+                "the CPIM object has no To header",
+            ))?,
             subjects,
             has_require_header,
             content: MimeEntity::parse(rest)?,

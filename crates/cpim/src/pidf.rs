@@ -9,7 +9,7 @@ use rookery_stanza::{BareJid, ns};
 use rookery_xml::{Element, escape_attribute, escape_text};
 
 use crate::{
-    Availability, LocalisedText, MappingError, MimeEntity, PresenceTuple, UriScheme, jid_to_uri,
+    Availability, LocalisedText, MimeEntity, PresenceTuple, SipMappingError, UriScheme, jid_to_uri,
 };
 
 /// The media type of a PIDF document.
@@ -41,7 +41,7 @@ pub fn write_pidf(
     user: &BareJid,
     tuples: &[PresenceTuple],
     contact: UriScheme,
-) -> Result<MimeEntity, MappingError> {
+) -> Result<MimeEntity, SipMappingError> {
     let closed = [PresenceTuple::new(None, Availability::Unavailable)];
     let mut tuples: Vec<_> = if tuples.is_empty() { &closed } else { tuples }
         .iter()
@@ -135,8 +135,8 @@ fn tuple_id(resource: &str) -> String {
 ///
 /// # Errors
 /// The entity is not a well-formed PIDF document in UTF-8.
-pub fn parse_pidf(entity: &MimeEntity) -> Result<Vec<PresenceTuple>, MappingError> {
-    let malformed = MappingError::Malformed("the body is not a PIDF document");
+pub fn parse_pidf(entity: &MimeEntity) -> Result<Vec<PresenceTuple>, SipMappingError> {
+    let malformed = SipMappingError::Malformed("the body is not a PIDF document");
     let text = without_comments(entity.text(PIDF)?).ok_or(malformed)?;
     let root = Element::parse_str(text.trim_start_matches('\u{feff}').trim()).ok();
     let root = root
@@ -155,7 +155,7 @@ pub fn parse_pidf(entity: &MimeEntity) -> Result<Vec<PresenceTuple>, MappingErro
     Ok(tuples)
 }
 
-fn parse_tuple(tuple: &Element, root: &Element) -> Result<PresenceTuple, MappingError> {
+fn parse_tuple(tuple: &Element, root: &Element) -> Result<PresenceTuple, SipMappingError> {
     let person = root.child("person", DATA_MODEL);
     let status = tuple.child("status", NAMESPACE);
     let text = |name, namespace| Some(status?.child(name, namespace)?.text());
@@ -204,7 +204,7 @@ fn from_activity(activity: &str) -> Option<Availability> {
 
 /// Converts a PIDF tuple id to an XMPP resource. An id that [`tuple_id`] made is decoded; any other
 /// id is used as it is.
-fn resource(id: &str) -> Result<Option<String>, MappingError> {
+fn resource(id: &str) -> Result<Option<String>, SipMappingError> {
     let encoded = id
         .strip_prefix(ID_PREFIX)
         .unwrap_or_default()
@@ -213,7 +213,7 @@ fn resource(id: &str) -> Result<Option<String>, MappingError> {
     let decoded = decoded.filter(|it| tuple_id(it) == id);
     let resource = Some(decoded.as_deref().unwrap_or(id)).filter(|it| !it.is_empty());
     let resource = resource.map(enforce_resourcepart).transpose();
-    resource.map_err(|_| MappingError::Malformed("a tuple id is not a valid XMPP resource"))
+    resource.map_err(|_| SipMappingError::Malformed("a tuple id is not a valid XMPP resource"))
 }
 
 /// Converts a PIDF priority (0 to 1) to an XMPP priority (0 to 127), as in RFC 3922 §5.2.13.

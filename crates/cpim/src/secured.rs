@@ -8,7 +8,7 @@ use memchr::memmem::rfind;
 use rookery_stanza::{Stanza, ns};
 use rookery_xml::{Element, is_xml_text};
 
-use crate::{MappingError, MimeEntity};
+use crate::{MimeEntity, SipMappingError};
 
 const SIGNED: &str = "multipart/signed";
 
@@ -22,7 +22,7 @@ pub fn is_secured(entity: &MimeEntity) -> bool {
 ///
 /// # Errors
 /// The element holds neither an S/MIME entity nor Base64.
-pub fn unwrap_secured(stanza: &Stanza) -> Result<Option<MimeEntity>, MappingError> {
+pub fn unwrap_secured(stanza: &Stanza) -> Result<Option<MimeEntity>, SipMappingError> {
     let Ok(Some(wrapper)) = stanza.child("e2e", ns::E2E) else {
         return Ok(None);
     };
@@ -45,23 +45,23 @@ pub fn unwrap_secured(stanza: &Stanza) -> Result<Option<MimeEntity>, MappingErro
         return Ok(Some(entity));
     }
     let entity = Some(MimeEntity::parse(text.as_bytes())?).filter(is_secured);
-    entity.ok_or(MappingError::ContentType).map(Some)
+    entity.ok_or(SipMappingError::ContentType).map(Some)
 }
 
 /// Wraps an S/MIME object in an `<e2e/>` element.
 ///
 /// # Errors
 /// The signed content is not text that XML can carry.
-pub fn wrap_secured(mut entity: MimeEntity) -> Result<Element, MappingError> {
+pub fn wrap_secured(mut entity: MimeEntity) -> Result<Element, SipMappingError> {
     if !entity.content_type().is(SIGNED) {
         entity.encode_base64();
     } else if !str::from_utf8(&entity.content).is_ok_and(is_xml_text) {
-        entity.content = with_base64_signature(&entity).ok_or(MappingError::ContentType)?;
+        entity.content = with_base64_signature(&entity).ok_or(SipMappingError::ContentType)?;
     }
     let text = String::from_utf8(entity.to_bytes()).ok();
     let text = text
         .filter(|it| is_xml_text(it))
-        .ok_or(MappingError::ContentType)?;
+        .ok_or(SipMappingError::ContentType)?;
     Ok(Element::new("e2e", ns::E2E).with_text(text))
 }
 

@@ -9,17 +9,17 @@ use rookery_stanza::Jid;
 
 /// The addresses of this node's client connections, by the full JID that each has bound. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct ClientAddresses(Arc<Mutex<HashMap<Jid, SocketAddr>>>);
+pub struct ClientIpsByJid(Arc<Mutex<HashMap<Jid, SocketAddr>>>);
 
-/// Keeps one connection in [`ClientAddresses`] until it is dropped.
+/// Keeps one connection in [`ClientIpsByJid`] until it is dropped.
 #[derive(Debug)]
 pub struct ClientAddressGuard {
-    addresses: ClientAddresses,
+    addresses: ClientIpsByJid,
     jid: Jid,
     peer: SocketAddr,
 }
 
-impl ClientAddresses {
+impl ClientIpsByJid {
     /// Records the connection of a session. It replaces an earlier connection with the same JID.
     pub fn insert(&self, jid: Jid, peer: SocketAddr) -> ClientAddressGuard {
         self.0.lock().insert(jid.clone(), peer);

@@ -9,7 +9,7 @@ use std::time::Instant;
 use futures_util::task::AtomicWaker;
 use rookery_telemetry::TraceSpan;
 
-use crate::settlement::FinishedStanzaSeqNumbers;
+use crate::settlement::HandledStanzaNotifier;
 
 /// Counts the stanzas, and their bytes, that one connection has in flight inside the server.
 ///
@@ -78,7 +78,7 @@ enum PermitDropAction {
 /// When dropped, reports that the stanzas with these sequence numbers are delivered, stored or bounced.
 #[derive(Debug)]
 struct StanzaCompletionGuard {
-    settlements: Arc<FinishedStanzaSeqNumbers>,
+    settlements: Arc<HandledStanzaNotifier>,
     numbers: Range<u64>,
     is_awaited: bool,
 }
@@ -202,7 +202,7 @@ impl FlowControlPermit {
     #[must_use]
     pub fn report_when_settled(
         self,
-        settlements: &Arc<FinishedStanzaSeqNumbers>,
+        settlements: &Arc<HandledStanzaNotifier>,
         numbers: Range<u64>,
     ) -> Self {
         self.numbered(settlements, numbers, true)
@@ -216,7 +216,7 @@ impl FlowControlPermit {
     #[must_use]
     pub fn for_peer_message(
         self,
-        settlements: &Arc<FinishedStanzaSeqNumbers>,
+        settlements: &Arc<HandledStanzaNotifier>,
         number: u64,
         is_awaited: bool,
     ) -> Self {
@@ -259,7 +259,7 @@ impl FlowControlPermit {
 
     fn numbered(
         self,
-        settlements: &Arc<FinishedStanzaSeqNumbers>,
+        settlements: &Arc<HandledStanzaNotifier>,
         numbers: Range<u64>,
         is_awaited: bool,
     ) -> Self {
@@ -336,7 +336,7 @@ mod tests {
     }
 
     /// Returns the first sequence number of each range of stanzas completed since the last call.
-    fn settled(settlements: &FinishedStanzaSeqNumbers) -> Option<Vec<u64>> {
+    fn settled(settlements: &HandledStanzaNotifier) -> Option<Vec<u64>> {
         let ranges = settlements.next().now_or_never()?;
         Some(ranges.into_iter().map(|range| range.start).collect())
     }
@@ -372,7 +372,7 @@ mod tests {
     #[test]
     fn a_peer_message_permit_is_awaited_only_if_it_was_on_the_sending_node() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let settlements = FinishedStanzaSeqNumbers::new();
+        let settlements = HandledStanzaNotifier::new();
         for is_awaited in [false, true] {
             let permit = take(&credit, load(0, 0)).for_peer_message(&settlements, 7, is_awaited);
             assert_eq!(permit.is_awaited(), is_awaited);
@@ -384,7 +384,7 @@ mod tests {
     #[test]
     fn a_returned_permit_leaves_its_route_but_stays_unsettled() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let (settlements, way) = (FinishedStanzaSeqNumbers::new(), InFlightCounter::default());
+        let (settlements, way) = (HandledStanzaNotifier::new(), InFlightCounter::default());
         let permit = take(&credit, load(1, 1)).report_when_settled(&settlements, 7..8);
         let permit = permit.counted_on(&way);
         assert!(!way.is_drained() && permit.is_awaited());
@@ -401,7 +401,7 @@ mod tests {
     #[test]
     fn sequence_numbers_are_settled_when_the_last_clone_is_dropped() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let settlements = FinishedStanzaSeqNumbers::new();
+        let settlements = HandledStanzaNotifier::new();
         drop(take(&credit, load(3, 300)).report_when_settled(&settlements, 1..4));
         let permit = take(&credit, load(3, 300)).report_when_settled(&settlements, 4..7);
         let copy = permit.clone();

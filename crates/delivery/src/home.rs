@@ -55,7 +55,7 @@ pub struct BoundResource {
 
 /// Why a resource was not bound; the error that the client gets (RFC 6120 §7.6, §7.7).
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("resource not bound: {0}")]
+#[error("cannot bind the resource: {0}")]
 pub struct BindRefused(pub StanzaError);
 
 /// Error: the mailbox of the account's home is full. Holds the rejected batch, so that the caller can retry.

@@ -5,7 +5,7 @@
 //! all of it with a reason.
 //!
 //! Stanzas for a component go to its [`DomainService`], and its stanzas enter through a [`ServiceStanzaSink`]. Messages for
-//! other nodes leave through [`ClusterNodes`] and arrive at the [`ClusterEventHandler`]. A moving session leaves through
+//! other nodes leave through [`ClusterPeerRouting`] and arrive at the [`ClusterEventHandler`]. A moving session leaves through
 //! [`SessionTransfer`] and arrives at [`LocalSessions`].
 //!
 //! [`SenderCredit`] limits what a sender has in flight, and [`SessionQueueByteLimit`] limits the queue of a slow reader.
@@ -29,7 +29,7 @@ mod session_transfer;
 mod settlement;
 
 pub use budget::SessionQueueByteLimit;
-pub use client_addresses::{ClientAddressGuard, ClientAddresses};
+pub use client_addresses::{ClientAddressGuard, ClientIpsByJid};
 pub use credit::{
     FlowControlPermit, InFlightCounter, SenderCredit, StanzaAndByteCount, WeakInFlightCounter,
 };
@@ -41,16 +41,16 @@ pub use metrics::{
 };
 pub use notice::FederationBlockUpdate;
 pub use peer_message::{
-    ClientStanza, ClusterEventHandler, ClusterNodes, HomeToSessionMessage, NodeId, PeerEnvelope,
-    PeerMessage, ReturnedPeerMessages, SessionRegistration, SessionToHomeMessage, StanzaSourceNode,
-    UnprocessedPeerMessageRef,
+    ClientStanza, ClusterEventHandler, ClusterPeerRouting, HomeToSessionMessage, NodeId,
+    PeerEnvelope, PeerMessage, ReturnedPeerMessages, SessionRegistration, SessionToHomeMessage,
+    StanzaSourceNode, UnprocessedPeerMessageRef,
 };
 pub use remote_occupants::RemoteRoomDeduplicator;
 pub use room_positions::LastRoomMessageIds;
 pub use routed::{RoutedPayload, RoutedStanzas};
 pub use service::{
     BindStatus, ComponentRouteRegistrar, DomainService, DomainServices, RejectedStanza,
-    ServicePlacement, ServiceStanza, ServiceStanzaSink, UnreachableReason,
+    ServiceNodePlacement, ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 pub use session::{
     BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionDeliverySink,
@@ -60,4 +60,4 @@ pub use session_transfer::{
     ClusterViewForSessionRestore, ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession,
     SessionMoveError, SessionMoveReason, SessionTransfer,
 };
-pub use settlement::FinishedStanzaSeqNumbers;
+pub use settlement::HandledStanzaNotifier;

@@ -191,7 +191,7 @@ pub enum HomeToSessionMessage {
     Deliver(Vec<SessionDelivery>),
     /// Closes the session.
     Close(SessionCloseReason),
-    /// The home has unbound the session, so the session's node may free its resource ([`ClusterNodes::released`]).
+    /// The home has unbound the session, so the session's node may free its resource ([`ClusterPeerRouting::released`]).
     Released,
     /// The serialised state that the account keeps for the session. The session's node caches it,
     /// and passes it on if another node takes over the account.
@@ -202,7 +202,7 @@ pub enum HomeToSessionMessage {
 
 /// The interface for looking up which node has an account, session or component, and for sending
 /// messages to other nodes.
-pub trait ClusterNodes: Send + Sync + fmt::Debug {
+pub trait ClusterPeerRouting: Send + Sync + fmt::Debug {
     /// The id of this node.
     fn own_id(&self) -> NodeId;
 

@@ -39,7 +39,7 @@ pub struct ServiceStanza {
 
 /// Which node of a cluster handles the stanzas for an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ServicePlacement {
+pub enum ServiceNodePlacement {
     /// The sender's own node handles the stanza.
     AnyNode,
     /// The stanza is handled by the node that the routing table assigns to this JID.
@@ -105,9 +105,9 @@ pub trait DomainService: Send + Sync + fmt::Debug {
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>>;
 
     /// Which node handles the stanzas for an address of these domains.
-    fn placement(&self, to: &Jid) -> ServicePlacement {
+    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
         let _ = to;
-        ServicePlacement::AnyNode
+        ServiceNodePlacement::AnyNode
     }
 
     /// Whether the service hosts rooms, which send their messages in the order of their stanza ids.
@@ -149,7 +149,7 @@ pub trait DomainService: Send + Sync + fmt::Debug {
     }
 
     /// Answers a request that the same service on another node has sent with
-    /// [`ClusterNodes::call_service`](crate::ClusterNodes::call_service). `None` if it has no answer.
+    /// [`ClusterPeerRouting::call_service`](crate::ClusterPeerRouting::call_service). `None` if it has no answer.
     fn answer_call(&self, domain: &str, request: Bytes) -> BoxFuture<'static, Option<Bytes>> {
         let _ = (domain, request);
         Box::pin(std::future::ready(None))
@@ -395,9 +395,9 @@ impl DomainServices {
     }
 
     /// Which node handles the stanzas for an address.
-    pub fn placement(&self, to: &Jid) -> ServicePlacement {
+    pub fn placement(&self, to: &Jid) -> ServiceNodePlacement {
         let service = self.of(to.domain());
-        service.map_or(ServicePlacement::AnyNode, |it| it.placement(to))
+        service.map_or(ServiceNodePlacement::AnyNode, |it| it.placement(to))
     }
 
     /// Closes all services at node shutdown: see [`DomainService::close`].

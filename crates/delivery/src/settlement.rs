@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 ///
 /// The collection is bounded, because a client may have only a limited number of stanzas in flight.
 #[derive(Debug, Default)]
-pub struct FinishedStanzaSeqNumbers {
+pub struct HandledStanzaNotifier {
     settled: Mutex<Vec<Range<u64>>>,
     waker: AtomicWaker,
 }
 
-// === impl FinishedStanzaSeqNumbers ===
+// === impl HandledStanzaNotifier ===
 
-impl FinishedStanzaSeqNumbers {
+impl HandledStanzaNotifier {
     /// Creates an empty collector.
     pub fn new() -> Arc<Self> {
         Arc::default()

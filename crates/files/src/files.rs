@@ -13,7 +13,7 @@ use futures_util::Stream;
 use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_stanza::BareJid;
-use rookery_storage::{ExternalAccountData, StoreError};
+use rookery_storage::{RemovedAccountCleanup, StoreError};
 use rookery_telemetry::MetricRegistry;
 use tokio::sync::OwnedMutexGuard;
 
@@ -348,7 +348,7 @@ impl fmt::Debug for UploadManager {
 }
 
 #[async_trait]
-impl ExternalAccountData for UploadManager {
+impl RemovedAccountCleanup for UploadManager {
     async fn remove_account_data(&self, account: &BareJid) -> Result<(), StoreError> {
         let deletion = AccountFilesDeletion {
             folder: self.secret.owner(account).folder(),

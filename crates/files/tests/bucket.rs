@@ -23,7 +23,7 @@ use rookery_files::{
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
-use rookery_storage::ExternalAccountData;
+use rookery_storage::RemovedAccountCleanup;
 use rookery_telemetry::MetricRegistry;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::SimpleAuth;

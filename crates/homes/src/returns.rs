@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_delivery::{
-    ClusterNodes, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, ReturnedPeerMessages,
+    ClusterPeerRouting, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, ReturnedPeerMessages,
     StanzaSourceNode, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::BareJid;
@@ -80,7 +80,7 @@ impl PeerMessagesToReturn {
 
     /// Sends the collected unprocessed messages back to the nodes that they came from. This also
     /// serves as the reply to a node that has asked for them.
-    pub fn post(&mut self, nodes: &dyn ClusterNodes) {
+    pub fn post(&mut self, nodes: &dyn ClusterPeerRouting) {
         while let Some(((node, key), batch)) = self.batches.pop_first() {
             let message = PeerMessage::Returned(ReturnedPeerMessages {
                 key,

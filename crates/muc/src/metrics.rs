@@ -15,7 +15,7 @@ pub(crate) struct MucMetrics {
 /// The amounts that one room adds to the room and occupant gauges. Dropping this value subtracts
 /// them again.
 #[derive(Debug)]
-pub(crate) struct RoomGaugeContribution {
+pub(crate) struct RoomMetricsGuard {
     metrics: MucMetrics,
     rooms: i64,
     occupants: i64,
@@ -45,8 +45,8 @@ impl MucMetrics {
     }
 
     /// Creates a room's contribution to the gauges, which is zero until the room is loaded.
-    pub(crate) fn gauge_contribution(&self) -> RoomGaugeContribution {
-        RoomGaugeContribution {
+    pub(crate) fn gauge_contribution(&self) -> RoomMetricsGuard {
+        RoomMetricsGuard {
             metrics: self.clone(),
             rooms: 0,
             occupants: 0,
@@ -54,9 +54,9 @@ impl MucMetrics {
     }
 }
 
-// === impl RoomGaugeContribution ===
+// === impl RoomMetricsGuard ===
 
-impl RoomGaugeContribution {
+impl RoomMetricsGuard {
     /// Sets the room's number of occupants; `None` if it is not loaded.
     pub(crate) fn set(&mut self, occupants: Option<usize>) {
         let rooms = i64::from(occupants.is_some());
@@ -67,7 +67,7 @@ impl RoomGaugeContribution {
     }
 }
 
-impl Drop for RoomGaugeContribution {
+impl Drop for RoomMetricsGuard {
     fn drop(&mut self) {
         self.set(None);
     }

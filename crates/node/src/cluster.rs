@@ -8,10 +8,10 @@ use std::time::Duration;
 use rookery_accounts::BindConflictPolicy;
 use rookery_c2s::RunningClientListeners;
 use rookery_cluster::{
-    AppliedRaftEntry, ClusterAccountHomes, ClusterError, ClusterNode, ClusterNodeSettings,
-    ClusterRouter, ClusterSecret, ClusterSessionTransfer, ResourceConflictPolicy,
+    AppliedRaftEntry, ClusterError, ClusterNode, ClusterNodeSettings, ClusterRouter, ClusterSecret,
+    ClusterSessionBinder, ClusterSessionTransfer, ResourceConflictPolicy,
 };
-use rookery_delivery::{AccountHomes, ClusterNodes, ComponentRouteRegistrar};
+use rookery_delivery::{AccountHomes, ClusterPeerRouting, ComponentRouteRegistrar};
 use rookery_lifecycle::{Lease, TaskScope};
 use rookery_routing::{ClusterRoutingTable, RoutingCommand};
 use rookery_shards::AccountRouter;
@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::context::NodeContext;
 use crate::drain_metrics::DrainMetrics;
 use crate::error::NodeError;
-use crate::handover::NodeHandover;
+use crate::handover::NodeDrainCoordinator;
 use crate::stores::OpenedStores;
 
 /// Capacity of the queue of applied Raft entries that this node must react to. While it is full, the routing
@@ -145,7 +145,7 @@ impl ClusterMembership {
     }
 
     /// The interface through which this node's accounts, rooms and other services reach the other nodes.
-    pub(crate) fn nodes(&self) -> Arc<dyn ClusterNodes> {
+    pub(crate) fn nodes(&self) -> Arc<dyn ClusterPeerRouting> {
         self.view.clone()
     }
 
@@ -177,7 +177,7 @@ impl ClusterMembership {
         };
         let (view, shards) = (Arc::clone(&self.view), Arc::new(router.clone()));
         let scope = context.scopes.accounts.clone();
-        let homes = ClusterAccountHomes::new(view, shards, contest, scope);
+        let homes = ClusterSessionBinder::new(view, shards, contest, scope);
         Ok(Arc::new(homes))
     }
 
@@ -192,7 +192,7 @@ impl ClusterMembership {
         context: &NodeContext,
         router: &AccountRouter,
         listening: &RunningClientListeners,
-    ) -> Result<Option<NodeHandover>, NodeError> {
+    ) -> Result<Option<NodeDrainCoordinator>, NodeError> {
         // Register the drain metrics before the early return, so that a standalone server exports
         // them too.
         let drained = DrainMetrics::of(&context.registry);
@@ -208,7 +208,7 @@ impl ClusterMembership {
             .begin("the cluster to record that this node serves");
         let served = cluster.node.serve().await;
         served.map_err(ClusterError::from)?;
-        let handover = NodeHandover {
+        let handover = NodeDrainCoordinator {
             node: Arc::clone(&cluster.node),
             peer_sessions: cluster.peer_sessions(),
             router: router.clone(),

@@ -120,7 +120,7 @@ pub enum NodeError {
     #[error("cannot install the signal handlers: {0}")]
     Signals(io::Error),
     /// The development server's instructions or the man page cannot be printed.
-    #[error("cannot print the development server's instructions or the man page: {0}")]
+    #[error("cannot write to standard output: {0}")]
     Output(io::Error),
     /// The other nodes declared this node dead.
     #[error(

@@ -32,7 +32,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Moves this node's sessions, accounts and rooms to other nodes during a drain or shutdown. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeHandover {
+pub(crate) struct NodeDrainCoordinator {
     pub(crate) node: Arc<ClusterNode>,
     pub(crate) peer_sessions: ClusterSessionTransfer,
     pub(crate) router: AccountRouter,
@@ -47,9 +47,9 @@ pub(crate) struct NodeHandover {
     pub(crate) lock: Arc<Mutex<()>>,
 }
 
-// === impl NodeHandover ===
+// === impl NodeDrainCoordinator ===
 
-impl NodeHandover {
+impl NodeDrainCoordinator {
     /// Starts the tasks that carry out the operator's drain and rebalance requests. The tasks end
     /// when shutdown begins, because [`leave`](Self::leave) then moves the sessions.
     pub(crate) fn spawn_tasks(

@@ -13,8 +13,8 @@ use rookery_files::UploadManager;
 use rookery_lifecycle::ListenError;
 use rookery_tls::CertificateStore;
 use rookery_web::{
-    AdmittedHttpClient, BoshForwarder, ClientNotAdmitted, HttpBinding, HttpListenerConfig,
-    HttpStreamAcceptor, UpgradedConnection, WebLimits, WebListener, WebListenerDependencies,
+    AdmittedHttpClient, BoshForwarder, ClientNotAdmitted, HttpListenerConfig, HttpStreamAcceptor,
+    HttpTransportKind, UpgradedConnection, WebLimits, WebListener, WebListenerDependencies,
     WebMetrics,
 };
 use tokio::io::DuplexStream;
@@ -34,13 +34,13 @@ struct HttpConnectionSlot(AdmittedWebClient);
 impl HttpStreamAcceptor for C2sStreamAcceptor {
     async fn admit(
         &self,
-        binding: HttpBinding,
+        binding: HttpTransportKind,
         client: SocketAddr,
         is_https: bool,
     ) -> Result<Box<dyn AdmittedHttpClient>, ClientNotAdmitted> {
         let listener = match binding {
-            HttpBinding::Websocket => ClientListenerKind::Websocket,
-            HttpBinding::Bosh => ClientListenerKind::Bosh,
+            HttpTransportKind::Websocket => ClientListenerKind::Websocket,
+            HttpTransportKind::Bosh => ClientListenerKind::Bosh,
         };
         match self.0.admit(listener, client, is_https).await {
             Ok(place) => Ok(Box::new(HttpConnectionSlot(place))),

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, ServiceNodePlacement, ServiceStanza, UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
 use rookery_lifecycle::{Clock, ReloadableSettings};
@@ -120,8 +120,8 @@ impl DomainService for PubsubService {
         running.homes.deliver(&self.shared, domain, outward)
     }
 
-    fn placement(&self, to: &Jid) -> ServicePlacement {
-        domain_of(to).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
+    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
+        domain_of(to).map_or(ServiceNodePlacement::AnyNode, ServiceNodePlacement::Home)
     }
 
     fn nodes_changed(&self) {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use rookery_delivery::SessionId;
 use rookery_routing::snapshot::SnapshotDecoder;
 use rookery_routing::{
-    ClusterRoutingTable, NodeProcessId, OnResourceConflict, ProtocolVersionRange, RouteChange,
+    BindConflictAction, ClusterRoutingTable, NodeProcessId, ProtocolVersionRange, RouteChange,
     RoutedSessionKey, RoutingCommand, RoutingCommandResult,
 };
 use rookery_stanza::BareJid;
@@ -150,7 +150,7 @@ fn bind(number: u32) -> RouteChange {
             resource: pick(CLIENTS).unwrap_or_default().into(),
             session: SessionId(number.into()),
         },
-        OnResourceConflict::Displace,
+        BindConflictAction::Displace,
     )
 }
 

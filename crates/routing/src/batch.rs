@@ -7,7 +7,7 @@ use rookery_stanza::BareJid;
 
 use crate::claims::RoomNodeAssignment;
 use crate::command::{
-    OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingEvent,
+    BindConflictAction, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingEvent,
 };
 use crate::members::{ClusterMembers, NodeProcessId};
 use crate::sessions::{AccountSessionRoutes, MAX_SESSIONS_OF_ACCOUNT, SessionRef, SessionRoute};
@@ -67,7 +67,7 @@ impl<'a> RouteBatchApplier<'a> {
     fn bind(
         &mut self,
         named: &RoutedSessionKey,
-        conflict: OnResourceConflict,
+        conflict: BindConflictAction,
     ) -> RouteChangeOutcome {
         let place = self.session_ref(named.session);
         let (outcome, events) = self.routes(&named.account, |routes| {
@@ -178,7 +178,8 @@ impl<'a> RouteBatchApplier<'a> {
             answer
         });
         if concerned {
-            self.events.push(RoutingEvent::HomeMoved(account.clone()));
+            self.events
+                .push(RoutingEvent::AccountLeftNode(account.clone()));
         }
         answer
     }
@@ -303,7 +304,7 @@ fn bind(
     routes: &mut AccountSessionRoutes,
     named: &RoutedSessionKey,
     place: SessionRef,
-    conflict: OnResourceConflict,
+    conflict: BindConflictAction,
 ) -> (RouteChangeOutcome, Vec<RoutingEvent>) {
     let of_resource = |route: &&SessionRoute| route.resource == named.resource;
     let mut others = routes
@@ -321,7 +322,7 @@ fn bind(
     match owner {
         Some(owner) if owner == place => (RouteChangeOutcome::Done, Vec::new()),
         Some(owner) if waiting == Some(place) => (RouteChangeOutcome::Pending(owner), Vec::new()),
-        Some(owner) if conflict == OnResourceConflict::Yield => {
+        Some(owner) if conflict == BindConflictAction::Yield => {
             (RouteChangeOutcome::Conflict(owner), Vec::new())
         }
         Some(owner) => {

@@ -63,7 +63,7 @@ pub enum RoutingCommand {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteChange {
     /// Claims a resource for a session.
-    Bind(RoutedSessionKey, OnResourceConflict),
+    Bind(RoutedSessionKey, BindConflictAction),
     /// Removes a session that has ended or no longer waits for its resource.
     Unbind(RoutedSessionKey),
     /// Records a session's presence priority; `None` if it became unavailable (RFC 6121 §4).
@@ -124,7 +124,7 @@ pub struct RoutedSessionKey {
 
 /// How a bind treats another session that holds the resource (RFC 6120 §7.7.2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnResourceConflict {
+pub enum BindConflictAction {
     /// End the other session, and take the resource once it has stopped.
     Displace,
     /// Keep the other session, and fail.
@@ -240,7 +240,7 @@ pub enum RoutingEvent {
     },
     /// A different node now handles this account. Emitted on the node that handled it before, and
     /// on nodes where the account has sessions.
-    HomeMoved(BareJid),
+    AccountLeftNode(BareJid),
     /// A session has moved to another node.
     SessionMoved {
         /// The session's account.

@@ -9,7 +9,7 @@ use prost::{DecodeError, Message, Oneof};
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use crate::command::{OnResourceConflict, RouteChange, RoutedSessionKey, RoutingCommand};
+use crate::command::{BindConflictAction, RouteChange, RoutedSessionKey, RoutingCommand};
 use crate::members::{MemberId, NodeProcessId, ProtocolVersionRange};
 
 /// The version of entries that this node writes, and the newest that it reads.
@@ -259,10 +259,10 @@ impl NodeCommandProto {
 impl From<&RouteChange> for RouteChangeProto {
     fn from(change: &RouteChange) -> Self {
         let kind = match change {
-            RouteChange::Bind(named, OnResourceConflict::Displace) => {
+            RouteChange::Bind(named, BindConflictAction::Displace) => {
                 RouteChangeKindProto::Bind(named.into())
             }
-            RouteChange::Bind(named, OnResourceConflict::Yield) => {
+            RouteChange::Bind(named, BindConflictAction::Yield) => {
                 RouteChangeKindProto::BindOrYield(named.into())
             }
             RouteChange::Unbind(named) => RouteChangeKindProto::Unbind(named.into()),
@@ -307,10 +307,10 @@ impl TryFrom<RouteChangeProto> for RouteChange {
             .ok_or(CommandDecodeError::Field("unknown kind of change"))?;
         Ok(match kind {
             RouteChangeKindProto::Bind(named) => {
-                Self::Bind(named.try_into()?, OnResourceConflict::Displace)
+                Self::Bind(named.try_into()?, BindConflictAction::Displace)
             }
             RouteChangeKindProto::BindOrYield(named) => {
-                Self::Bind(named.try_into()?, OnResourceConflict::Yield)
+                Self::Bind(named.try_into()?, BindConflictAction::Yield)
             }
             RouteChangeKindProto::Unbind(named) => Self::Unbind(named.try_into()?),
             RouteChangeKindProto::Presence(message) => {

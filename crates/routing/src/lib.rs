@@ -32,7 +32,7 @@ mod table;
 
 pub use claims::{ComponentRoutes, RoomNodeAssignment};
 pub use command::{
-    OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingCommand,
+    BindConflictAction, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingCommand,
     RoutingCommandRefusal, RoutingCommandResult, RoutingEvent,
 };
 pub use members::{

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_delivery::{ClusterNodes, FederationBlockUpdate, PeerMessage, ServiceStanzaSink};
+use rookery_delivery::{ClusterPeerRouting, FederationBlockUpdate, PeerMessage, ServiceStanzaSink};
 use rookery_lifecycle::{Clock, DrainSignal, ReloadableSettings, TaskScope};
 use rookery_tls::S2sTls;
 
@@ -13,7 +13,7 @@ use crate::config::FederationConfig;
 use crate::duplicates::DuplicateMessageFilter;
 use crate::metrics::S2sMetrics;
 use crate::policy::FederationPolicy;
-use crate::received::ResumableStreams;
+use crate::received::ResumableS2sStreams;
 use crate::resolver::S2sResolver;
 
 /// Everything needed to connect to a remote server.
@@ -30,7 +30,7 @@ pub(crate) struct S2sContext {
     /// Takes the stanzas received from remote servers, and routes them to their recipients.
     pub(crate) inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
-    pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
+    pub(crate) nodes: Option<Arc<dyn ClusterPeerRouting>>,
     pub(crate) clock: Clock,
     pub(crate) scope: TaskScope,
     pub(crate) drain: DrainSignal,
@@ -38,7 +38,7 @@ pub(crate) struct S2sContext {
     pub(crate) settings: ReloadableSettings<FederationConfig>,
     pub(crate) admission: Arc<InboundConnectionLimiter>,
     /// The inbound streams that can be resumed.
-    pub(crate) streams: ResumableStreams,
+    pub(crate) streams: ResumableS2sStreams,
     pub(crate) duplicates: DuplicateMessageFilter,
     /// The inbound streams that can carry our stanzas.
     pub(crate) bidi_streams: BidiStreams,

@@ -54,7 +54,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ClusterNodes, ServiceStanzaSink};
+use rookery_delivery::{ClusterPeerRouting, ServiceStanzaSink};
 use rookery_lifecycle::{
     Clock, ListenError, ListenerOptions, ReloadableSettings, TaskScope, TaskSpawnError, watch_files,
 };
@@ -74,7 +74,7 @@ use context::{S2sConnector, S2sContext};
 use duplicates::DuplicateMessageFilter;
 use metrics::S2sMetrics;
 use policy::FederationPolicy;
-use received::ResumableStreams;
+use received::ResumableS2sStreams;
 use resolver::S2sResolver;
 
 const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
@@ -101,7 +101,7 @@ pub struct FederationDependencies {
     /// Takes the stanzas received from remote servers, and routes them to their recipients.
     pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
-    pub nodes: Option<Arc<dyn ClusterNodes>>,
+    pub nodes: Option<Arc<dyn ClusterPeerRouting>>,
     /// The time source for timeouts and rate limits.
     pub clock: Clock,
     /// The task scope in which the connection tasks run.
@@ -217,7 +217,7 @@ impl FederationService {
             metrics: metrics.clone(),
             settings: settings.clone(),
             admission: Arc::new(admission),
-            streams: ResumableStreams::default(),
+            streams: ResumableS2sStreams::default(),
             duplicates: DuplicateMessageFilter::default(),
             bidi_streams: BidiStreams::default(),
         });

@@ -455,7 +455,9 @@ impl StreamSendHalf {
             self.link(|link| link.resumable = None);
         }
         if self.request.ended.send(self.end).is_err() {
-            tracing::debug!("outbound queue not told that its stream ended: the node is stopping");
+            tracing::debug!(
+                "an outbound s2s stream ended while the node is stopping; its queued stanzas are not retried"
+            );
         }
     }
 

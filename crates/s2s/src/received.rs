@@ -47,11 +47,11 @@ pub(crate) struct ReceivedStanzaCounts {
 
 /// The resumable streams, by id.
 #[derive(Debug, Default)]
-pub(crate) struct ResumableStreams(Mutex<HashMap<String, ResumableStream>>);
+pub(crate) struct ResumableS2sStreams(Mutex<HashMap<String, ResumableS2sStream>>);
 
 /// A resumable stream and its remote domain.
 #[derive(Debug)]
-struct ResumableStream {
+struct ResumableS2sStream {
     remote: String,
     received: Arc<Mutex<ReceivedStanzaCounts>>,
 }
@@ -178,9 +178,9 @@ pub(crate) async fn settled(received: &Mutex<ReceivedStanzaCounts>) {
     }
 }
 
-// === impl ResumableStreams ===
+// === impl ResumableS2sStreams ===
 
-impl ResumableStreams {
+impl ResumableS2sStreams {
     /// Registers a resumable stream of `remote`; false if there are too many.
     pub(crate) fn register(
         &self,
@@ -199,7 +199,7 @@ impl ResumableStreams {
         }
         let has_room = streams.len() < MAX_RESUMABLE_STREAMS;
         if has_room {
-            streams.insert(id, ResumableStream { remote, received });
+            streams.insert(id, ResumableS2sStream { remote, received });
         }
         has_room
     }
@@ -233,7 +233,7 @@ impl ResumableStreams {
         if streams.get(id)?.remote != remote {
             return None;
         }
-        let ResumableStream { received, .. } = streams.remove(id)?;
+        let ResumableS2sStream { received, .. } = streams.remove(id)?;
         let left = received.lock().disconnected_at;
         let is_late = left.is_some_and(|left| left.elapsed() > RESUME_TIMEOUT);
         (!is_late).then_some(received)
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn stream_can_be_resumed_once_and_only_by_the_same_server_xep0198_s5() {
-        let streams = ResumableStreams::default();
+        let streams = ResumableS2sStreams::default();
         let received = Arc::new(Mutex::new(ReceivedStanzaCounts::default()));
         streams.register(
             "x".to_owned(),

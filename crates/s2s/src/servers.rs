@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    DomainService, FederationBlockUpdate, RejectedStanza, ServicePlacement, ServiceStanza,
+    DomainService, FederationBlockUpdate, RejectedStanza, ServiceNodePlacement, ServiceStanza,
     UnreachableReason,
 };
 use rookery_lifecycle::{DrainSignal, DrainTrigger, ReloadableSettings};
@@ -175,8 +175,9 @@ impl DomainService for FederationService {
 
     /// Chooses the cluster node that sends to a remote domain. All stanzas for that domain go
     /// through the same node, so that they stay in order.
-    fn placement(&self, to: &Jid) -> ServicePlacement {
-        BareJid::parse(to.domain()).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
+    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
+        BareJid::parse(to.domain())
+            .map_or(ServiceNodePlacement::AnyNode, ServiceNodePlacement::Home)
     }
 
     fn reveals_unknown_account(&self, message: &Stanza) -> bool {

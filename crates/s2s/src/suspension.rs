@@ -101,7 +101,7 @@ pub(crate) fn should_report_unknown_recipient(context: &S2sContext, message: &St
     }
     let suspended = &context.connector.policy.suspended;
     for name in suspended.record_attempt(account, by, most, context.clock.now()) {
-        tracing::info!(%name, "a remote user or server wrote to too many nonexistent accounts; for ten minutes, the user is blocked, or the server gets no errors for such accounts");
+        tracing::info!(%name, "possible account enumeration: a remote sender wrote to too many nonexistent accounts, and is restricted for ten minutes");
         context.metrics.suspended.increment();
         context.notify_peers(&FederationBlockUpdate::Suspended(name));
     }

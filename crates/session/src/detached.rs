@@ -136,7 +136,9 @@ impl SessionActor {
     /// resumption.
     pub(crate) fn evict(displaced: Option<Addr<Self>>) {
         if displaced.is_some_and(|displaced| displaced.try_send(EvictDetachedSession).is_err()) {
-            tracing::debug!("the detached session to evict has already ended");
+            tracing::debug!(
+                "cannot evict an account's oldest disconnected session: it has already ended"
+            );
         }
     }
 

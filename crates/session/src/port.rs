@@ -102,7 +102,10 @@ impl SessionDeliverySink for SessionDeliveryHandle {
         // Send through a new clone of the address. actix gives each clone one extra mailbox slot,
         // so this works even if the mailbox is full.
         if self.session.clone().try_send(CloseSession(reason)).is_err() {
-            tracing::debug!(?reason, "the session to close has already ended");
+            tracing::debug!(
+                ?reason,
+                "close request ignored: the session has already ended"
+            );
         }
     }
 
@@ -115,7 +118,7 @@ impl SessionDeliverySink for SessionDeliveryHandle {
             .try_send(DeliveriesPausedForMove(state))
             .is_err()
         {
-            tracing::debug!("the session to move has already ended");
+            tracing::debug!("move to another node abandoned: the session has already ended");
         }
     }
 
@@ -133,7 +136,7 @@ impl Drop for SessionDeliveryHandle {
         // Tell the session that no more stanzas follow. This fails only if it has already ended:
         // actix gives a new clone of the address an extra slot, even in a full mailbox.
         if self.session.clone().try_send(SessionHandleDropped).is_err() {
-            tracing::trace!("session not told that deliveries have stopped: it has already ended");
+            tracing::trace!("a session's delivery handle was dropped after the session had ended");
         }
     }
 }

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::{RouterConfig, SharedAccountContext};
 use rookery_delivery::{
-    AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, ClusterNodes,
+    AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, ClusterPeerRouting,
     DomainServices, FlowControlPermit, InFlightCounter, LocalSessions, SessionCloseReason,
     SessionDelivery, SessionKey,
 };
@@ -52,7 +52,7 @@ pub struct AccountRouterDeps {
     /// The message log, which stores offline and archived messages.
     pub log: Arc<dyn MessageLog>,
     /// The other nodes of the cluster; `None` on a single node.
-    pub nodes: Option<Arc<dyn ClusterNodes>>,
+    pub nodes: Option<Arc<dyn ClusterPeerRouting>>,
     /// Owns the tasks that wait for the store and for features.
     pub scope: TaskScope,
     /// The source of the current time.

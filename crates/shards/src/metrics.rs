@@ -7,7 +7,7 @@ use rookery_extension::VirtualHosts;
 use rookery_stanza::StanzaType;
 use rookery_telemetry::{
     Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, MaxGauge,
-    MetricRegistry, MetricWithConfiguredLabel, label,
+    MetricRegistry, MetricWithBoundedLabelValues, label,
 };
 
 const SESSIONS_HELP: &str = "Sessions with a bound resource. `inactive`: the client has declared itself \
@@ -146,8 +146,8 @@ label! {
 /// second inside a shard.
 #[derive(Clone, Debug)]
 pub(crate) struct RouterMetrics {
-    pub(crate) sessions: MetricWithConfiguredLabel<Gauge, (SessionStateLabel,)>,
-    pub(crate) users_online: MetricWithConfiguredLabel<Gauge, ()>,
+    pub(crate) sessions: MetricWithBoundedLabelValues<Gauge, (SessionStateLabel,)>,
+    pub(crate) users_online: MetricWithBoundedLabelValues<Gauge, ()>,
     pub(crate) actors: GaugeFamily<StateMachineLabel>,
     pub(crate) waiting: GaugeFamily<QueueKindLabel>,
     /// The longest input queue of any account; sampled once a second.

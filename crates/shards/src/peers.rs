@@ -11,8 +11,8 @@ use rookery_stanza::{BareJid, Jid};
 
 use crate::homes::AccountRouter;
 use crate::shard::{
-    HomeMoved, NodeDown, NodesChanged, PeerMessageBatch, ReportCrashedSession, SessionMovedAway,
-    SessionMovedHere,
+    AccountLeftNode, NodeDown, NodesChanged, PeerMessageBatch, ReportCrashedSession,
+    SessionMovedAway, SessionMovedHere,
 };
 
 impl AccountRouter {
@@ -154,7 +154,9 @@ impl ClusterEventHandler for AccountRouter {
 
     fn home_moved(&self, account: BareJid) -> BoxFuture<'_, ()> {
         let home = self.shards.index_of(account.as_jid());
-        self.shards.send_to_shard(home, HomeMoved(account)).boxed()
+        self.shards
+            .send_to_shard(home, AccountLeftNode(account))
+            .boxed()
     }
 
     fn nodes_changed(&self) -> BoxFuture<'_, ()> {

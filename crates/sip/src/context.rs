@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rookery_delivery::{
-    ClusterNodes, FlowControlPermit, NodeId, RoutedPayload, RoutedStanzas, ServiceStanzaSink,
+    ClusterPeerRouting, FlowControlPermit, NodeId, RoutedPayload, RoutedStanzas, ServiceStanzaSink,
 };
 use rookery_homes::ServiceActors;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, Stanza, StanzaDedupId};
 
 use crate::config::SipConfig;
-use crate::home::{SipDomainEvent, SipDomainState};
+use crate::home::{SipDomainActorInput, SipDomainState};
 use crate::inbound::InFlightSipMessages;
 use crate::metrics::SipMetrics;
-use crate::outbound::OutboundQueues;
+use crate::outbound::SipSendQueues;
 use crate::transport::{SipEndpoint, SipProxy};
 
 /// The state that all parts of a running gateway share.
-pub(crate) struct GatewayContext {
+pub(crate) struct SipGatewayContext {
     pub(crate) config: SipConfig,
     /// The XMPP domains whose users may use the gateway.
     pub(crate) hosts: BTreeSet<String>,
@@ -27,10 +27,10 @@ pub(crate) struct GatewayContext {
     pub(crate) proxies: BTreeMap<BareJid, SipProxy>,
     pub(crate) endpoint: Arc<SipEndpoint>,
     pub(crate) homes: Arc<ServiceActors<SipDomainState>>,
-    pub(crate) outbound: OutboundQueues,
+    pub(crate) outbound: SipSendQueues,
     pub(crate) bounces: InFlightSipMessages,
     pub(crate) router: Arc<dyn ServiceStanzaSink>,
-    pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
+    pub(crate) nodes: Option<Arc<dyn ClusterPeerRouting>>,
     /// One task for each SIP transaction in progress.
     pub(crate) tasks: TaskScope,
     /// Whether the node is draining. A draining node answers the SIP proxy's `OPTIONS` health
@@ -40,7 +40,7 @@ pub(crate) struct GatewayContext {
     pub(crate) metrics: SipMetrics,
 }
 
-impl GatewayContext {
+impl SipGatewayContext {
     /// The other cluster node that handles this SIP domain; `None` if this node handles it.
     pub(crate) fn other_home(&self, domain: &BareJid) -> Option<NodeId> {
         self.nodes.as_ref()?.home(domain)
@@ -54,7 +54,7 @@ impl GatewayContext {
 
     /// Sends an event to a SIP domain's actor. Does nothing if another node handles the domain, or
     /// if this node is stopping.
-    pub(crate) fn send_event(self: &Arc<Self>, domain: &BareJid, event: SipDomainEvent) {
+    pub(crate) fn send_event(self: &Arc<Self>, domain: &BareJid, event: SipDomainActorInput) {
         if self.other_home(domain).is_none() && !self.homes.is_stopping() {
             self.homes.deliver_event(self, domain.clone(), event);
         }

@@ -13,7 +13,7 @@ use rookery_stanza::{PresenceType, StanzaType};
 use rookery_storage::{FencedStoreWriter, StoreError, StoredEntityKind, records};
 use tokio::sync::oneshot;
 
-use crate::context::GatewayContext;
+use crate::context::SipGatewayContext;
 use crate::message::{SipRequest, SipResponse};
 use crate::metrics::{RequestDirection, SipRefusalReason};
 use crate::presence::{
@@ -22,7 +22,7 @@ use crate::presence::{
 
 /// An event for a SIP domain's actor. Stanzas reach the actor separately.
 #[derive(Debug)]
-pub(crate) enum SipDomainEvent {
+pub(crate) enum SipDomainActorInput {
     /// The periodic timer tick. The first tick on a node also loads the domain's subscriptions.
     Tick,
     /// A SUBSCRIBE or NOTIFY from a SIP user.
@@ -51,7 +51,7 @@ pub(crate) struct SipActionsAndResponse {
 
 /// The state of a SIP domain that this node handles.
 pub(crate) struct SipDomainState {
-    context: Arc<GatewayContext>,
+    context: Arc<SipGatewayContext>,
     writer: FencedStoreWriter,
     is_stored: bool,
     presence: PresenceGateway,
@@ -109,7 +109,7 @@ impl SipDomainState {
             let response = proxy.send(request.clone()).await;
             context.send_event(
                 &domain,
-                SipDomainEvent::Response {
+                SipDomainActorInput::Response {
                     users,
                     request,
                     response,
@@ -126,8 +126,8 @@ impl SipDomainState {
 }
 
 impl ServiceStateMachine for SipDomainState {
-    type Service = GatewayContext;
-    type Event = SipDomainEvent;
+    type Service = SipGatewayContext;
+    type Event = SipDomainActorInput;
     type Step = SipActionsAndResponse;
     type Written = ();
 
@@ -136,7 +136,7 @@ impl ServiceStateMachine for SipDomainState {
     const MAX_QUEUED: usize = 65_536;
 
     fn open(
-        context: Arc<GatewayContext>,
+        context: Arc<SipGatewayContext>,
         stored: StoredServiceState,
     ) -> StoreFuture<(Self, Vec<SipActionsAndResponse>)> {
         let limits = PresenceLimits {
@@ -170,11 +170,11 @@ impl ServiceStateMachine for SipDomainState {
         }
     }
 
-    fn handle_event(&mut self, event: SipDomainEvent) -> Vec<SipActionsAndResponse> {
+    fn handle_event(&mut self, event: SipDomainActorInput) -> Vec<SipActionsAndResponse> {
         let (mut actions, mut answer) = (self.actions(), None);
         match event {
-            SipDomainEvent::Tick => self.presence.tick(&mut actions),
-            SipDomainEvent::Request {
+            SipDomainActorInput::Tick => self.presence.tick(&mut actions),
+            SipDomainActorInput::Request {
                 users,
                 request,
                 reply,
@@ -184,7 +184,7 @@ impl ServiceStateMachine for SipDomainState {
                     self.presence.handle_request(&users, &request, &mut actions),
                 ));
             }
-            SipDomainEvent::Response {
+            SipDomainActorInput::Response {
                 users,
                 request,
                 response,
@@ -192,7 +192,7 @@ impl ServiceStateMachine for SipDomainState {
                 self.presence
                     .handle_response(&users, &request, &response, &mut actions);
             }
-            SipDomainEvent::SessionsChecked(results) => {
+            SipDomainActorInput::SessionsChecked(results) => {
                 for (users, has_session) in results {
                     self.presence
                         .handle_session_check(&users, has_session, &mut actions);
@@ -250,7 +250,7 @@ impl ServiceStateMachine for SipDomainState {
             let accounts = checks.iter().map(|users| users.xmpp.to_jid()).collect();
             output.spawn(self.context.router.bind_statuses(accounts).map(|statuses| {
                 let have_sessions = statuses.into_iter().map(|it| it != BindStatus::Unbound);
-                Some(SipDomainEvent::SessionsChecked(
+                Some(SipDomainActorInput::SessionsChecked(
                     checks.into_iter().zip(have_sessions).collect(),
                 ))
             }));
@@ -266,7 +266,7 @@ impl ServiceStateMachine for SipDomainState {
     /// Handles a stanza while the store is failing. Bounces a subscription request. Returns any
     /// other presence to be kept until the store recovers, because its sender would not resend it.
     fn refuse(
-        _: &GatewayContext,
+        _: &SipGatewayContext,
         arrived: ServiceStanza,
         error: &StoreError,
         output: &mut ServiceOutput<Self>,

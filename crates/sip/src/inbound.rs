@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message;
-use rookery_cpim::{MappingError, uri_to_jid};
-use rookery_delivery::{FinishedStanzaSeqNumbers, NodeId, SenderCredit, StanzaAndByteCount};
+use rookery_cpim::{SipMappingError, uri_to_jid};
+use rookery_delivery::{HandledStanzaNotifier, NodeId, SenderCredit, StanzaAndByteCount};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::context::GatewayContext;
-use crate::home::SipDomainEvent;
+use crate::context::SipGatewayContext;
+use crate::home::SipDomainActorInput;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
 use crate::metrics::SipRefusalReason;
 use crate::order::MessageSequenceGuard;
@@ -105,7 +105,7 @@ impl Drop for InFlightSipMessageGuard<'_> {
 ///
 /// Retries are safe: a message has an id for deduplication, and a SUBSCRIBE or NOTIFY is idempotent.
 pub(crate) async fn answer(
-    context: &Arc<GatewayContext>,
+    context: &Arc<SipGatewayContext>,
     domain: &BareJid,
     request: &SipRequest,
     mut order: MessageSequenceGuard,
@@ -132,7 +132,7 @@ pub(crate) async fn answer(
 /// Forwards a SIP request to another cluster node, and returns that node's response. `None` if the
 /// caller must try again.
 async fn relay(
-    context: &GatewayContext,
+    context: &SipGatewayContext,
     node: NodeId,
     domain: &BareJid,
     request: &SipRequest,
@@ -145,7 +145,7 @@ async fn relay(
 /// Answers a request on this node. `None` if the caller must try again, because the domain has moved or its actor is
 /// overloaded.
 pub(crate) async fn answer_here(
-    context: &Arc<GatewayContext>,
+    context: &Arc<SipGatewayContext>,
     domain: &BareJid,
     request: &SipRequest,
     order: &mut MessageSequenceGuard,
@@ -164,7 +164,7 @@ pub(crate) async fn answer_here(
         return context.other_home(domain).is_none().then_some(response);
     }
     let (reply, response) = oneshot::channel();
-    let event = SipDomainEvent::Request {
+    let event = SipDomainActorInput::Request {
         users: SipAndXmppUserPair {
             sip: from.bare(),
             xmpp: to,
@@ -181,13 +181,13 @@ pub(crate) async fn answer_here(
 /// The recipient is a bare JID, because the XMPP resource that the URI names (in its `gr`
 /// parameter) may be offline by now.
 fn addresses(
-    context: &GatewayContext,
+    context: &SipGatewayContext,
     request: &SipRequest,
 ) -> Result<(Jid, BareJid), SipResponse> {
     let unmappable = |error| status::from_mapping_error(error, pager::ACCEPT);
     let (uri, to) = (uri_to_jid(&request.uri), request.jid("To"));
-    if [&uri, &to].contains(&&Err(MappingError::Scheme)) {
-        return Err(unmappable(MappingError::Scheme));
+    if [&uri, &to].contains(&&Err(SipMappingError::Scheme)) {
+        return Err(unmappable(SipMappingError::Scheme));
     }
     // Prefer the Request-URI, and fall back to the `To` header. Within a SIP dialog, and behind
     // some proxies, the Request-URI holds this server's address instead of the recipient's.
@@ -200,7 +200,7 @@ fn addresses(
 
 /// Delivers a MESSAGE request. Answers only once the message is stored, delivered or bounced.
 async fn deliver_message(
-    context: &GatewayContext,
+    context: &SipGatewayContext,
     request: &SipRequest,
     from: Jid,
     to: BareJid,
@@ -221,10 +221,7 @@ async fn deliver_message(
     });
     // Attach a flow-control permit only to learn when the message has been stored, delivered or
     // bounced. A bounce holds on to the permit, so its error is recorded before `completed` fires.
-    let (completed, no_load) = (
-        FinishedStanzaSeqNumbers::new(),
-        StanzaAndByteCount::default(),
-    );
+    let (completed, no_load) = (HandledStanzaNotifier::new(), StanzaAndByteCount::default());
     let permit = SenderCredit::new(no_load).take(no_load, context.clock.now().into_std());
     let permit = permit.report_when_settled(&completed, 0..1);
     context

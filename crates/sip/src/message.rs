@@ -4,7 +4,7 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::{Enumeration, Message};
-use rookery_cpim::{HeaderValue, MappingError, MimeEntity, split_list, uri_to_jid};
+use rookery_cpim::{HeaderValue, MimeEntity, SipMappingError, split_list, uri_to_jid};
 use rookery_stanza::Jid;
 use rookery_telemetry::MetricLabel;
 
@@ -171,12 +171,12 @@ impl SipRequest {
     }
 
     /// The body with its content headers.
-    pub(crate) fn entity(&self) -> Result<MimeEntity, MappingError> {
+    pub(crate) fn entity(&self) -> Result<MimeEntity, SipMappingError> {
         if self
             .header("Content-Encoding")
             .is_some_and(|it| !it.is("identity"))
         {
-            return Err(MappingError::ContentType);
+            return Err(SipMappingError::ContentType);
         }
         let headers = self.headers.iter().map(|it| (&*it.name, &*it.value));
         MimeEntity::from_parts(headers, self.body.clone())
@@ -209,8 +209,8 @@ impl SipRequest {
     }
 
     /// The JID of the address in the `From` or `To` header.
-    pub(crate) fn jid(&self, header: &str) -> Result<Jid, MappingError> {
-        uri_to_jid(self.header(header).ok_or(MappingError::Address)?.value)
+    pub(crate) fn jid(&self, header: &str) -> Result<Jid, SipMappingError> {
+        uri_to_jid(self.header(header).ok_or(SipMappingError::Address)?.value)
     }
 
     /// Embeds a stanza's id in this request's SIP transaction id, the `Via` branch (RFC 7572 §4).

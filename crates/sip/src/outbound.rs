@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rookery_delivery::{RejectedStanza, ServiceStanza, UnreachableReason};
 use rookery_stanza::{BareJid, Stanza, StanzaError, ns};
 
-use crate::context::GatewayContext;
+use crate::context::SipGatewayContext;
 use crate::metrics::SipRefusalReason;
 use crate::transport::SipProxy;
 use crate::{pager, status};
@@ -22,12 +22,12 @@ const RECIPIENT_SHARE: usize = 10;
 
 /// The messages that wait to be sent, by recipient. Each queue has a task that empties it.
 #[derive(Debug, Default)]
-pub(crate) struct OutboundQueues {
-    state: Mutex<OutboundQueuesState>,
+pub(crate) struct SipSendQueues {
+    state: Mutex<SipSendQueuesState>,
 }
 
 #[derive(Debug, Default)]
-struct OutboundQueuesState {
+struct SipSendQueuesState {
     queues: HashMap<BareJid, RecipientQueue>,
     len: usize,
 }
@@ -39,9 +39,9 @@ struct RecipientQueue {
     waiting: VecDeque<ServiceStanza>,
 }
 
-// === impl OutboundQueues ===
+// === impl SipSendQueues ===
 
-impl OutboundQueues {
+impl SipSendQueues {
     pub(crate) fn len(&self) -> usize {
         self.state.lock().len
     }
@@ -91,7 +91,7 @@ impl OutboundQueues {
 
 /// Queues a message for a SIP user.
 pub(crate) fn enqueue(
-    context: &Arc<GatewayContext>,
+    context: &Arc<SipGatewayContext>,
     recipient: BareJid,
     message: ServiceStanza,
 ) -> Result<(), Box<RejectedStanza>> {
@@ -121,7 +121,7 @@ pub(crate) fn enqueue(
     Ok(())
 }
 
-async fn send_queue(context: Arc<GatewayContext>, recipient: BareJid) {
+async fn send_queue(context: Arc<SipGatewayContext>, recipient: BareJid) {
     while let Some(message) = context.outbound.start_next(&recipient) {
         let Some(proxy) = context.proxies.get(recipient.domain()) else {
             return;

@@ -1,8 +1,8 @@
 //! Maps message stanzas to and from SIP MESSAGE requests, SIP's "pager mode" (RFC 7572). No I/O.
 
 use rookery_cpim::{
-    CPIM, CpimObject, HeaderValue, LocalisedText, MappingError, MimeEntity, UriScheme, is_secured,
-    jid_to_uri, unwrap_secured, wrap_secured,
+    CPIM, CpimObject, HeaderValue, LocalisedText, MimeEntity, SipMappingError, UriScheme,
+    is_secured, jid_to_uri, unwrap_secured, wrap_secured,
 };
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaDedupId, ns};
 use rookery_xml::Element;
@@ -43,9 +43,9 @@ pub(crate) fn has_unmappable_content(message: &Stanza) -> bool {
 pub(crate) fn to_request(
     message: &Stanza,
     format: SipMessageFormat,
-) -> Result<SipRequest, MappingError> {
+) -> Result<SipRequest, SipMappingError> {
     let (Some(from), Some(to)) = (&message.from, &message.to) else {
-        return Err(MappingError::Address);
+        return Err(SipMappingError::Address);
     };
     // Address the bare JID. A SIP user's XMPP resource is only an id from a presence document, and
     // SIP cannot route to it.
@@ -136,7 +136,7 @@ pub(crate) fn to_message(
     request: &SipRequest,
     from: Jid,
     to: &BareJid,
-) -> Result<Stanza, MappingError> {
+) -> Result<Stanza, SipMappingError> {
     let child = |name, text: &str| Element::new(name, ns::CLIENT).with_text(text);
     let normal = |payload| Stanza::message(MessageType::Normal).with_payload(payload);
     let entity = request.entity()?;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use rookery_delivery::{
-    DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, ServiceNodePlacement, ServiceStanza, UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
 use rookery_lifecycle::{ListenError, TaskScope};
@@ -24,8 +24,8 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 use crate::config::{SipConfig, SipDomainConfig};
-use crate::context::GatewayContext;
-use crate::home::SipDomainEvent;
+use crate::context::SipGatewayContext;
+use crate::home::SipDomainActorInput;
 use crate::message::SipRequest;
 use crate::metrics::SipMetrics;
 use crate::order::MessageSequenceGuard;
@@ -50,7 +50,7 @@ pub struct SipGateway {
     /// The SIP domains by their normalised names.
     domains: Arc<BTreeMap<BareJid, SipDomainConfig>>,
     metrics: SipMetrics,
-    context: Arc<OnceLock<Arc<GatewayContext>>>,
+    context: Arc<OnceLock<Arc<SipGatewayContext>>>,
 }
 
 /// The dependencies of the SIP gateway.
@@ -102,12 +102,12 @@ impl SipGateway {
                 SipProxy::new(domain.clone(), default_host.clone(), Arc::clone(&endpoint)),
             )
         };
-        let context = Arc::new(GatewayContext {
+        let context = Arc::new(SipGatewayContext {
             config: config.clone(),
             proxies: self.domains.iter().map(proxy).collect(),
             hosts: hosts.into_iter().collect(),
             endpoint,
-            outbound: outbound::OutboundQueues::default(),
+            outbound: outbound::SipSendQueues::default(),
             bounces: inbound::InFlightSipMessages::default(),
             router: Arc::clone(&actors.inlet),
             nodes: actors.nodes.clone(),
@@ -126,10 +126,10 @@ impl SipGateway {
     }
 }
 
-async fn tick(context: Arc<GatewayContext>) {
+async fn tick(context: Arc<SipGatewayContext>) {
     while !context.homes.is_stopping() {
         for domain in context.proxies.keys() {
-            context.send_event(domain, SipDomainEvent::Tick);
+            context.send_event(domain, SipDomainActorInput::Tick);
         }
         let queued = i64::try_from(context.outbound.len()).unwrap_or(i64::MAX);
         context.metrics.queued_messages.set(queued);
@@ -225,10 +225,10 @@ impl DomainService for SipGateway {
         Ok(())
     }
 
-    fn placement(&self, to: &Jid) -> ServicePlacement {
+    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
         let domain = self.domains.get_key_value(to.domain());
-        domain.map_or(ServicePlacement::AnyNode, |(domain, _)| {
-            ServicePlacement::Home(domain.clone())
+        domain.map_or(ServiceNodePlacement::AnyNode, |(domain, _)| {
+            ServiceNodePlacement::Home(domain.clone())
         })
     }
 

@@ -1,6 +1,6 @@
 //! Maps SIP responses to and from stanza errors (RFC 7247 §7).
 
-use rookery_cpim::{MappingError, UriScheme, jid_to_uri, uri_to_jid};
+use rookery_cpim::{SipMappingError, UriScheme, jid_to_uri, uri_to_jid};
 use rookery_stanza::{Condition, Jid, StanzaError};
 
 use crate::message::{SipHeaders, SipResponse};
@@ -99,22 +99,22 @@ fn shorten(text: &str) -> String {
 
 /// Builds the SIP error response for a request that cannot be converted to a stanza. `accept` lists
 /// the supported content types.
-pub(crate) fn from_mapping_error(error: MappingError, accept: &str) -> SipResponse {
+pub(crate) fn from_mapping_error(error: SipMappingError, accept: &str) -> SipResponse {
     match error {
-        MappingError::Address => SipResponse::because(400, "Address Cannot Be Mapped To XMPP"),
-        MappingError::Scheme => SipResponse::new(416),
-        MappingError::ContentType => SipResponse::new(415)
+        SipMappingError::Address => SipResponse::because(400, "Address Cannot Be Mapped To XMPP"),
+        SipMappingError::Scheme => SipResponse::new(416),
+        SipMappingError::ContentType => SipResponse::new(415)
             .with("Accept", accept)
             .with("Accept-Encoding", "identity"),
-        MappingError::RequiredExtension => SipResponse::because(488, &error.to_string()),
-        MappingError::Malformed(problem) => SipResponse::because(400, problem),
+        SipMappingError::RequiredExtension => SipResponse::because(488, &error.to_string()),
+        SipMappingError::Malformed(problem) => SipResponse::because(400, problem),
     }
 }
 
 /// Builds the stanza error for a stanza that cannot be converted to a SIP request.
-pub(crate) fn unmappable_stanza(error: MappingError) -> StanzaError {
+pub(crate) fn unmappable_stanza(error: SipMappingError) -> StanzaError {
     let condition = match error {
-        MappingError::Address | MappingError::Scheme => Condition::JidMalformed,
+        SipMappingError::Address | SipMappingError::Scheme => Condition::JidMalformed,
         _ => Condition::NotAcceptable,
     };
     StanzaError::new(condition).with_text(error.to_string())

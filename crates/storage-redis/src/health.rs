@@ -14,7 +14,7 @@ use crate::failure::{self, RedisFailure};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::preflight::{self, RedisHealthReport};
 use crate::reply;
-use crate::route::{RedisServerConnections, SlotRouter};
+use crate::route::{RedisServerConnections, RedisSlotRouter};
 
 /// Check interval while the servers are healthy.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -100,7 +100,7 @@ impl RedisHealth {
 /// Checks all servers periodically.
 pub(crate) async fn watch(
     dialer: Arc<RedisConnector>,
-    routes: Arc<SlotRouter>,
+    routes: Arc<RedisSlotRouter>,
     health: Arc<RedisHealth>,
 ) {
     loop {
@@ -119,7 +119,7 @@ pub(crate) async fn watch(
 /// Checks all servers once.
 pub(crate) async fn check_all(
     dialer: &RedisConnector,
-    routes: &Arc<SlotRouter>,
+    routes: &Arc<RedisSlotRouter>,
     health: &RedisHealth,
 ) {
     let mut findings = RedisHealthReport::default();

@@ -22,7 +22,7 @@ use crate::failure::{self, RedisFailure};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::{self, FairWriteQueue};
 use crate::reads::ReadConnection;
-use crate::route::SlotRouter;
+use crate::route::RedisSlotRouter;
 
 /// Initial retry delay; doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
@@ -54,20 +54,20 @@ pub(crate) struct WriteConnection {
     pub(crate) number: queue::WriteConnectionIndex,
     pub(crate) target: RedisConnectTarget,
     pub(crate) dialer: Arc<RedisConnector>,
-    pub(crate) routes: Arc<SlotRouter>,
+    pub(crate) routes: Arc<RedisSlotRouter>,
     pub(crate) queue: Arc<FairWriteQueue>,
     pub(crate) reads: Arc<ReadConnection>,
     pub(crate) metrics: RedisMetrics,
     pub(crate) connection: Option<MultiplexedConnection>,
     /// Whether this writer has connected before, so that the next connection counts as a reconnect.
     pub(crate) connected: bool,
-    pub(crate) mark: DummyWriteKeyForWait,
+    pub(crate) mark: DummyKeyForWaitCommand,
 }
 
 /// The Redis key of the dummy write (the *mark*) that ends each batch, so that `WAIT` has a write to wait for. The key
 /// is chosen from a hash slot that this server owns.
 #[derive(Debug, Default)]
-pub(crate) struct DummyWriteKeyForWait {
+pub(crate) struct DummyKeyForWaitCommand {
     /// The Redis key for the dummy write that ends each batch; `None` while the server owns no hash slot.
     key: Option<String>,
     /// How often Redis has rejected the dummy write because the key's hash slot had moved to

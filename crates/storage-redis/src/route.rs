@@ -16,7 +16,7 @@ use crate::config::RedisTopology;
 use crate::dial::{RedisConnectTarget, RedisConnector};
 use crate::failure::RedisFailure;
 use crate::keys::RedisKeyBuilder;
-use crate::lane::{DummyWriteKeyForWait, WRITE_CONNECTIONS, WriteConnection};
+use crate::lane::{DummyKeyForWaitCommand, WRITE_CONNECTIONS, WriteConnection};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::FairWriteQueue;
 use crate::reads::ReadConnection;
@@ -32,18 +32,18 @@ const MAX_MARK_TAGS: usize = 200_000;
 
 /// Routes each hash slot to its Redis server: holds the known servers and the slot map.
 #[derive(Debug)]
-pub(crate) struct SlotRouter {
+pub(crate) struct RedisSlotRouter {
     dialer: Arc<RedisConnector>,
     scope: TaskScope,
     metrics: RedisMetrics,
-    table: RwLock<SlotTable>,
+    table: RwLock<RedisSlotTable>,
     /// Time and result of the last slot map refresh. Locked during a refresh.
     last_refresh: AsyncMutex<Option<(Instant, Result<(), RedisFailure>)>>,
     closed: Mutex<bool>,
 }
 
 #[derive(Debug, Default)]
-struct SlotTable {
+struct RedisSlotTable {
     servers: HashMap<Option<RedisAddress>, Arc<RedisServerConnections>>,
     ranges: Vec<(u16, u16, RedisAddress)>,
 }
@@ -58,9 +58,9 @@ pub(crate) struct RedisServerConnections {
     pub(crate) reads: Arc<ReadConnection>,
 }
 
-// === impl SlotRouter ===
+// === impl RedisSlotRouter ===
 
-impl SlotRouter {
+impl RedisSlotRouter {
     pub(crate) fn new(
         dialer: Arc<RedisConnector>,
         scope: TaskScope,
@@ -180,7 +180,7 @@ impl SlotRouter {
                 metrics: self.metrics.clone(),
                 connection: None,
                 connected: false,
-                mark: DummyWriteKeyForWait::default(),
+                mark: DummyKeyForWaitCommand::default(),
             };
             self.scope
                 .spawn("redis-writes", lane.run())

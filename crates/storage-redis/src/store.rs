@@ -13,7 +13,7 @@ use crate::config::RedisConfig;
 use crate::dial::{RedisConnector, RedisOpenError};
 use crate::health::{self, RedisHealth};
 use crate::metrics::RedisMetrics;
-use crate::route::SlotRouter;
+use crate::route::RedisSlotRouter;
 use crate::scripts::LuaScripts;
 use crate::wire::RedisDispatcher;
 
@@ -47,7 +47,7 @@ impl RedisStore {
             Arc::new(RedisConnector::prepare(Arc::clone(&config), Arc::clone(&scripts)).await?);
         let metrics = RedisMetrics::register(registry);
         let scope = TaskScope::new("redis", runtime, MAX_TASKS);
-        let routes = SlotRouter::new(Arc::clone(&dialer), scope.clone(), metrics.clone());
+        let routes = RedisSlotRouter::new(Arc::clone(&dialer), scope.clone(), metrics.clone());
         let health = RedisHealth::new(metrics.clone());
         // Run the first health check before serving requests.
         health::check_all(&dialer, &routes, &health).await;

@@ -16,7 +16,7 @@ use crate::keys::RedisKeyBuilder;
 use crate::lane::RedisWriteJob;
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::{FullQueuePolicy, WriteQueuePushError};
-use crate::route::SlotRouter;
+use crate::route::RedisSlotRouter;
 use crate::scripts::LuaScripts;
 
 /// The pause before a read is tried again.
@@ -29,7 +29,7 @@ const CLOSED: &str = "the store is closed";
 #[derive(Debug)]
 pub(crate) struct RedisDispatcher {
     pub(crate) dialer: Arc<RedisConnector>,
-    pub(crate) routes: Arc<SlotRouter>,
+    pub(crate) routes: Arc<RedisSlotRouter>,
     pub(crate) scripts: Arc<LuaScripts>,
     pub(crate) metrics: RedisMetrics,
     /// Limits concurrent reads.
@@ -41,7 +41,7 @@ pub(crate) struct RedisDispatcher {
 impl RedisDispatcher {
     pub(crate) fn new(
         dialer: Arc<RedisConnector>,
-        routes: Arc<SlotRouter>,
+        routes: Arc<RedisSlotRouter>,
         scripts: Arc<LuaScripts>,
         metrics: RedisMetrics,
     ) -> Self {

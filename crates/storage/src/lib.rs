@@ -38,7 +38,7 @@ pub use handle::{
     AccountOrServiceOpenResult, FencedStoreWriter, StoreAndMessageLog, WriteFencingToken,
 };
 pub use measured::MeteredStore;
-pub use removal::ExternalAccountData;
+pub use removal::RemovedAccountCleanup;
 pub use roster::{
     Roster, RosterItem, RosterStore, RosterTombstone, RosterUpdate, RosterWrite, Subscription,
 };

@@ -11,9 +11,9 @@ use rookery_telemetry::{CounterFamily3, HistogramFamily2, MetricLabel, MetricReg
 use tokio::time::Instant;
 
 use crate::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, LastIdAndUndeliveredCount,
-    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
-    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, LastIdAndUndeliveredCount, MessageLog,
+    MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
+    NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet,
 };
 use crate::metrics::{StoreOperationLabel, StoreOperationOutcome};
 use crate::{
@@ -279,7 +279,7 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
     async fn get(
         &self,
         account: &BareJid,
-        set: ArchivedOrUndelivered,
+        set: StoredMessageSet,
         ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>> {

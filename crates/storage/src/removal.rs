@@ -9,7 +9,7 @@ use crate::{RosterItem, Subscription};
 
 /// Account data that is kept outside the store, such as uploaded files.
 #[async_trait]
-pub trait ExternalAccountData: Send + Sync {
+pub trait RemovedAccountCleanup: Send + Sync {
     /// Removes all of an account's data.
     async fn remove_account_data(&self, account: &BareJid) -> Result<(), StoreError>;
 }

@@ -14,7 +14,7 @@ const MAX_LANGUAGE_BYTES: usize = 35;
 #[derive(Debug)]
 pub(crate) struct ClientStreamHeader {
     /// The normalised host that the client asks for in `to`.
-    pub(crate) to: StreamToAttribute,
+    pub(crate) to: StreamHeaderToAddress,
     /// The `from` attribute. `None` if it is absent or not a valid JID.
     pub(crate) from: Option<Jid>,
     /// The default language of the client's stanzas, from `xml:lang`.
@@ -27,7 +27,7 @@ pub(crate) struct ClientStreamHeader {
 
 /// The `to` of a header (RFC 6120 §4.7.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum StreamToAttribute {
+pub(crate) enum StreamHeaderToAddress {
     /// The header has no `to`. RFC 3920 allowed that, and RFC 6120 §4.7.2 asks servers to tolerate it.
     Absent,
     /// The header's `to` is this normalised domain.
@@ -55,7 +55,7 @@ impl ClientStreamHeader {
     pub(crate) fn read(header: XmlStreamHeader) -> (Self, Option<StreamError>) {
         let from = header.attribute("from");
         let greeting = Self {
-            to: StreamToAttribute::read(header.attribute("to")),
+            to: StreamHeaderToAddress::read(header.attribute("to")),
             from: from.and_then(|from| Jid::parse(from).ok()),
             lang: header.attribute_ns("lang", ns::XML).and_then(language),
             version: XmppVersion::read(header.attribute("version")),
@@ -112,9 +112,9 @@ fn language(tag: &str) -> Option<Arc<str>> {
     sensible.then(|| tag.into())
 }
 
-// === impl StreamToAttribute ===
+// === impl StreamHeaderToAddress ===
 
-impl StreamToAttribute {
+impl StreamHeaderToAddress {
     fn read(to: Option<&str>) -> Self {
         let Some(to) = to else { return Self::Absent };
         match BareJid::parse(to) {
@@ -220,15 +220,18 @@ mod tests {
 
     #[test]
     fn header_to_must_be_a_domainpart_s4_7_2() {
-        assert_eq!(StreamToAttribute::read(None), StreamToAttribute::Absent);
         assert_eq!(
-            StreamToAttribute::read(Some("Im.Example.COM")),
-            StreamToAttribute::Host("im.example.com".into())
+            StreamHeaderToAddress::read(None),
+            StreamHeaderToAddress::Absent
+        );
+        assert_eq!(
+            StreamHeaderToAddress::read(Some("Im.Example.COM")),
+            StreamHeaderToAddress::Host("im.example.com".into())
         );
         for bad in ["", "a@b", "a/b", "a b"] {
             assert_eq!(
-                StreamToAttribute::read(Some(bad)),
-                StreamToAttribute::Malformed,
+                StreamHeaderToAddress::read(Some(bad)),
+                StreamHeaderToAddress::Malformed,
                 "{bad:?}"
             );
         }

@@ -12,7 +12,7 @@ use prometheus::{Encoder, TextEncoder};
 use crate::family::{
     CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, DurationGaugeFamily,
     GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, LabeledMetric, LabeledSeries,
-    MetricFamilyCollector, MetricWithConfiguredLabel,
+    MetricFamilyCollector, MetricWithBoundedLabelValues,
 };
 use crate::growing::DynamicLabelMetric;
 use crate::labels::{MetricLabel, MetricLabelSet};
@@ -177,8 +177,8 @@ impl MetricRegistry {
         help: &'static str,
         label: &'static str,
         values: &[&str],
-    ) -> MetricWithConfiguredLabel<M, L> {
-        let by_name = MetricWithConfiguredLabel::new(values);
+    ) -> MetricWithBoundedLabelValues<M, L> {
+        let by_name = MetricWithBoundedLabelValues::new(values);
         let mut labels = vec![(label, Vec::new())];
         labels.extend(described::<L>());
         self.add(name, help, labels, by_name.series(label));
@@ -403,7 +403,7 @@ mod tests {
         let registry = MetricRegistry::new();
         let names: Vec<String> = (10..50).map(|number| format!("{number}.example")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let gauges: MetricWithConfiguredLabel<Gauge, (TestNodeSideLabel,)> =
+        let gauges: MetricWithBoundedLabelValues<Gauge, (TestNodeSideLabel,)> =
             registry.by_name("sessions", "Sessions?", "host", &names);
         gauges.of("10.example").of(TestNodeSideLabel::Near).add(2);
         gauges.of("49.example").of(TestNodeSideLabel::Far).add(3);

@@ -52,7 +52,7 @@ pub enum ClientError {
     #[error("the connection broke: {0}")]
     Io(#[from] io::Error),
     /// Nothing was received in time.
-    #[error("nothing came in time")]
+    #[error("timed out waiting for the server")]
     Silence,
     /// The server sent XML that is not allowed in a stream.
     #[error("the server sent bad XML: {0}")]

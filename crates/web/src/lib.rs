@@ -21,8 +21,8 @@ mod socket;
 
 pub use administration::AdminApi;
 pub use clients::{
-    AdmittedHttpClient, BoshForwarder, ClientNotAdmitted, HttpBinding, HttpListenerConfig,
-    HttpStreamAcceptor, UpgradedConnection, WebLimits, WebListener, WebListenerDependencies,
+    AdmittedHttpClient, BoshForwarder, ClientNotAdmitted, HttpListenerConfig, HttpStreamAcceptor,
+    HttpTransportKind, UpgradedConnection, WebLimits, WebListener, WebListenerDependencies,
     WebMetrics, serve,
 };
 pub use health::{NodeHealth, NodeLifecycleState, ReadinessGate, StartupPhase};

@@ -30,7 +30,7 @@ const FAILING: [(&str, &str, &str, &str); 8] = [
         "silence",
         "juliet receives:\n  <message/>\n",
         "line 6: juliet: ",
-        "nothing came in time",
+        "timed out waiting for the server",
     ),
     (
         "nothing",

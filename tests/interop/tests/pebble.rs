@@ -145,7 +145,12 @@ async fn the_certificate_is_renewed_only_when_due_or_the_ca_changes_rfc_9773() {
     let server = staging.server(http, data.path(), &[]).await;
     log_line(&server, ISSUED, 1).await;
     server.replace(None).await.unwrap();
-    log_line(&server, "ACME renewal information window=Some", 1).await;
+    log_line(
+        &server,
+        "the ACME CA suggested a renewal time window=Some",
+        1,
+    )
+    .await;
     assert_eq!(server.log().matches("ordering a certificate").count(), 1);
 
     let due = server.data().join("tls/acme-renewal");

@@ -49,7 +49,7 @@ pub(crate) enum Hazard {
     PushSent,
     QueuedForDetachedClient,
     // The following hazards need several nodes.
-    HomeMoved,
+    AccountLeftNode,
     HomeRebuilt,
     HomeFencedAtStart,
     AppendFencedOff,
@@ -122,7 +122,7 @@ pub(crate) const MIN_OCCURRENCES: &[(Hazard, u64)] = &[
     (Hazard::HomeRestarted, 50),
     (Hazard::PushSent, 10000),
     (Hazard::QueuedForDetachedClient, 1000),
-    (Hazard::HomeMoved, 1000),
+    (Hazard::AccountLeftNode, 1000),
     (Hazard::HomeRebuilt, 1000),
     (Hazard::HomeFencedAtStart, 10),
     (Hazard::AppendFencedOff, 10),

@@ -18,7 +18,7 @@ use super::store_requests::{OfflineMessagesRequest, PendingMessageAppend};
 use crate::labels::{RoutingOutcome as Counted, SessionStateLabel};
 
 /// The result of an IQ request: the payload of the answer, if it has one, or an error.
-pub type IqResult = Result<Option<Element>, StanzaError>;
+pub type IqReplyPayload = Result<Option<Element>, StanzaError>;
 
 /// An action, such as delivering a stanza, that an account's state machine asks the actor that runs it to perform.
 pub enum AccountEffect {
@@ -52,7 +52,7 @@ pub enum AccountEffect {
     /// Bounce a stanza to the session that sent it, bypassing the inbound filters.
     Return(SessionId, Stanza, Box<StanzaError>),
     /// Answer this request when the future is ready.
-    AnswerLater(Box<Stanza>, BoxFuture<'static, IqResult>),
+    AnswerLater(Box<Stanza>, BoxFuture<'static, IqReplyPayload>),
     /// Stream the result messages of a query to the session that sent this IQ request, then answer the request.
     Results(Box<Stanza>, ResultMessageStream),
     /// Count in the metrics that the server has accepted a message for delivery.
@@ -199,7 +199,7 @@ impl AccountEffects {
     }
 
     /// Answers a request with a result or an error.
-    pub fn answer(&mut self, request: Stanza, answer: IqResult) {
+    pub fn answer(&mut self, request: Stanza, answer: IqReplyPayload) {
         match answer {
             Ok(payload) => {
                 self.settled(request.kind, Counted::Local);

@@ -12,20 +12,24 @@ use rookery_storage::message_log::LastIdAndUndeliveredCount;
 use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::subscription::removed_contacts;
 use super::{
-    Account, AccountContext, AccountInput, InputOrigin, InputQueue, QueuedInput, StoreJobResults,
-    UnconfirmedMessageSummary,
+    Account, AccountContext, AccountInput, InputQueue, InputSourceAndPermit, QueuedInput,
+    StoreJobResults, UnconfirmedMessageSummary,
 };
 
 /// An account's actions that wait for store writes, grouped by the input that caused them, with that input's origin.
-pub type ActionsAwaitingStore = Vec<(AccountActionsAndWrites, InputOrigin)>;
+pub type ActionsAwaitingStore = Vec<(AccountActionsAndWrites, InputSourceAndPermit)>;
 
 /// A batch of an account's inputs that are handled together.
-pub type AccountInputBatch = rookery_homes::HomeInputBatch<(AccountActionsAndWrites, InputOrigin)>;
+pub type AccountInputBatch =
+    rookery_homes::HomeInputBatch<(AccountActionsAndWrites, InputSourceAndPermit)>;
 /// What to do after a batch of an account's inputs, such as starting a store write or loading the account.
-pub type AccountNextAction = rookery_homes::SchedulerAction<(AccountActionsAndWrites, InputOrigin)>;
+pub type AccountNextAction =
+    rookery_homes::SchedulerAction<(AccountActionsAndWrites, InputSourceAndPermit)>;
 /// A finished batch of an account's store reads and writes, with its results.
-pub type FinishedAccountJob =
-    rookery_homes::FinishedStoreJob<(AccountActionsAndWrites, InputOrigin), StoreJobResults>;
+pub type FinishedAccountJob = rookery_homes::FinishedStoreJob<
+    (AccountActionsAndWrites, InputSourceAndPermit),
+    StoreJobResults,
+>;
 
 /// An account with its queued inputs and pending writes.
 #[derive(Debug)]
@@ -35,7 +39,7 @@ pub struct AccountHome {
     /// The inputs that the account has not handled yet.
     pub queue: InputQueue,
     /// Tracks whether the account is loaded and still owned by this node, and its pending store writes.
-    pub scheduler: HomeScheduler<(AccountActionsAndWrites, InputOrigin), StoreJobResults>,
+    pub scheduler: HomeScheduler<(AccountActionsAndWrites, InputSourceAndPermit), StoreJobResults>,
 }
 
 /// The account's state machine has panicked.
@@ -44,7 +48,7 @@ pub struct AccountPanic;
 
 /// The work that an account has left to do after a batch of its store operations has finished.
 #[derive(Debug)]
-pub struct WorkAfterStoreJobs {
+pub struct ActionsAfterStoreReply {
     /// The actions and further writes that follow from the store's results.
     pub steps: ActionsAwaitingStore,
     /// Work that needs a further store operation. It runs before any writes in `steps`.
@@ -84,7 +88,8 @@ impl AccountHome {
     ) {
         if let Some((state, ..)) = &stored {
             for removed in removed_contacts(self.account.jid(), &state.data) {
-                self.queue.push_front((removed, InputOrigin::default()));
+                self.queue
+                    .push_front((removed, InputSourceAndPermit::default()));
             }
         }
         self.account.load(stored);
@@ -94,7 +99,8 @@ impl AccountHome {
             // read their stored messages now. If that read waited for the next incoming message, it
             // would include that message and wrongly give it a delay stamp.
             let nobody_new = AccountInput::Registered(Vec::new());
-            self.queue.push_front((nobody_new, InputOrigin::default()));
+            self.queue
+                .push_front((nobody_new, InputSourceAndPermit::default()));
         }
         self.scheduler.is_stale = false;
     }
@@ -107,7 +113,10 @@ impl AccountHome {
     pub fn load_failed(
         &mut self,
         cx: &AccountContext<'_>,
-    ) -> (Vec<QueuedInput>, Vec<(AccountEffects, InputOrigin)>) {
+    ) -> (
+        Vec<QueuedInput>,
+        Vec<(AccountEffects, InputSourceAndPermit)>,
+    ) {
         let waiting = self.queue.take().into_iter();
         let is_refused = |(input, _): &QueuedInput| {
             input.may_be_refused()
@@ -201,7 +210,7 @@ impl AccountHome {
         &mut self,
         turn: &mut AccountInputBatch,
         input: AccountInput,
-        cause: &InputOrigin,
+        cause: &InputSourceAndPermit,
         cx: &AccountContext<'_>,
         step: &mut AccountActionsAndWrites,
     ) -> Result<(), AccountPanic> {
@@ -222,7 +231,7 @@ impl AccountHome {
         &mut self,
         turn: &mut AccountInputBatch,
         step: &mut AccountActionsAndWrites,
-        cause: &InputOrigin,
+        cause: &InputSourceAndPermit,
     ) {
         let (mut effects, redo) = (AccountEffects::default(), step.redo.take());
         if turn.is_waiting() {
@@ -264,7 +273,7 @@ impl AccountHome {
         &mut self,
         done: FinishedAccountJob,
         cx: &AccountContext<'_>,
-    ) -> WorkAfterStoreJobs {
+    ) -> ActionsAfterStoreReply {
         let FinishedAccountJob {
             steps,
             answer: mut answers,
@@ -299,7 +308,7 @@ impl AccountHome {
                 }
             }
         }
-        WorkAfterStoreJobs {
+        ActionsAfterStoreReply {
             steps: next,
             turn: AccountInputBatch::closed(retries),
             has_panicked: is_broken,

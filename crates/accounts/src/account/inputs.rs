@@ -13,7 +13,7 @@ use super::AccountInput;
 
 /// The node that an account's input came from, and the flow-control permit of its sender.
 #[derive(Clone, Debug, Default)]
-pub struct InputOrigin {
+pub struct InputSourceAndPermit {
     /// Counts the input against its sender's in-flight limit, until it and all resulting stanzas are fully processed.
     pub permit: Option<FlowControlPermit>,
     /// The node and cluster message that the input came from, so that it can be sent back if the account moves to
@@ -22,7 +22,7 @@ pub struct InputOrigin {
 }
 
 /// An input of an account, with its origin.
-pub type QueuedInput = (AccountInput, InputOrigin);
+pub type QueuedInput = (AccountInput, InputSourceAndPermit);
 
 /// The input queue of an account, with the size of its stanzas.
 #[derive(Debug, Default)]
@@ -33,9 +33,9 @@ pub struct InputQueue {
     redo_count: usize,
 }
 
-// === impl InputOrigin ===
+// === impl InputSourceAndPermit ===
 
-impl InputOrigin {
+impl InputSourceAndPermit {
     /// Whether the server may acknowledge this input to its sender once it is fully processed.
     pub fn is_awaited(&self) -> bool {
         self.permit
@@ -44,7 +44,7 @@ impl InputOrigin {
     }
 }
 
-impl From<Option<FlowControlPermit>> for InputOrigin {
+impl From<Option<FlowControlPermit>> for InputSourceAndPermit {
     fn from(permit: Option<FlowControlPermit>) -> Self {
         let source = StanzaSourceNode::Here;
         Self { permit, source }
@@ -79,7 +79,10 @@ impl InputQueue {
         if let Some((AccountInput::Registered(registered), _)) = self.list.front_mut() {
             return registered.extend(sessions);
         }
-        self.push_front((AccountInput::Registered(sessions), InputOrigin::default()));
+        self.push_front((
+            AccountInput::Registered(sessions),
+            InputSourceAndPermit::default(),
+        ));
     }
 
     /// The session with this JID, if it is still queued to be added to the account after a restart or a change of node.
@@ -177,7 +180,7 @@ impl InputQueue {
     }
 
     /// Removes and returns the inputs whose origin matches the predicate.
-    pub fn take_if(&mut self, is_such: impl Fn(&InputOrigin) -> bool) -> Vec<QueuedInput> {
+    pub fn take_if(&mut self, is_such: impl Fn(&InputSourceAndPermit) -> bool) -> Vec<QueuedInput> {
         let inputs = self.take().into_iter();
         let (taken, left): (Vec<_>, Vec<_>) = inputs.partition(|(_, cause)| is_such(cause));
         for waiting in left {
@@ -240,7 +243,10 @@ mod tests {
         for second in [0, 10, 20] {
             inputs.push_back((message(), Some(credit.take(load, at(second))).into()));
         }
-        inputs.push_back((AccountInput::Expired(SessionId(1)), InputOrigin::default()));
+        inputs.push_back((
+            AccountInput::Expired(SessionId(1)),
+            InputSourceAndPermit::default(),
+        ));
         assert_eq!(inputs.take_overdue(|_| at(0)).len(), 0);
         assert_eq!(inputs.take_overdue(|_| at(11)).len(), 2);
         assert_eq!(credit.in_flight().stanzas, 1, "their credit is returned");
@@ -260,7 +266,7 @@ mod tests {
         };
         let mut inputs = InputQueue::default();
         for input in [refused(1), refused(2), refused(1)] {
-            inputs.push_back((input, InputOrigin::default()));
+            inputs.push_back((input, InputSourceAndPermit::default()));
         }
         assert_eq!(inputs.take_refused(SessionId(1)).len(), 2);
         assert_eq!(

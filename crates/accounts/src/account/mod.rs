@@ -73,14 +73,14 @@ pub(crate) use directed::DIRECTED;
 pub(crate) use durable::StoreOperationResult;
 pub(crate) use effect::AccountStoreOperation;
 pub use effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWriteAndActions, IqResult,
+    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWriteAndActions, IqReplyPayload,
 };
 pub use home::{
-    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, ActionsAwaitingStore,
-    FinishedAccountJob, WorkAfterStoreJobs,
+    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, ActionsAfterStoreReply,
+    ActionsAwaitingStore, FinishedAccountJob,
 };
 pub use input::{AccountInput, CrashedSessionPresence, ResourceBindRequest, messages};
-pub use inputs::{InputOrigin, InputQueue, QueuedInput};
+pub use inputs::{InputQueue, InputSourceAndPermit, QueuedInput};
 pub use owed::UnconfirmedMessageSummary;
 pub use registration::decode_legacy_sessions;
 pub use session_state::UnconfirmedMessageIds;

@@ -144,7 +144,7 @@ impl AccountSessions {
         self.covering(ended).next().is_some()
     }
 
-    /// The other sessions that received every bare-JID message that the session `given` received.
+    /// The account's other sessions that have not missed any message that the session `given` got through the bare JID.
     pub(crate) fn covering(&self, given: &AccountSession) -> impl Iterator<Item = &AccountSession> {
         let (id, highest) = (given.key.id, given.highest_priority.max(0));
         let covers = move |(session, presence): &(&AccountSession, &AvailablePresence)| {

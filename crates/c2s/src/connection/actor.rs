@@ -8,7 +8,7 @@ use rookery_stream::{
     StartTlsPolicy, StreamInput, StreamNegotiation, StreamTlsDetails, StreamTlsMode,
 };
 
-use super::pump::ConnectionIoLoop;
+use super::pump::ClientSocketIoLoop;
 use super::{
     AcceptedConnection, C2sConnection, ClientConnectionInfo, ConnectionPhase, OpenConnectionGuard,
     PendingLogin,
@@ -111,7 +111,10 @@ impl Actor for ClientConnectionActor {
         ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
         if let Some(connection) = &mut self.connection {
             let context = &connection.context;
-            ctx.spawn(ConnectionIoLoop::new(context.drain.clone(), &context.lease));
+            ctx.spawn(ClientSocketIoLoop::new(
+                context.drain.clone(),
+                &context.lease,
+            ));
             connection.process_buffered_input(ctx);
         }
     }

@@ -32,7 +32,7 @@ const MAX_READS_PER_POLL: usize = 4;
 const BACKPRESSURE_BYTES: usize = 256 * 1024;
 
 /// The I/O loop of one client connection. The future completes when the connection closes or changes threads.
-pub(super) struct ConnectionIoLoop {
+pub(super) struct ClientSocketIoLoop {
     timer: Option<Pin<Box<Sleep>>>,
     graceful_close: GracefulClose,
     /// Completes when the node starts draining, so that a connection without a session can close.
@@ -42,7 +42,7 @@ pub(super) struct ConnectionIoLoop {
     lease_lost: Option<BoxFuture<'static, ()>>,
 }
 
-impl ActorFuture<ClientConnectionActor> for ConnectionIoLoop {
+impl ActorFuture<ClientConnectionActor> for ClientSocketIoLoop {
     type Output = ();
 
     fn poll(
@@ -93,9 +93,9 @@ impl ActorFuture<ClientConnectionActor> for ConnectionIoLoop {
     }
 }
 
-// === impl ConnectionIoLoop ===
+// === impl ClientSocketIoLoop ===
 
-impl ConnectionIoLoop {
+impl ClientSocketIoLoop {
     /// Creates a connection's I/O loop. `drain` makes it end the stream if the node starts draining
     /// before a resource is bound.
     pub(super) fn new(mut drain: DrainSignal, lease: &Lease) -> Self {

@@ -9,7 +9,7 @@ use futures_util::future::{BoxFuture, Fuse};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, TryStreamExt};
 use parking_lot::Mutex;
-use rookery_delivery::FinishedStanzaSeqNumbers;
+use rookery_delivery::HandledStanzaNotifier;
 use rookery_wire::forwarding as wire;
 use tonic::Status;
 
@@ -24,7 +24,7 @@ pub(super) struct PeerReceiveState {
     run: u32,
     /// Sequence number of the last message from the peer that was dispatched on this node.
     received: AtomicU64,
-    pub(super) settled: Arc<FinishedStanzaSeqNumbers>,
+    pub(super) settled: Arc<HandledStanzaNotifier>,
     reported: Mutex<PeerAckState>,
     /// Set when this node stops acknowledging peer messages, at shutdown.
     stopped_acknowledging: Arc<AtomicBool>,
@@ -54,7 +54,7 @@ impl PeerReceiveState {
         Self {
             run,
             received: AtomicU64::new(0),
-            settled: FinishedStanzaSeqNumbers::new(),
+            settled: HandledStanzaNotifier::new(),
             reported: Mutex::default(),
             stopped_acknowledging: silent,
         }

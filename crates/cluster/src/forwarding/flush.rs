@@ -63,7 +63,7 @@ impl PeerForwarder {
             drop(permit);
         };
         if let Err(closed) = self.shared.scope.spawn("flush of another node", task) {
-            tracing::debug!(%closed, "this node is stopping; allowing a peer to exit before it has acknowledged all stanzas");
+            tracing::debug!(%closed, "a stopping peer is told not to wait for this node's stanzas, because this node is stopping too");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_delivery::{
-    FinishedStanzaSeqNumbers, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit,
+    HandledStanzaNotifier, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit,
     StanzaAndByteCount,
 };
 use rookery_stanza::Jid;
@@ -60,7 +60,7 @@ impl PeerForwarder {
         let begun = Instant::now();
         // Detect the peer's acknowledgement through a drop guard: the queue drops `permit` when the
         // probe is acknowledged, which wakes the task that waits on `settlements`.
-        let settlements = FinishedStanzaSeqNumbers::new();
+        let settlements = HandledStanzaNotifier::new();
         let permit = SenderCredit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
         let permit = Some(permit.report_when_settled(&settlements, 0..1));
         let posted = queue.post(PeerEnvelope {

@@ -51,7 +51,7 @@ async fn send(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) {
             status = connect(queue, shared) => status,
         };
         let (node, address) = (queue.node.0, &queue.address);
-        tracing::debug!(node, %address, %status, "forwarding stream failed; reconnecting");
+        tracing::debug!(node, %address, %status, "the stream that forwards stanzas to another node failed; reconnecting");
         if queue.is_open() {
             pause = INITIAL_BACKOFF;
         }

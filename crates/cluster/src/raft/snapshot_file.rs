@@ -21,7 +21,7 @@ const EXTENSION: &str = "snapshot";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotFileError {
     /// A file cannot be read or written.
-    #[error("{path}: {source}")]
+    #[error("cannot read or write the Raft snapshot {path}: {source}")]
     Io {
         /// Path of the file or directory that could not be accessed.
         path: String,

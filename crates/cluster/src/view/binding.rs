@@ -8,11 +8,11 @@ use tokio::sync::oneshot;
 
 /// The resource binds on this node that wait for another session to release the resource. At most one per client.
 #[derive(Debug, Default)]
-pub(super) struct PendingBinds(Mutex<BTreeMap<SessionId, PendingBind>>);
+pub(super) struct PendingBinds(Mutex<BTreeMap<SessionId, PendingClusterBind>>);
 
 /// A resource bind that waits for another session to release the resource.
 #[derive(Debug)]
-struct PendingBind {
+struct PendingClusterBind {
     key: SessionKey,
     /// Receives whether the resource was granted.
     answer: oneshot::Sender<bool>,
@@ -26,7 +26,7 @@ impl PendingBinds {
     pub(super) fn register(&self, key: &SessionKey) -> oneshot::Receiver<bool> {
         let (answer, answered) = oneshot::channel();
         let key = key.clone();
-        let waiting = PendingBind { key, answer };
+        let waiting = PendingClusterBind { key, answer };
         self.0.lock().insert(waiting.key.id, waiting);
         answered
     }
@@ -49,7 +49,7 @@ impl PendingBinds {
         if waiting.answer.send(has_it).is_err() {
             tracing::debug!(
                 session = %waiting.key.jid,
-                "resource bind completed after its client had stopped waiting"
+                "the cluster confirmed a resource binding after its client had given up"
             );
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use rookery_delivery::{
-    ClusterNodes as _, LocalSessions, NodeId, SessionMoveError, SessionMoveReason,
+    ClusterPeerRouting as _, LocalSessions, NodeId, SessionMoveError, SessionMoveReason,
 };
 use rookery_routing::MemberState;
 use tokio::time::{Instant, MissedTickBehavior, interval};

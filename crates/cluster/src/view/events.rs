@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{
-    ClusterEventHandler, ClusterNodes as _, DomainServices, HomeToSessionMessage, PeerMessage,
-    SessionCloseReason, SessionKey,
+    ClusterEventHandler, ClusterPeerRouting as _, DomainServices, HomeToSessionMessage,
+    PeerMessage, SessionCloseReason, SessionKey,
 };
 use rookery_routing::{ClusterRoutingTable, NodeProcessId, RoutingEvent, SessionRef};
 use rookery_stanza::{BareJid, Jid};
@@ -107,7 +107,7 @@ impl ClusterRouter {
             RoutingEvent::Attached { domain, stream } if stream.run != self.run => {
                 services.replaced(&domain);
             }
-            RoutingEvent::HomeMoved(account) => homes.home_moved(account).await,
+            RoutingEvent::AccountLeftNode(account) => homes.home_moved(account).await,
             RoutingEvent::SessionMoved {
                 account,
                 resource,

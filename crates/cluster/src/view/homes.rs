@@ -13,7 +13,7 @@ use rookery_delivery::{
     SessionCloseReason, SessionDelivery, SessionKey,
 };
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome};
+use rookery_routing::{BindConflictAction, RouteChange, RouteChangeOutcome};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{
     BareJid, Condition, Jid, Stanza, StanzaError, StanzaErrorType, StoredMessageId,
@@ -42,7 +42,7 @@ pub enum ResourceConflictPolicy {
 
 /// Lets this node's sessions reach the actor of their account, on whichever node it runs.
 #[derive(Clone, Debug)]
-pub struct ClusterAccountHomes {
+pub struct ClusterSessionBinder {
     view: Arc<ClusterRouter>,
     /// This node's account actors. Each handles an account itself, or forwards to the node that
     /// does.
@@ -51,9 +51,9 @@ pub struct ClusterAccountHomes {
     scope: TaskScope,
 }
 
-// === impl ClusterAccountHomes ===
+// === impl ClusterSessionBinder ===
 
-impl ClusterAccountHomes {
+impl ClusterSessionBinder {
     /// Wraps this node's account actors (`shards`) so that resource binds go through the Raft log.
     ///
     /// Binds run on tasks of `scope`, and complete even if the client disconnects.
@@ -100,9 +100,9 @@ impl ClusterAccountHomes {
         loop {
             let key = SessionKey { jid, id };
             let conflict = match self.conflict_policy {
-                ResourceConflictPolicy::Displace => OnResourceConflict::Displace,
+                ResourceConflictPolicy::Displace => BindConflictAction::Displace,
                 ResourceConflictPolicy::Refuse | ResourceConflictPolicy::Rename => {
-                    OnResourceConflict::Yield
+                    BindConflictAction::Yield
                 }
             };
             let waited = self.view.pending_binds.register(&key);
@@ -147,7 +147,7 @@ impl ClusterAccountHomes {
     async fn propose(
         &self,
         key: &SessionKey,
-        conflict: OnResourceConflict,
+        conflict: BindConflictAction,
     ) -> Result<RouteChangeOutcome, RouteChangeError> {
         match session_name(key) {
             Some(named) => {
@@ -176,7 +176,7 @@ fn random_resource(account: &BareJid) -> Result<Jid, StanzaError> {
     account.with_resource(&resource).map_err(|_| failed())
 }
 
-impl AccountHomes for ClusterAccountHomes {
+impl AccountHomes for ClusterSessionBinder {
     fn has_rooms(&self, domain: &str) -> bool {
         self.shards.has_rooms(domain)
     }

@@ -1,7 +1,7 @@
 //! The cluster as seen by this node's sessions and *homes* (the actors that each handle one account or room).
 //!
 //! * [`ClusterRouter`] connects homes to other nodes: it looks up homes in the routing table and queues peer messages;
-//! * [`ClusterAccountHomes`] connects sessions to homes: the log grants a resource before the home binds it, and frees it
+//! * [`ClusterSessionBinder`] connects sessions to homes: the log grants a resource before the home binds it, and frees it
 //!   after the home releases the session;
 //! * [`ClusterSessionTransfer`] moves sessions between nodes; `service` handles the peers' requests, `draining` moves all
 //!   sessions away, and `rebalancing` some;
@@ -22,8 +22,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterEventHandler, ClusterNodes, ComponentRouteRegistrar, DomainServices, LocalSessions,
-    NodeId, PeerEnvelope, SessionId, SessionKey, UnprocessedPeerMessageRef,
+    ClusterEventHandler, ClusterPeerRouting, ComponentRouteRegistrar, DomainServices,
+    LocalSessions, NodeId, PeerEnvelope, SessionId, SessionKey, UnprocessedPeerMessageRef,
 };
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_routing::{
@@ -42,7 +42,7 @@ use crate::raft::machine::AppliedRaftEntry;
 
 use binding::PendingBinds;
 pub use draining::SessionDrainOutcome;
-pub use homes::{ClusterAccountHomes, ResourceConflictPolicy};
+pub use homes::{ClusterSessionBinder, ResourceConflictPolicy};
 pub use peer_sessions::ClusterSessionTransfer;
 pub use service::SessionTransferService;
 
@@ -173,7 +173,7 @@ impl ClusterRouter {
     }
 }
 
-impl ClusterNodes for ClusterRouter {
+impl ClusterPeerRouting for ClusterRouter {
     fn own_id(&self) -> NodeId {
         node_id(self.run)
     }

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
-    ClusterNodes as _, ClusterViewForSessionRestore, ForwardedBoshHandler, NodeId, SessionId,
+    ClusterPeerRouting as _, ClusterViewForSessionRestore, ForwardedBoshHandler, NodeId, SessionId,
     SessionKey, SessionMoveError, SessionTransfer,
 };
 use rookery_routing::{
-    MemberState, NodeProcessId, OnResourceConflict, RouteChange, RouteChangeOutcome, SessionRoute,
+    BindConflictAction, MemberState, NodeProcessId, RouteChange, RouteChangeOutcome, SessionRoute,
 };
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, RelayRequest, TakeRequest};
@@ -138,7 +138,7 @@ impl ClusterSessionTransfer {
         };
         let answer = self.view.peers.request_session(id, &address, request);
         let GiveResponse { given, handled } = answer.await.map_err(|status| {
-            tracing::debug!(node = id.0, %status, "session transfer request failed");
+            tracing::debug!(node = id.0, %status, "cannot ask another node to hand over a session");
             SessionMoveError::NotMoved
         })?;
         match Given::try_from(given) {
@@ -287,7 +287,7 @@ impl ClusterViewForSessionRestore for ClusterSessionTransfer {
                 return false;
             };
             let proposals = &self.view.proposals;
-            let change = RouteChange::Bind(named.clone(), OnResourceConflict::Yield);
+            let change = RouteChange::Bind(named.clone(), BindConflictAction::Yield);
             let outcome = proposals.change(change).await;
             if let Err(error) = &outcome {
                 tracing::warn!(session = %session.jid, %error, "cannot register a session saved at shutdown with the cluster; its client must log in again");

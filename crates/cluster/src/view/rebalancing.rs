@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_delivery::{
-    ClusterNodes as _, LocalSessions, NodeId, SessionMoveError, SessionMoveReason,
+    ClusterPeerRouting as _, LocalSessions, NodeId, SessionMoveError, SessionMoveReason,
 };
 use rookery_routing::{MemberId, NodeProcessId};
 use rookery_stanza::BareJid;

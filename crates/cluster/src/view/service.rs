@@ -35,7 +35,7 @@ impl SessionTransferService {
     pub(super) fn open(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.local_sessions.set(local_sessions).is_err() {
             tracing::error!(
-                "bug: the local sessions were registered twice; the second registration is ignored"
+                "bug: this node's session registry was given to the cluster twice; the second registration is ignored"
             );
         }
     }
@@ -44,7 +44,7 @@ impl SessionTransferService {
     pub(super) fn open_services(&self, services: DomainServices) {
         if self.services.set(services).is_err() {
             tracing::error!(
-                "bug: the services were registered twice; the second registration is ignored"
+                "bug: the room and pubsub services were registered with the cluster twice; the second registration is ignored"
             );
         }
     }
@@ -53,7 +53,7 @@ impl SessionTransferService {
     pub fn open_http(&self, over_http: Arc<dyn ForwardedBoshHandler>) {
         if self.http_sessions.set(over_http).is_err() {
             tracing::error!(
-                "bug: the HTTP sessions were registered twice; the second registration is ignored"
+                "bug: the BOSH session handler was given to the cluster twice; the second registration is ignored"
             );
         }
     }

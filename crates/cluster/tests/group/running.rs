@@ -12,7 +12,7 @@ use rookery_cluster::{
 use rookery_delivery::SessionId;
 use rookery_lifecycle::{Clock, StartStopProgressReporter, TaskScope};
 use rookery_routing::{
-    ClusterRoutingTable, OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey,
+    BindConflictAction, ClusterRoutingTable, RouteChange, RouteChangeOutcome, RoutedSessionKey,
     RoutingCommandResult,
 };
 use rookery_storage::memory::MemoryStore;
@@ -173,7 +173,7 @@ pub(crate) fn bind(account: &str, session: u64) -> RouteChange {
         resource: "balcony".into(),
         session: SessionId(session),
     };
-    RouteChange::Bind(named, OnResourceConflict::Displace)
+    RouteChange::Bind(named, BindConflictAction::Displace)
 }
 
 pub(crate) fn has(table: &ClusterRoutingTable, account: &str, session: u64) -> bool {

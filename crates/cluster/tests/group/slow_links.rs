@@ -12,7 +12,7 @@ use rookery_delivery::{
     SessionKey,
 };
 use rookery_routing::{
-    ClusterRoutingTable, OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey,
+    BindConflictAction, ClusterRoutingTable, RouteChange, RouteChangeOutcome, RoutedSessionKey,
     RoutingCommand, RoutingCommandResult,
 };
 use rookery_stanza::{BareJid, Jid};
@@ -164,7 +164,7 @@ async fn a_change_of_five_megabytes_reaches_every_node() {
     };
     let long = RoutingCommand::Batch {
         by: second.node.run_id(),
-        changes: vec![RouteChange::Bind(named, OnResourceConflict::Displace)],
+        changes: vec![RouteChange::Bind(named, BindConflictAction::Displace)],
     };
     let done = RoutingCommandResult::Changed(vec![RouteChangeOutcome::Done]);
     // The entry is applied locally before the answer, so it went to the leader and back.

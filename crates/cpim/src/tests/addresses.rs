@@ -1,7 +1,7 @@
 //! RFC 3922 §3, RFC 7247 §6 and XEP-0106.
 
 use super::jid;
-use crate::{MappingError, UriScheme, jid_to_uri, uri_to_jid};
+use crate::{SipMappingError, UriScheme, jid_to_uri, uri_to_jid};
 
 #[test]
 fn jids_map_to_uris() {
@@ -92,12 +92,12 @@ fn no_user_can_take_the_address_of_another() {
     // A fullwidth "r", which a JID would normalise.
     assert_eq!(
         uri_to_jid("sip:%EF%BD%92omeo@b.example"),
-        Err(MappingError::Address)
+        Err(SipMappingError::Address)
     );
     // This would unescape to the name of `a\b`.
     assert_eq!(
         jid_to_uri(&jid(r"a\5cb@a.example"), UriScheme::Sip),
-        Err(MappingError::Address)
+        Err(SipMappingError::Address)
     );
 }
 
@@ -108,7 +108,7 @@ fn addresses_without_a_counterpart_are_refused() {
         "tel:+4930123",
         "mailto:romeo@b.example",
     ] {
-        assert_eq!(uri_to_jid(uri), Err(MappingError::Scheme), "{uri}");
+        assert_eq!(uri_to_jid(uri), Err(SipMappingError::Scheme), "{uri}");
     }
     for uri in [
         "sip:b.example",
@@ -118,10 +118,10 @@ fn addresses_without_a_counterpart_are_refused() {
         "sip:%20a@b.example",
         "sip:a@b@c.example",
     ] {
-        assert_eq!(uri_to_jid(uri), Err(MappingError::Address), "{uri}");
+        assert_eq!(uri_to_jid(uri), Err(SipMappingError::Address), "{uri}");
     }
     assert_eq!(
         jid_to_uri(&jid("a.example"), UriScheme::Sip),
-        Err(MappingError::Address)
+        Err(SipMappingError::Address)
     );
 }

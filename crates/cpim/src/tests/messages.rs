@@ -3,7 +3,7 @@
 use rookery_stanza::{MessageType, Stanza, StanzaType};
 
 use super::{jid, payload, stanza};
-use crate::{CpimObject, MappingError, UriScheme};
+use crate::{CpimObject, SipMappingError, UriScheme};
 
 fn to_cpim(attributes: &str, children: &str) -> String {
     let addresses = "from='juliet@a.example/balcony' to='romeo@b.example/orchard'";
@@ -17,7 +17,7 @@ fn to_cpim(attributes: &str, children: &str) -> String {
     String::from_utf8(entity.content).unwrap()
 }
 
-fn from_cpim(headers: &str, content: &str) -> Result<Stanza, MappingError> {
+fn from_cpim(headers: &str, content: &str) -> Result<Stanza, SipMappingError> {
     let addresses =
         "From: \"Romeo <M>\" <im:romeo@b.example>\r\nTo: Juliet C <im:juliet@a.example>\r\n";
     CpimObject::parse(format!("{addresses}{headers}\r\n{content}").as_bytes())?.to_message()
@@ -107,7 +107,7 @@ fn subject_headers_become_subjects_with_their_language() {
 fn a_message_that_requires_an_extension_is_refused() {
     assert_eq!(
         from_cpim("Require: My.Mood\r\n", TEXT).err(),
-        Some(MappingError::RequiredExtension)
+        Some(SipMappingError::RequiredExtension)
     );
 }
 
@@ -129,11 +129,15 @@ fn only_plain_text_in_utf8_or_ascii_becomes_a_body() {
         "Content-Type: text/plain; charset=iso-8859-1",
         "Content-Type: text/plain\r\nContent-Transfer-Encoding: base64",
     ] {
-        assert_eq!(with(headers), Err(MappingError::ContentType), "{headers}");
+        assert_eq!(
+            with(headers),
+            Err(SipMappingError::ContentType),
+            "{headers}"
+        );
     }
     assert!(matches!(
         from_cpim("", &format!("{TEXT}\u{1}")),
-        Err(MappingError::Malformed(_))
+        Err(SipMappingError::Malformed(_))
     ));
 }
 

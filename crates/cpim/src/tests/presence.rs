@@ -4,7 +4,7 @@ use rookery_stanza::{PresenceType, Stanza, StanzaType};
 
 use super::{jid, payload, stanza};
 use crate::{
-    CpimObject, MappingError, MimeEntity, PIDF, PresenceTuple, UriScheme, parse_pidf, write_pidf,
+    CpimObject, MimeEntity, PIDF, PresenceTuple, SipMappingError, UriScheme, parse_pidf, write_pidf,
 };
 
 const OPEN: &str = "<status><basic>open</basic></status>";
@@ -28,7 +28,7 @@ fn from_cpim(
     headers: &str,
     content_type: &str,
     children: &str,
-) -> Result<Vec<Stanza>, MappingError> {
+) -> Result<Vec<Stanza>, SipMappingError> {
     let object = format!(
         "From: Romeo <im:romeo@b.example>\r\nTo: Juliet <im:juliet@a.example>\r\n{headers}\r\n\
          Content-Type: {content_type}\r\nContent-ID: <7@b.example>\r\n\r\n<?xml version='1.0'?>\n<!-- <a> -->\
@@ -165,7 +165,7 @@ fn each_tuple_becomes_presence_from_its_own_resource() {
 fn other_content_types_never_become_presence() {
     assert_eq!(
         from_cpim("", "text/plain", "").err(),
-        Some(MappingError::ContentType)
+        Some(SipMappingError::ContentType)
     );
 }
 
@@ -256,6 +256,9 @@ fn entities_and_other_documents_are_refused() {
         "",
     ] {
         let parsed = parse_pidf(&MimeEntity::new(PIDF, text.into()));
-        assert!(matches!(parsed, Err(MappingError::Malformed(_))), "{text}");
+        assert!(
+            matches!(parsed, Err(SipMappingError::Malformed(_))),
+            "{text}"
+        );
     }
 }

@@ -3,13 +3,13 @@
 use rookery_stanza::{MessageType, Stanza};
 
 use super::stanza;
-use crate::{MappingError, MimeEntity, unwrap_secured, wrap_secured};
+use crate::{MimeEntity, SipMappingError, unwrap_secured, wrap_secured};
 
 const SIGNED_TYPE: &str = "multipart/signed; boundary=\"b\"; protocol=application/pkcs7-signature";
 const SIGNED_PART: &str =
     "--b\r\nContent-Type: message/cpim\r\n\r\nFrom: <im:a@b>\r\n\r\n\r\n]]> a\nb\r\n--b\r\n";
 
-fn unwrap_text(text: &str) -> Result<Option<MimeEntity>, MappingError> {
+fn unwrap_text(text: &str) -> Result<Option<MimeEntity>, SipMappingError> {
     unwrap_secured(&stanza(&format!(
         "<message><e2e xmlns='urn:ietf:params:xml:ns:xmpp-e2e'>{text}</e2e></message>"
     )))
@@ -74,7 +74,7 @@ fn base64_without_headers_is_an_encrypted_object() {
 fn the_wrapper_cannot_carry_other_content_or_headers() {
     assert_eq!(
         unwrap_text("Content-Type: application/sdp\n\nv=0"),
-        Err(MappingError::ContentType)
+        Err(SipMappingError::ContentType)
     );
     let entity = unwrap_text("Content-Type: multipart/signed\nRoute: &lt;sip:c.example>\n\nx")
         .unwrap()

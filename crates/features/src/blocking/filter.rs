@@ -5,7 +5,7 @@ use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, StanzaTyp
 use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 use rookery_xml::Element;
 
-use super::list::{BlockList, is_own};
+use super::list::{UserBlockList, is_own};
 use crate::privacy_lists::{self, replaces_block_list};
 
 /// The namespace of `<blocked/>`, the application-specific error condition.
@@ -44,7 +44,7 @@ impl BlockListFilter {
 }
 
 fn is_blocked(account: AccountView<'_>, jid: &Jid) -> bool {
-    let list = account.feature_state.get::<BlockList>();
+    let list = account.feature_state.get::<UserBlockList>();
     list.is_some_and(|list| list.blocks(jid)) && !is_own(account.jid, jid)
 }
 

@@ -12,7 +12,7 @@ const KIND: &str = "blocking";
 
 /// The addresses that an account blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BlockList {
+pub(crate) struct UserBlockList {
     jids: BTreeSet<Jid>,
 }
 
@@ -48,9 +48,9 @@ pub(crate) fn is_own(account: &BareJid, jid: &Jid) -> bool {
     jid.bare_str() == account.as_str() || jid.bare_str() == account.domain()
 }
 
-// === impl BlockList ===
+// === impl UserBlockList ===
 
-impl BlockList {
+impl UserBlockList {
     /// Whether the list contains the address, its bare JID or its domain (§6). An entry with a resource matches
     /// only that resource.
     pub(crate) fn blocks(&self, jid: &Jid) -> bool {
@@ -90,7 +90,7 @@ impl BlockList {
     }
 }
 
-impl FromIterator<Jid> for BlockList {
+impl FromIterator<Jid> for UserBlockList {
     fn from_iter<T: IntoIterator<Item = Jid>>(jids: T) -> Self {
         Self {
             jids: jids.into_iter().collect(),
@@ -98,7 +98,7 @@ impl FromIterator<Jid> for BlockList {
     }
 }
 
-impl AccountData for BlockList {
+impl AccountData for UserBlockList {
     const KIND: &'static str = KIND;
 
     fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {

@@ -24,7 +24,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::filter::BlockListFilter;
-pub(crate) use self::list::{BlockList, is_own, put, remove};
+pub(crate) use self::list::{UserBlockList, is_own, put, remove};
 use self::request::{
     BlockJidsRequest, GetBlockListRequest, UnblockJidsRequest, block_push, list_element,
     unblock_push,
@@ -140,7 +140,7 @@ impl Feature for BlockingFeature {
     }
 
     fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
-        registry.account_data::<BlockList>();
+        registry.account_data::<UserBlockList>();
         registry.iq(self.list);
         registry.iq(self.block);
         registry.iq(self.unblock);
@@ -156,7 +156,7 @@ impl IqHandler for GetBlockListHandler {
 
     /// Returns the list (§3.2) and subscribes the requesting session to pushes (§3.3).
     fn handle(&self, GetBlockListRequest: GetBlockListRequest, context: IqContext<'_>) -> IqAnswer {
-        let list = list_element(context.account.feature_state.get::<BlockList>());
+        let list = list_element(context.account.feature_state.get::<UserBlockList>());
         let outcome = IqAnswerWithActions {
             answer: Ok(Some(list)),
             before: vec![FeatureAction::SubscribeToPushes(NAMESPACE)],
@@ -269,7 +269,7 @@ pub(crate) fn changed_pushes(blocked: &[Jid], unblocked: &[Jid]) -> Vec<FeatureA
     block.into_iter().chain(unblock).collect()
 }
 
-fn current_block_list(kept: &FeatureStateMap) -> BlockList {
+fn current_block_list(kept: &FeatureStateMap) -> UserBlockList {
     kept.get().cloned().unwrap_or_default()
 }
 
@@ -293,8 +293,8 @@ fn ordered(
 /// from newly blocked contacts (XEP-0016 §2.10), and probe unblocked contacts.
 fn contacts_changed(
     account: AccountView<'_>,
-    before: &BlockList,
-    after: &BlockList,
+    before: &UserBlockList,
+    after: &UserBlockList,
 ) -> Vec<FeatureAction> {
     let mut contacts = account.roster.subscriptions();
     contacts.retain(|contact| before.blocks(contact) != after.blocks(contact));
@@ -309,7 +309,7 @@ fn contacts_changed(
 
 /// Returns the JIDs in `items`, just blocked or unblocked, that must be sent a presence update.
 /// Skips the account itself, and JIDs that the remaining block list (`rest`) blocks anyway.
-fn audience(account: &BareJid, items: &[Jid], rest: &BlockList) -> Vec<Jid> {
+fn audience(account: &BareJid, items: &[Jid], rest: &UserBlockList) -> Vec<Jid> {
     let others = items
         .iter()
         .filter(|jid| jid.bare_str() != account.as_str() && !rest.blocks(jid));

@@ -5,7 +5,7 @@ use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_xml::Element;
 
 use super::NAMESPACE;
-use super::list::BlockList;
+use super::list::UserBlockList;
 use crate::reports;
 
 /// `<blocklist/>`: requests the block list.
@@ -87,10 +87,10 @@ impl IqRequest for UnblockJidsRequest {
 // === Replies and pushes ===
 
 /// Builds the `<blocklist/>` reply, with one item for each blocked address (§3.2).
-pub(super) fn list_element(list: Option<&BlockList>) -> Element {
+pub(super) fn list_element(list: Option<&UserBlockList>) -> Element {
     with_items(
         "blocklist",
-        list.into_iter().flat_map(BlockList::iter).map(item),
+        list.into_iter().flat_map(UserBlockList::iter).map(item),
     )
 }
 

@@ -30,7 +30,7 @@ use self::request::PrivacyListRequest;
 use self::rules::{ActivePrivacyList, PrivacyRules, StoredPrivacyLists};
 pub(crate) use self::rules::{active, replaces_block_list};
 use crate::FeaturesConfigError;
-use crate::blocking::{self, BlockList};
+use crate::blocking::{self, UserBlockList};
 use rookery_storage::records::QuotaLimitedRecordStore;
 
 /// The XEP-0016 namespace, which is also the disco feature.
@@ -190,7 +190,7 @@ impl PrivacyListHandler {
             let (lists, block_list) = rules.into_account_data();
             let mut orders = vec![
                 FeatureAction::UpdateState(FeatureStateUpdate::new::<StoredPrivacyLists>(lists)),
-                FeatureAction::UpdateState(FeatureStateUpdate::new::<BlockList>(block_list)),
+                FeatureAction::UpdateState(FeatureStateUpdate::new::<UserBlockList>(block_list)),
                 FeatureAction::UpdateSessionState(FeatureStateUpdate::for_session_data(
                     active.map(ActivePrivacyList),
                 )),
@@ -296,7 +296,7 @@ pub(crate) fn changed_push(name: String) -> FeatureAction {
 
 /// Returns the name of the privacy list to announce in a push when the block list changes to
 /// `blocked`. That is the default list, because it includes the block list (XEP-0191 §5).
-pub(crate) fn default_list(context: &IqContext<'_>, blocked: &BlockList) -> Option<String> {
+pub(crate) fn default_list(context: &IqContext<'_>, blocked: &UserBlockList) -> Option<String> {
     if !context.host.privacy_lists {
         return None;
     }

@@ -15,7 +15,7 @@ use rookery_xml::Element;
 
 use super::NAMESPACE;
 use super::list::{PrivacyAction, PrivacyList, PrivacyTrafficKind};
-use crate::blocking::{self, BlockList};
+use crate::blocking::{self, UserBlockList};
 use rookery_storage::records::StoredElement;
 
 /// The store's record kind for privacy lists. There is one record per list, and one that names the default list.
@@ -46,7 +46,7 @@ pub(super) struct ActivePrivacyList(pub(super) String);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PrivacyRules {
     lists: StoredPrivacyLists,
-    blocked: BlockList,
+    blocked: UserBlockList,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -127,13 +127,13 @@ impl PrivacyRules {
     }
 
     /// Replaces the block list.
-    pub(super) fn with_blocked(self, blocked: BlockList) -> Self {
+    pub(super) fn with_blocked(self, blocked: UserBlockList) -> Self {
         Self { blocked, ..self }
     }
 
     /// Splits the rules into the privacy lists and the block list, which the account's actor keeps
     /// in memory separately.
-    pub(super) fn into_account_data(self) -> (Option<StoredPrivacyLists>, Option<BlockList>) {
+    pub(super) fn into_account_data(self) -> (Option<StoredPrivacyLists>, Option<UserBlockList>) {
         let lists = (self.lists != StoredPrivacyLists::default()).then_some(self.lists);
         (lists, (!self.blocked.is_empty()).then_some(self.blocked))
     }
@@ -183,7 +183,7 @@ impl PrivacyRules {
     /// Removes a list.
     pub(super) fn remove(&mut self, name: &str) {
         if self.default_name().as_deref() == Some(name) {
-            self.blocked = BlockList::default();
+            self.blocked = UserBlockList::default();
             self.lists.default = None;
         }
         self.lists.lists.remove(name);
@@ -199,7 +199,7 @@ impl PrivacyRules {
         {
             self.lists.lists.insert(before, list);
         }
-        self.blocked = BlockList::default();
+        self.blocked = UserBlockList::default();
         self.lists.default = name.map(str::to_owned);
         if let Some(list) = name.and_then(|name| self.lists.lists.get_mut(name)) {
             self.blocked = list.take_blocked().into_iter().collect();
@@ -265,7 +265,7 @@ impl PrivacyRules {
 
     /// Returns the addresses added to and removed from the block list since `before`.
     pub(super) fn blocked_since(&self, before: &Self) -> (Vec<Jid>, Vec<Jid>) {
-        let only_in = |one: &BlockList, other: &BlockList| {
+        let only_in = |one: &UserBlockList, other: &UserBlockList| {
             let jids = one.iter().filter(|jid| !other.contains(jid));
             jids.cloned().collect()
         };

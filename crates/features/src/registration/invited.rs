@@ -32,20 +32,20 @@ pub(super) struct InvitationTokenHandler(pub(super) SignupHandler);
 
 /// The unauthenticated connections that presented a valid invitation token.
 #[derive(Debug)]
-pub(super) struct InvitedConnections {
-    connections: Mutex<HashMap<SocketAddr, InvitedConnection>>,
+pub(super) struct ConnectionsWithInviteToken {
+    connections: Mutex<HashMap<SocketAddr, ConnectionWithInviteToken>>,
     limit: usize,
 }
 
 #[derive(Clone, Debug)]
-struct InvitedConnection {
+struct ConnectionWithInviteToken {
     contact: RegistrationInvitation,
     until: Instant,
 }
 
-// === impl InvitedConnections ===
+// === impl ConnectionsWithInviteToken ===
 
-impl InvitedConnections {
+impl ConnectionsWithInviteToken {
     pub(super) fn new(limit: usize) -> Self {
         let guests = Mutex::default();
         Self {
@@ -69,7 +69,7 @@ impl InvitedConnections {
         let has_room = guests.len() < self.limit;
         if has_room {
             let until = now + TOKEN_TIMEOUT;
-            guests.insert(peer, InvitedConnection { contact, until });
+            guests.insert(peer, ConnectionWithInviteToken { contact, until });
         }
         has_room
     }
@@ -78,7 +78,7 @@ impl InvitedConnections {
     /// token can no longer register with it.
     pub(super) fn take(&self, peer: SocketAddr, now: Instant) -> Option<RegistrationInvitation> {
         let mut guests = self.connections.lock();
-        let InvitedConnection { contact, until } = guests.remove(&peer)?;
+        let ConnectionWithInviteToken { contact, until } = guests.remove(&peer)?;
         guests.retain(|_, guest| !guest.contact.has_same_token(&contact));
         (now < until).then_some(contact)
     }

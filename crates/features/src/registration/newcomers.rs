@@ -16,7 +16,7 @@ use rookery_telemetry::CounterFamily2;
 use rookery_xml::Element;
 
 use super::form::{self, RegistrationFields, RegistrationRequest};
-use super::invited::InvitedConnections;
+use super::invited::ConnectionsWithInviteToken;
 use super::{NAMESPACE, RegistrationAction, RegistrationOutcome, stanza_error};
 use crate::FeatureDependencies;
 
@@ -43,7 +43,7 @@ pub(super) struct SignupState {
     records: QuotaLimitedRecordStore,
     pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) clock: Clock,
-    pub(super) invited_connections: InvitedConnections,
+    pub(super) invited_connections: ConnectionsWithInviteToken,
     settings: ReloadableSettings<crate::FeaturesConfig>,
     account_limiter: Mutex<IpRateLimiter>,
     name_limiter: Mutex<IpRateLimiter>,
@@ -69,7 +69,7 @@ impl SignupHandler {
                 accounts: parts.accounts.clone(),
                 records: records.clone(),
                 store: parts.store.clone(),
-                invited_connections: InvitedConnections::new(config.addresses),
+                invited_connections: ConnectionsWithInviteToken::new(config.addresses),
                 clock: parts.clock.clone(),
                 settings: settings.clone(),
                 account_limiter: limiter(),

@@ -17,7 +17,7 @@ use actix::{Actor, Addr, ArbiterHandle, Context, Handler, Message};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterNodes, RejectedStanza, ServiceStanza, ServiceStanzaSink, UnreachableReason,
+    ClusterPeerRouting, RejectedStanza, ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
@@ -44,7 +44,7 @@ pub struct ServiceActorDeps {
     /// The entry point through which the homes send their stanzas.
     pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
-    pub nodes: Option<Arc<dyn ClusterNodes>>,
+    pub nodes: Option<Arc<dyn ClusterPeerRouting>>,
     /// The source of the current time.
     pub clock: Clock,
 }

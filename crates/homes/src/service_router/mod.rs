@@ -14,9 +14,9 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope,
-    PeerMessage, RejectedStanza, SenderCredit, ServicePlacement, ServiceStanza, StanzaAndByteCount,
-    StanzaSourceNode, UnreachableReason,
+    ClusterPeerRouting, DomainServices, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope,
+    PeerMessage, RejectedStanza, SenderCredit, ServiceNodePlacement, ServiceStanza,
+    StanzaAndByteCount, StanzaSourceNode, UnreachableReason,
 };
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, Jid, StanzaType};
@@ -52,7 +52,7 @@ pub struct ServiceRouterDeps {
     /// The services of this node.
     pub services: DomainServices,
     /// The other nodes of the cluster.
-    pub nodes: Arc<dyn ClusterNodes>,
+    pub nodes: Arc<dyn ClusterPeerRouting>,
     /// Owns the task that resends stanzas once their recipient's home has moved.
     pub scope: TaskScope,
     /// The source of the current time.
@@ -162,9 +162,9 @@ impl ServiceRouter {
     fn key_of(&self, stanza: &ServiceStanza) -> Option<BareJid> {
         let to = stanza.stanza.to.as_ref()?;
         match self.deps.services.placement(to) {
-            ServicePlacement::AnyNode => None,
-            ServicePlacement::Home(key) => Some(key),
-            ServicePlacement::Connection { .. } => BareJid::parse(to.domain()).ok(),
+            ServiceNodePlacement::AnyNode => None,
+            ServiceNodePlacement::Home(key) => Some(key),
+            ServiceNodePlacement::Connection { .. } => BareJid::parse(to.domain()).ok(),
         }
     }
 
@@ -173,9 +173,11 @@ impl ServiceRouter {
     fn owner(&self, key: &BareJid) -> NodeId {
         let (nodes, jid): (_, &Jid) = (&self.deps.nodes, key.as_jid());
         let other = match self.deps.services.placement(jid) {
-            ServicePlacement::AnyNode | ServicePlacement::Connection { is_here: true } => None,
-            ServicePlacement::Connection { is_here: false } => nodes.component(key.domain()),
-            ServicePlacement::Home(_) => nodes.home(key),
+            ServiceNodePlacement::AnyNode | ServiceNodePlacement::Connection { is_here: true } => {
+                None
+            }
+            ServiceNodePlacement::Connection { is_here: false } => nodes.component(key.domain()),
+            ServiceNodePlacement::Home(_) => nodes.home(key),
         };
         other.unwrap_or_else(|| nodes.own_id())
     }

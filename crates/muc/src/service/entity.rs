@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::{RoomContext, erasure, opening};
 use crate::home::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
-use crate::metrics::RoomGaugeContribution;
+use crate::metrics::RoomMetricsGuard;
 use crate::ns;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
 
@@ -45,7 +45,7 @@ pub(super) struct RoomActorState {
     has_checkpoint_timer: bool,
     /// The next deduplication id for messages that arrive without one.
     ingress: StanzaDedupId,
-    gauge_contribution: RoomGaugeContribution,
+    gauge_contribution: RoomMetricsGuard,
 }
 
 pub(super) enum RoomActorEvent {

@@ -14,8 +14,8 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterNodes, DomainService, FlowControlPermit, RejectedStanza, SenderCredit, ServicePlacement,
-    ServiceStanza, ServiceStanzaSink, StanzaAndByteCount, UnreachableReason,
+    ClusterPeerRouting, DomainService, FlowControlPermit, RejectedStanza, SenderCredit,
+    ServiceNodePlacement, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount, UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
@@ -80,7 +80,7 @@ struct RoomContext {
     shared: Arc<MucSharedState>,
     store: RoomStore,
     inlet: Arc<dyn ServiceStanzaSink>,
-    nodes: Option<Arc<dyn ClusterNodes>>,
+    nodes: Option<Arc<dyn ClusterPeerRouting>>,
     scope: TaskScope,
     shared_config: Arc<SharedRoomConfig>,
 }
@@ -200,10 +200,10 @@ impl DomainService for MucService {
         running.homes.deliver(&running.context, to.bare(), outward)
     }
 
-    fn placement(&self, to: &Jid) -> ServicePlacement {
+    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
         match to.local() {
-            Some(_) => ServicePlacement::Home(to.bare()),
-            None => ServicePlacement::AnyNode,
+            Some(_) => ServiceNodePlacement::Home(to.bare()),
+            None => ServiceNodePlacement::AnyNode,
         }
     }
 

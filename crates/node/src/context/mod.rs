@@ -6,7 +6,7 @@ mod services;
 use std::sync::Arc;
 
 use rookery_component::ComponentRegistry;
-use rookery_delivery::{ClientAddresses, DomainService, DomainServices};
+use rookery_delivery::{ClientIpsByJid, DomainService, DomainServices};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_features::archive::retention;
 use rookery_files::UploadManager;
@@ -52,7 +52,7 @@ pub(crate) struct NodeContext {
     pub(crate) built_in: BuiltInServices,
     /// The IP addresses of the connected clients. Recorded only if the PASS proxy (XEP-0003) is
     /// enabled.
-    pub(crate) client_addresses: ClientAddresses,
+    pub(crate) client_addresses: ClientIpsByJid,
     /// Federation with remote servers.
     pub(crate) federation: FederationService,
     /// The services with domains of their own, such as rooms and pubsub.
@@ -128,7 +128,7 @@ impl NodeContext {
             hosts,
             components,
             built_in,
-            client_addresses: ClientAddresses::default(),
+            client_addresses: ClientIpsByJid::default(),
             federation: servers,
             services,
             directory,

@@ -26,7 +26,7 @@ use crate::context::NodeContext;
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
 use crate::federation::FederationAdmin;
-use crate::handover::NodeHandover;
+use crate::handover::NodeDrainCoordinator;
 use crate::rooms::RoomAdmin;
 use crate::stopwatch::StartupStopwatch;
 use crate::stores::OpenedStores;
@@ -49,7 +49,7 @@ pub(crate) struct ServerNode {
     web: Option<WebListener>,
     ops: Option<OpsServer>,
     cluster: Option<ClusterMembership>,
-    handover: Option<NodeHandover>,
+    handover: Option<NodeDrainCoordinator>,
     saved_sessions: SessionSaver,
 }
 

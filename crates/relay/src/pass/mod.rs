@@ -17,8 +17,9 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClientAddresses, ClusterNodes, DomainService, FlowControlPermit, RejectedStanza, RoutedPayload,
-    RoutedStanzas, ServicePlacement, ServiceStanza, ServiceStanzaSink, UnreachableReason,
+    ClientIpsByJid, ClusterPeerRouting, DomainService, FlowControlPermit, RejectedStanza,
+    RoutedPayload, RoutedStanzas, ServiceNodePlacement, ServiceStanza, ServiceStanzaSink,
+    UnreachableReason,
 };
 use rookery_lifecycle::TaskScope;
 use rookery_stanza::{
@@ -59,11 +60,11 @@ pub struct ProxyAcceptSocketDeps {
     /// metrics.
     pub relay: Socks5Relay,
     /// The IP addresses of the XMPP clients that are connected to this node.
-    pub clients: ClientAddresses,
+    pub clients: ClientIpsByJid,
     /// Routes the service's stanzas.
     pub router: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
-    pub nodes: Option<Arc<dyn ClusterNodes>>,
+    pub nodes: Option<Arc<dyn ClusterPeerRouting>>,
     /// Runs a task for each port and each reply.
     pub scope: TaskScope,
 }
@@ -136,13 +137,14 @@ impl DomainService for ProxyAcceptSocketService {
         let replying = Arc::clone(state);
         let task = async move { replying.send(reply, permit).await };
         if let Err(error) = state.dependencies.scope.spawn("PASS reply", task) {
-            tracing::debug!(%error, "XEP-0003 proxy reply not sent: cannot start a task");
+            tracing::debug!(%error, "reply of the Proxy Accept Socket Service (XEP-0003) not sent: cannot start a task");
         }
         Ok(())
     }
 
-    fn placement(&self, to: &Jid) -> ServicePlacement {
-        BareJid::parse(to.domain()).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
+    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
+        BareJid::parse(to.domain())
+            .map_or(ServiceNodePlacement::AnyNode, ServiceNodePlacement::Home)
     }
 
     /// Answers another cluster node's request for the IP address of a client that is connected to

@@ -8,7 +8,7 @@ use rookery_delivery::SessionId;
 
 use super::{TestCluster, VERSIONS, named, parts};
 use crate::command::{
-    OnResourceConflict, RouteChange, RouteChangeOutcome, RoutingCommand, RoutingCommandRefusal,
+    BindConflictAction, RouteChange, RouteChangeOutcome, RoutingCommand, RoutingCommandRefusal,
     RoutingCommandResult,
 };
 use crate::entry::CommandDecodeError;
@@ -23,8 +23,8 @@ fn changes() -> Vec<RouteChange> {
     let juliet = || named("juliet@example.com/balcony", 300);
     let (domain, stream) = (Box::<str>::from("push.example.com"), SessionId(300));
     vec![
-        RouteChange::Bind(juliet(), OnResourceConflict::Displace),
-        RouteChange::Bind(juliet(), OnResourceConflict::Yield),
+        RouteChange::Bind(juliet(), BindConflictAction::Displace),
+        RouteChange::Bind(juliet(), BindConflictAction::Yield),
         RouteChange::Unbind(juliet()),
         RouteChange::Presence(juliet(), Some(-5)),
         RouteChange::Presence(juliet(), None),

@@ -10,7 +10,7 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
 use crate::{
-    ClusterRoutingTable, MemberId, NodeProcessId, OnResourceConflict, ProtocolVersionRange,
+    BindConflictAction, ClusterRoutingTable, MemberId, NodeProcessId, ProtocolVersionRange,
     RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingCommand, RoutingCommandResult,
     RoutingEvent,
 };
@@ -80,7 +80,7 @@ impl TestCluster {
     }
 
     fn bind(&mut self, by: u32, jid: &str, session: u64) -> RouteChangeOutcome {
-        self.change(by, bind(jid, session, OnResourceConflict::Displace))
+        self.change(by, bind(jid, session, BindConflictAction::Displace))
     }
 
     fn unbind(&mut self, by: u32, jid: &str, session: u64) -> RouteChangeOutcome {
@@ -99,7 +99,7 @@ impl TestCluster {
     }
 }
 
-fn bind(jid: &str, session: u64, conflict: OnResourceConflict) -> RouteChange {
+fn bind(jid: &str, session: u64, conflict: BindConflictAction) -> RouteChange {
     RouteChange::Bind(named(jid, session), conflict)
 }
 

@@ -7,7 +7,7 @@ use rookery_delivery::SessionId;
 use super::TestCluster;
 use crate::snapshot::{RoutingTableSnapshot, SnapshotDecoder};
 use crate::{
-    ClusterRoutingTable, MemberId, NodeProcessId, OnResourceConflict, RouteChange,
+    BindConflictAction, ClusterRoutingTable, MemberId, NodeProcessId, RouteChange,
     RouteChangeOutcome, RoutedSessionKey, RoutingCommand, RoutingCommandRefusal,
     RoutingCommandResult, SessionRef, SessionRoute,
 };
@@ -38,7 +38,7 @@ struct ChangeTarget {
 
 #[derive(Clone, Debug)]
 enum TableStep {
-    Bind(ChangeTarget, OnResourceConflict),
+    Bind(ChangeTarget, BindConflictAction),
     Unbind(ChangeTarget),
     Presence(ChangeTarget, Option<i8>),
     Move(ChangeTarget, u32),
@@ -81,7 +81,7 @@ impl Model {
         live.map(|(_, route)| route.clone()).collect()
     }
 
-    fn bind(&mut self, target: ChangeTarget, conflict: OnResourceConflict) -> RouteChangeOutcome {
+    fn bind(&mut self, target: ChangeTarget, conflict: BindConflictAction) -> RouteChangeOutcome {
         let (resource, place) = (RESOURCES[target.resource], target.place());
         let same: Vec<SessionRef> = self
             .of(target.account)
@@ -94,10 +94,10 @@ impl Model {
             (None, _, _) => RouteChangeOutcome::Done,
             (Some(owner), true, _) if owner == place => return RouteChangeOutcome::Done,
             (Some(owner), true, _) => return RouteChangeOutcome::Pending(owner),
-            (Some(owner), false, OnResourceConflict::Yield) => {
+            (Some(owner), false, BindConflictAction::Yield) => {
                 return RouteChangeOutcome::Conflict(owner);
             }
-            (Some(owner), false, OnResourceConflict::Displace) => {
+            (Some(owner), false, BindConflictAction::Displace) => {
                 RouteChangeOutcome::Pending(owner)
             }
         };
@@ -208,8 +208,8 @@ fn step() -> impl Strategy<Value = TableStep> {
         })
     };
     let conflict = prop_oneof![
-        Just(OnResourceConflict::Displace),
-        Just(OnResourceConflict::Yield)
+        Just(BindConflictAction::Displace),
+        Just(BindConflictAction::Yield)
     ];
     prop_oneof![
         8 => (target(), conflict).prop_map(|(target, conflict)| TableStep::Bind(target, conflict)),

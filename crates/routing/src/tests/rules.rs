@@ -7,7 +7,7 @@ use rookery_stanza::BareJid;
 
 use super::{TestCluster, VERSIONS, bind, named, parts};
 use crate::{
-    MemberId, MemberState, NodeProcessId, OnResourceConflict, ProtocolVersionRange,
+    BindConflictAction, MemberId, MemberState, NodeProcessId, ProtocolVersionRange,
     RoomNodeAssignment, RouteChange, RouteChangeOutcome, RoutingCommand, RoutingCommandRefusal,
     RoutingCommandResult, RoutingEvent, SessionRef,
 };
@@ -98,7 +98,7 @@ fn only_the_latest_bind_stays_pending_for_a_resource() {
 fn a_yielding_bind_gets_a_conflict_at_once() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
-    let yielding = bind(BALCONY, 20, OnResourceConflict::Yield);
+    let yielding = bind(BALCONY, 20, BindConflictAction::Yield);
     assert_eq!(
         cluster.change(2, yielding),
         RouteChangeOutcome::Conflict(place(1, 10))
@@ -466,7 +466,7 @@ fn a_node_is_notified_only_of_home_moves_that_involve_it() {
     cluster.bind(3, "romeo@example.com/c", 3);
     assert_eq!(cluster.events(), [], "the home stays");
     cluster.unbind(1, "romeo@example.com/a", 1);
-    let moved = [RoutingEvent::HomeMoved(romeo)];
+    let moved = [RoutingEvent::AccountLeftNode(romeo)];
     assert_eq!(cluster.events(), moved, "the home moves here");
     cluster.bind(1, "romeo@example.com/a", 4);
     cluster.unbind(2, "romeo@example.com/b", 2);

@@ -26,7 +26,7 @@ use crate::socket::{BufferedTlsSocket, S2sSocketEvent};
 use crate::stream::{DialbackRequest, S2sStream, S2sStreamEffect, StreamManagementElement};
 
 /// A channel to an s2s connection's task. It is created on demand, because it is large and most connections need none.
-type LazyChannel<T> = Option<(mpsc::Sender<T>, mpsc::Receiver<T>)>;
+type OnDemandConnectionChannel<T> = Option<(mpsc::Sender<T>, mpsc::Receiver<T>)>;
 
 /// An established s2s connection, inbound or outbound.
 pub(crate) struct S2sConnection {
@@ -43,13 +43,13 @@ pub(crate) struct S2sConnection {
     /// The certificate of an inbound peer that has not authenticated yet. It is kept to log why authentication failed.
     identity: Option<PeerCertificateChain>,
     /// Requests from outbound queues to send their stanzas on this inbound bidirectional stream (XEP-0288).
-    send_requests: LazyChannel<SendQueuedStanzasRequest>,
+    send_requests: OnDemandConnectionChannel<SendQueuedStanzasRequest>,
     is_offered: bool,
     /// Number of our stanzas that the peer has acknowledged on this stream.
     peer_acked_count: u32,
     /// A pending `<resume/>`: the stream id, and how many of our stanzas the peer has handled on it.
     pending_resume: Option<(String, u32)>,
-    verdicts: LazyChannel<(DialbackRequest, DialbackVerdict)>,
+    verdicts: OnDemandConnectionChannel<(DialbackRequest, DialbackVerdict)>,
     /// The deadline for the peer to authenticate or, while the stream is closing, to close its side.
     deadline: Option<Instant>,
     /// When a write last made progress, or the write buffer was last empty.
@@ -415,7 +415,7 @@ impl S2sConnection {
 }
 
 /// Receives from the channel; never completes if there is none.
-async fn next_of<T>(channel: &mut LazyChannel<T>) -> Option<T> {
+async fn next_of<T>(channel: &mut OnDemandConnectionChannel<T>) -> Option<T> {
     match channel {
         Some((_, receiver)) => receiver.recv().await,
         None => pending().await,

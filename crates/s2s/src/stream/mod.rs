@@ -409,7 +409,10 @@ impl S2sStream {
             // Ignore an unknown element on a stream that we opened: some servers send elements that were not
             // negotiated.
             (name, _) if self.is_outbound => {
-                tracing::debug!(name, "unexpected element on an outbound s2s stream ignored");
+                tracing::debug!(
+                    name,
+                    "ignored an unexpected element on an outbound s2s stream"
+                );
             }
             _ => return Err(StreamCondition::UnsupportedStanzaType.into()),
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix::{AsyncContext, Context, SpawnHandle, StreamHandler};
 use futures_util::stream;
-use rookery_delivery::{FinishedStanzaSeqNumbers, FlowControlPermit, SessionDelivery};
+use rookery_delivery::{FlowControlPermit, HandledStanzaNotifier, SessionDelivery};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaType, StreamCondition, StreamError, ns};
 use rookery_telemetry::Gauge;
@@ -36,7 +36,7 @@ const ACK_DELAY: Duration = Duration::from_millis(100);
 pub(crate) struct StreamManagementDriver {
     pub(crate) core: StreamManagement,
     /// Reports which of the client's stanzas have been delivered, stored or bounced.
-    settlements: Arc<FinishedStanzaSeqNumbers>,
+    settlements: Arc<HandledStanzaNotifier>,
     settling: SpawnHandle,
     /// The timer for stream management's next deadline, if there is one.
     timer: Option<(Instant, SpawnHandle)>,
@@ -185,7 +185,7 @@ impl SessionActor {
         };
         let mode = shared.stream_management.streams.of(mode).clone();
         mode.add(1);
-        let settlements = FinishedStanzaSeqNumbers::new();
+        let settlements = HandledStanzaNotifier::new();
         let settled = stream::unfold(Arc::clone(&settlements), |settlements| async {
             let numbers = settlements.next().await;
             Some((HandledStanzaNumbers(numbers), settlements))

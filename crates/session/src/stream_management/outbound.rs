@@ -356,7 +356,7 @@ impl From<HandledCountTooHigh> for StreamError {
             .with_attribute("send-count", sent.to_string());
         Self::new(StreamCondition::UndefinedCondition)
             .with_text(format!(
-                "{handled} stanzas were acknowledged, {sent} were sent"
+                "you acknowledged {handled} stanzas, but only {sent} were sent"
             ))
             .with_application(condition)
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use actix::dev::ToEnvelope;
 use actix::{Addr, Context, Handler, MailboxError, Message};
-use rookery_delivery::{ClusterNodes, DomainServices, InFlightCounter, LocalSessions};
+use rookery_delivery::{ClusterPeerRouting, DomainServices, InFlightCounter, LocalSessions};
 use rookery_homes::ServiceRouter;
 use rookery_stanza::Jid;
 use rookery_telemetry::Gauge;
@@ -24,7 +24,7 @@ pub(crate) struct AccountWorkerAddresses {
     /// This node's handlers for rooms, pubsub, components and federation.
     pub(crate) services: DomainServices,
     /// The other nodes of the cluster; `None` on a single node.
-    pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
+    pub(crate) nodes: Option<Arc<dyn ClusterPeerRouting>>,
     /// Routes stanzas for rooms, pubsub, components and remote servers to the responsible node; `None` on a single
     /// node.
     pub(crate) service_router: Option<Arc<ServiceRouter>>,
@@ -54,7 +54,7 @@ impl AccountWorkerAddresses {
             return;
         };
         if let Err(error) = self.send(address, message).await {
-            tracing::debug!(shard, %error, "actor message dropped: account worker has stopped");
+            tracing::debug!(shard, %error, "internal message dropped: the worker thread that serves the account has stopped");
         }
     }
 

@@ -18,7 +18,7 @@ use super::WorkerLocalAccounts;
 use super::message::ConfirmationWriteResult;
 use super::slot::LoadedAccountHome;
 use super::store_jobs::StoreJobBatcher;
-use super::todo::{FollowUpQueue, ShardFollowUp};
+use super::todo::{DeferredShardWork, DeferredShardWorkQueue};
 
 /// How long clients' delivery confirmations are collected for one write. A crash loses the collected ones, so clients
 /// get those messages again.
@@ -67,7 +67,7 @@ impl StoreJobBatcher {
         &self,
         slot: &mut LoadedAccountHome,
         rows: Vec<StoredMessageId>,
-        todo: &mut FollowUpQueue,
+        todo: &mut DeferredShardWorkQueue,
     ) {
         if self.is_clustered {
             return self.persist_now(slot, rows, false);
@@ -93,7 +93,7 @@ impl StoreJobBatcher {
         };
         if !self.tasks.spawn_here("log-confirm", task) {
             for (account, pending) in std::mem::take(&mut *self.confirmations.accounts.lock()) {
-                todo.push_back(ShardFollowUp::ConfirmationFailed(Box::new(
+                todo.push_back(DeferredShardWork::ConfirmationFailed(Box::new(
                     ConfirmationWriteResult::failed(account, pending.rows),
                 )));
             }

@@ -3,7 +3,7 @@
 
 use rookery_accounts::{
     Account, AccountEffect, AccountEffects, AccountInput, AccountWriteAndActions,
-    ActionsAwaitingStore, InputOrigin,
+    ActionsAwaitingStore, InputSourceAndPermit,
 };
 use rookery_delivery::{FlowControlPermit, SessionCloseReason, SessionId};
 use rookery_stanza::{BareJid, Condition, StanzaError};
@@ -37,9 +37,10 @@ impl WorkerLocalAccounts {
         let crashed = std::mem::replace(&mut slot.home.account, anew).into_lost_sessions();
         slot.home.scheduler.is_stale = true;
         if !crashed.is_empty() {
-            slot.home
-                .queue
-                .push_front((AccountInput::SessionsLost(crashed), InputOrigin::default()));
+            slot.home.queue.push_front((
+                AccountInput::SessionsLost(crashed),
+                InputSourceAndPermit::default(),
+            ));
         }
         tracing::error!(%account, sessions = sessions.len(), "bug: an account state machine panicked; closing that account's sessions");
         self.end_sessions(account, sessions, binding);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::{Actor, AsyncContext, Context, Handler};
 use bytes::Bytes;
-use rookery_accounts::{self as account, AccountInput, InputOrigin};
+use rookery_accounts::{self as account, AccountInput, InputSourceAndPermit};
 use rookery_delivery::{ClientStanza, SessionId};
 use rookery_stanza::Condition;
 use tokio::task::yield_now;
@@ -15,11 +15,11 @@ use super::message::{
 };
 use super::sessions::{BindReply, BindingSession};
 use super::{
-    AccountWorkerActor, BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions,
-    CountSessions, FindSessionByJid, HasPendingClusterWork, HomeMoved, NodeDown, NodesChanged,
-    PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached,
-    SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession,
-    TICK_INTERVAL, UnbindSession,
+    AccountLeftNode, AccountWorkerActor, BindSession, ClientAcknowledgedMessages, CloseAccount,
+    CloseAllSessions, CountSessions, FindSessionByJid, HasPendingClusterWork, NodeDown,
+    NodesChanged, PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected,
+    SessionDetached, SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas,
+    SuspendSession, TICK_INTERVAL, UnbindSession,
 };
 use crate::metrics::QueueKindLabel;
 
@@ -290,9 +290,11 @@ impl Handler<CloseAccount> for AccountWorkerActor {
     fn handle(&mut self, close: CloseAccount, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
             let CloseAccount(account, reason) = close;
-            shard
-                .protocol()
-                .close_account_anywhere(&account, reason, InputOrigin::default());
+            shard.protocol().close_account_anywhere(
+                &account,
+                reason,
+                InputSourceAndPermit::default(),
+            );
         });
     }
 }
@@ -311,10 +313,10 @@ impl Handler<PeerMessageBatch> for AccountWorkerActor {
     }
 }
 
-impl Handler<HomeMoved> for AccountWorkerActor {
+impl Handler<AccountLeftNode> for AccountWorkerActor {
     type Result = ();
 
-    fn handle(&mut self, moved: HomeMoved, context: &mut Self::Context) {
+    fn handle(&mut self, moved: AccountLeftNode, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
             shard.protocol().moved(&moved.0);
         });

@@ -2,7 +2,7 @@
 
 use actix::Message;
 use bytes::Bytes;
-use rookery_accounts::{IqResult, StoreJobResults, UnconfirmedMessageSummary};
+use rookery_accounts::{IqReplyPayload, StoreJobResults, UnconfirmedMessageSummary};
 use rookery_delivery::{
     BindRefused, BindRequest, BoundResource, FlowControlPermit, NodeId, PeerEnvelope,
     RoutedStanzas, SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
@@ -109,7 +109,7 @@ pub(super) struct AccountStoreJobResult {
 #[rtype(result = "()")]
 pub(crate) struct FeatureIqAnswered {
     pub(crate) request: Stanza,
-    pub(crate) answer: IqResult,
+    pub(crate) answer: IqReplyPayload,
     pub(crate) permit: Option<FlowControlPermit>,
 }
 
@@ -162,7 +162,7 @@ pub(crate) struct RestoreSession {
 /// The home of an account has left this node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct HomeMoved(pub(crate) BareJid);
+pub(crate) struct AccountLeftNode(pub(crate) BareJid);
 
 /// The cluster membership has changed.
 #[derive(Debug, Message)]

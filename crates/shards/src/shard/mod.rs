@@ -45,7 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_accounts::SharedAccountContext;
-use rookery_delivery::{ClusterNodes, RoutedStanzas};
+use rookery_delivery::{ClusterPeerRouting, RoutedStanzas};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_storage::StoreAndMessageLog;
 
@@ -54,14 +54,15 @@ use crate::metrics::{QueueKindLabel, RouterMetrics, StateMachineLabel};
 pub(crate) use addresses::AccountWorkerAddresses;
 use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
-    BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions, CountSessions,
-    FindSessionByJid, HasPendingClusterWork, HomeMoved, NodeDown, NodesChanged, PeerMessageBatch,
-    ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached, SessionMovedAway,
-    SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession, UnbindSession,
+    AccountLeftNode, BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions,
+    CountSessions, FindSessionByJid, HasPendingClusterWork, NodeDown, NodesChanged,
+    PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached,
+    SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession,
+    UnbindSession,
 };
 use remote::AccountHomeRouter;
 pub(crate) use removal::AccountRemovalNotifier;
-use todo::ShardFollowUp;
+use todo::DeferredShardWork;
 
 /// How often to check for closed sessions that have failed to unbind, and for idle accounts to unload.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -89,7 +90,7 @@ pub(crate) struct AccountWorkerDeps {
     pub(crate) scope: TaskScope,
     pub(crate) clock: Clock,
     pub(crate) metrics: RouterMetrics,
-    pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
+    pub(crate) nodes: Option<Arc<dyn ClusterPeerRouting>>,
 }
 
 /// One worker thread's share of the routing gauges, such as queue lengths.
@@ -193,19 +194,19 @@ impl AccountWorkerActor {
         loop {
             while let Some(todo) = self.local.dispatcher.follow_ups.pop_front() {
                 match todo {
-                    ShardFollowUp::Receive(routed) => self.receive(routed),
-                    ShardFollowUp::Input(account, input, permit) => {
+                    DeferredShardWork::Receive(routed) => self.receive(routed),
+                    DeferredShardWork::Input(account, input, permit) => {
                         self.protocol().input(&account, input, permit);
                     }
-                    ShardFollowUp::Resend(account, batch) => {
+                    DeferredShardWork::Resend(account, batch) => {
                         self.protocol().reroute_deliveries(&account, batch);
                     }
-                    ShardFollowUp::Loaded(loaded) => self.local.loaded(*loaded),
-                    ShardFollowUp::Written(written) => self.local.written(written),
-                    ShardFollowUp::ConfirmationFailed(noted) => {
+                    DeferredShardWork::Loaded(loaded) => self.local.loaded(*loaded),
+                    DeferredShardWork::Written(written) => self.local.written(written),
+                    DeferredShardWork::ConfirmationFailed(noted) => {
                         self.local.handle_confirmation_result(*noted);
                     }
-                    ShardFollowUp::Replied(replied) => self.local.dispatcher.replied(*replied),
+                    DeferredShardWork::Replied(replied) => self.local.dispatcher.replied(*replied),
                 }
             }
             self.local.flush_sessions();

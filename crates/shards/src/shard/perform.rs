@@ -10,7 +10,7 @@ use rookery_stanza::{BareJid, StanzaError, ns};
 
 use super::WorkerLocalAccounts;
 use super::sessions::{BindReply, SessionFlushResult};
-use super::todo::ShardFollowUp;
+use super::todo::DeferredShardWork;
 use crate::metrics::RoutingOutcome;
 
 impl WorkerLocalAccounts {
@@ -147,7 +147,7 @@ impl WorkerLocalAccounts {
         if let Some((account, batch)) = self.try_flush_session(session) {
             self.dispatcher
                 .follow_ups
-                .push_back(ShardFollowUp::Resend(account, batch));
+                .push_back(DeferredShardWork::Resend(account, batch));
         }
     }
 
@@ -181,7 +181,7 @@ impl WorkerLocalAccounts {
         };
         self.dispatcher
             .follow_ups
-            .push_back(ShardFollowUp::Input(account, input, permit));
+            .push_back(DeferredShardWork::Input(account, input, permit));
         None
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_accounts::removal_notice;
 use rookery_delivery::{
-    FinishedStanzaSeqNumbers, FlowControlPermit, RoutedPayload, RoutedStanzas, SenderCredit,
+    FlowControlPermit, HandledStanzaNotifier, RoutedPayload, RoutedStanzas, SenderCredit,
     ServiceStanza, StanzaAndByteCount,
 };
 use rookery_extension::VirtualHosts;
@@ -106,7 +106,7 @@ impl AccountRemovalNotifier {
 
     /// Sends stanzas to their recipients' accounts, and waits until those have processed them.
     async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
-        let settlements = FinishedStanzaSeqNumbers::new();
+        let settlements = HandledStanzaNotifier::new();
         let load = StanzaAndByteCount {
             stanzas: 1,
             bytes: 0,

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::message::FeatureIqAnswered;
-use super::{ShardFollowUp, WorkerLocalAccounts};
+use super::{DeferredShardWork, WorkerLocalAccounts};
 
 /// Maximum bytes of query results queued for a client. About one page of chat messages, and far below the limit that
 /// closes a session.
@@ -100,7 +100,7 @@ impl WorkerLocalAccounts {
         if !self.store.tasks.spawn("results", task) {
             self.dispatcher
                 .follow_ups
-                .push_back(ShardFollowUp::Replied(Box::new(FeatureIqAnswered {
+                .push_back(DeferredShardWork::Replied(Box::new(FeatureIqAnswered {
                     request,
                     answer: Err(Condition::ResourceConstraint.into()),
                     permit: None,

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 /// The state that a loaded account needs only in a cluster. Not allocated on a single node.
 #[derive(Debug, Default)]
-pub(super) struct ClusterOnlyAccountState {
+pub(super) struct AccountClusterBookkeeping {
     /// The fencing token (epoch) of a newer owner that has taken over the account's message log; 0
     /// if none was seen.
     pub(super) fenced_by: u64,
@@ -51,7 +51,7 @@ pub(super) struct LoadedAccountHome {
     /// Whether a task is waiting for the pending writes of delivery confirmations, and will then
     /// resume the account's input queue.
     pub(super) awaits_confirmations: bool,
-    shared: Option<Box<ClusterOnlyAccountState>>,
+    shared: Option<Box<AccountClusterBookkeeping>>,
 }
 
 impl LoadedAccountHome {
@@ -74,7 +74,7 @@ impl LoadedAccountHome {
     }
 
     /// The home's cluster state, created on first use.
-    pub(super) fn shared(&mut self) -> &mut ClusterOnlyAccountState {
+    pub(super) fn shared(&mut self) -> &mut AccountClusterBookkeeping {
         self.shared.get_or_insert_default()
     }
 

@@ -17,7 +17,7 @@ use super::message::{AccountLoaded, StoreJobsFinished};
 use super::slot::LoadedAccountHome;
 use super::slots::AccountSlotIndex;
 use super::tasks::ShardTaskSpawner;
-use super::todo::{FollowUpQueue, ShardFollowUp};
+use super::todo::{DeferredShardWork, DeferredShardWorkQueue};
 
 /// The timeout of a store job. When it expires, the stanzas that wait for the job bounce.
 pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -60,7 +60,7 @@ impl StoreJobBatcher {
         &self,
         slot: &mut LoadedAccountHome,
         features: InstalledFeatures,
-        todo: &mut FollowUpQueue,
+        todo: &mut DeferredShardWorkQueue,
     ) {
         slot.home.scheduler.begin_opening();
         let account = slot.home.account.jid().clone();
@@ -83,7 +83,7 @@ impl StoreJobBatcher {
         };
         if !self.tasks.spawn_here("account-load", task) {
             let state = unavailable("cannot load the account: too many tasks are running");
-            todo.push_back(ShardFollowUp::Loaded(Box::new(AccountLoaded {
+            todo.push_back(DeferredShardWork::Loaded(Box::new(AccountLoaded {
                 account,
                 state,
             })));
@@ -97,7 +97,7 @@ impl StoreJobBatcher {
         place: AccountSlotIndex,
         slot: &mut LoadedAccountHome,
         mut steps: ActionsAwaitingStore,
-        todo: &mut FollowUpQueue,
+        todo: &mut DeferredShardWorkQueue,
     ) {
         self.count += 1;
         let number = self.count;
@@ -126,7 +126,7 @@ impl StoreJobBatcher {
             None => self.run(place, number, job, span, confirming),
         };
         if let Some(written) = failed {
-            todo.push_back(ShardFollowUp::Written(written));
+            todo.push_back(DeferredShardWork::Written(written));
         }
     }
 

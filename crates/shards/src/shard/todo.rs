@@ -15,7 +15,7 @@ use super::message::{
 /// An item of follow-up work. Rare variants are boxed, because every locally routed stanza is moved through this
 /// type.
 #[derive(Debug)]
-pub(super) enum ShardFollowUp {
+pub(super) enum DeferredShardWork {
     /// Route stanzas to accounts of this shard.
     Receive(RoutedStanzas),
     /// Pass an input to an account.
@@ -34,14 +34,14 @@ pub(super) enum ShardFollowUp {
 
 /// The queue of a shard's follow-up work.
 #[derive(Debug, Default)]
-pub(super) struct FollowUpQueue(VecDeque<ShardFollowUp>);
+pub(super) struct DeferredShardWorkQueue(VecDeque<DeferredShardWork>);
 
-impl FollowUpQueue {
-    pub(super) fn push_back(&mut self, todo: ShardFollowUp) {
+impl DeferredShardWorkQueue {
+    pub(super) fn push_back(&mut self, todo: DeferredShardWork) {
         self.0.push_back(todo);
     }
 
-    pub(super) fn pop_front(&mut self) -> Option<ShardFollowUp> {
+    pub(super) fn pop_front(&mut self) -> Option<DeferredShardWork> {
         self.0.pop_front()
     }
 
@@ -63,7 +63,7 @@ impl FollowUpQueue {
             why: BatchRejectReason::Gone,
             batch,
         };
-        self.push_back(ShardFollowUp::Input(account.clone(), refused, permit));
+        self.push_back(DeferredShardWork::Input(account.clone(), refused, permit));
     }
 
     /// Queues the unbind of a session that has ended and can no longer send one itself.
@@ -73,6 +73,6 @@ impl FollowUpQueue {
             session,
             undelivered: Vec::new(),
         };
-        self.push_back(ShardFollowUp::Input(account, unbound, None));
+        self.push_back(DeferredShardWork::Input(account, unbound, None));
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rookery_accounts::{
     AccountActionsAndWrites, AccountContext, AccountEffect, AccountInput, AccountInputBatch,
-    AccountNextAction, AccountPanic, ActionsAwaitingStore, FinishedAccountJob, InputOrigin,
-    QueuedInput, WorkAfterStoreJobs,
+    AccountNextAction, AccountPanic, ActionsAfterStoreReply, ActionsAwaitingStore,
+    FinishedAccountJob, InputSourceAndPermit, QueuedInput,
 };
 use rookery_delivery::{ExceededLimit, FlowControlPermit, StanzaSourceNode};
 use rookery_stanza::{BareJid, Condition, StanzaType};
@@ -29,7 +29,7 @@ impl WorkerLocalAccounts {
         &mut self,
         account: &BareJid,
         input: AccountInput,
-        cause: InputOrigin,
+        cause: InputSourceAndPermit,
     ) {
         if let AccountInput::Bind(bind) = &input
             && self.revoked.includes(account, bind.params.connected_at)
@@ -48,7 +48,7 @@ impl WorkerLocalAccounts {
                     session,
                     undelivered,
                 };
-                self.submit_input(account, unbound, InputOrigin::default());
+                self.submit_input(account, unbound, InputSourceAndPermit::default());
             }
         }
         let Some(place) = self.slots.find(account) else {
@@ -229,7 +229,7 @@ impl WorkerLocalAccounts {
         &mut self,
         account: &BareJid,
         step: &mut AccountActionsAndWrites,
-        cause: &InputOrigin,
+        cause: &InputSourceAndPermit,
     ) {
         for effect in step.effects.0.drain(..) {
             self.perform(account, effect, cause.permit.as_ref());
@@ -294,7 +294,7 @@ impl WorkerLocalAccounts {
             must_be_durable: true,
             is_only_home: self.remote.is_none(),
         };
-        let WorkAfterStoreJobs {
+        let ActionsAfterStoreReply {
             steps,
             mut turn,
             has_panicked: is_broken,
@@ -409,7 +409,11 @@ impl WorkerLocalAccounts {
 
 /// If the input may change a session's state, flags the account so that the state is sent to the
 /// sessions' nodes.
-fn mark_state_change(slot: &mut LoadedAccountHome, input: &AccountInput, cause: &InputOrigin) {
+fn mark_state_change(
+    slot: &mut LoadedAccountHome,
+    input: &AccountInput,
+    cause: &InputSourceAndPermit,
+) {
     let is_change = match input {
         AccountInput::Sent { stanza, .. } => !matches!(stanza.kind, StanzaType::Message(_)),
         AccountInput::Connected(..) | AccountInput::Detached { .. } => true,

@@ -18,7 +18,7 @@ use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
 use crate::status;
-use subscription::Subscription;
+use subscription::SipContactSubscription;
 use table::SubscriptionTable;
 use watchers::Watchers;
 
@@ -65,7 +65,7 @@ pub(crate) struct PresenceActions {
 #[derive(Debug)]
 pub(crate) struct PresenceGateway {
     limits: PresenceLimits,
-    subscriptions: SubscriptionTable<Subscription>,
+    subscriptions: SubscriptionTable<SipContactSubscription>,
     watchers: SubscriptionTable<Watchers>,
 }
 
@@ -188,8 +188,9 @@ impl PresenceGateway {
             return SipResponse::new(489).with("Allow-Events", "presence");
         }
         let response = if request.method() == SipMethod::Notify {
-            let notify =
-                |it: &mut Subscription, actions: &mut _| it.handle_notify(users, request, actions);
+            let notify = |it: &mut SipContactSubscription, actions: &mut _| {
+                it.handle_notify(users, request, actions)
+            };
             let response = self.subscriptions.update(users, actions, notify).flatten();
             // The final NOTIFY (`terminated`) arrives after the gateway has removed the
             // subscription. Accept it anyway.
@@ -241,7 +242,7 @@ impl PresenceGateway {
             && !self
                 .subscriptions
                 .get(users)
-                .is_some_and(Subscription::shows_online)
+                .is_some_and(SipContactSubscription::shows_online)
         {
             // The SIP user has unsubscribed, so report them as unavailable (RFC 8048 §5.3.3). This
             // is skipped while their own NOTIFY requests show them as online.

@@ -5,7 +5,7 @@
 
 use prost::Message;
 use rookery_cpim::{
-    Availability, CPIM, CpimObject, MappingError, PIDF, PresenceTuple, is_secured, parse_pidf,
+    Availability, CPIM, CpimObject, PIDF, PresenceTuple, SipMappingError, is_secured, parse_pidf,
     wrap_secured,
 };
 use rookery_stanza::{Condition, PresenceType, Stanza, StanzaError, StanzaType};
@@ -44,7 +44,7 @@ enum SubscriptionPhase {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Subscription {
+pub(super) struct SipContactSubscription {
     phase: SubscriptionPhase,
     timer: u64,
     /// Whether the XMPP user waits for an answer to a subscription request.
@@ -73,7 +73,7 @@ struct SubscriptionRecord {
 
 // === impl Subscription ===
 
-impl Subscription {
+impl SipContactSubscription {
     /// Whether the XMPP user currently sees the SIP user as available.
     pub(super) fn shows_online(&self) -> bool {
         !self.shown.is_empty()
@@ -295,7 +295,7 @@ impl Subscription {
         users: &SipAndXmppUserPair,
         request: &SipRequest,
         actions: &mut PresenceActions,
-    ) -> Result<(), MappingError> {
+    ) -> Result<(), SipMappingError> {
         let entity = request.entity()?;
         let tuples = if entity.content.is_empty() {
             Vec::new()
@@ -392,7 +392,7 @@ impl Subscription {
     }
 }
 
-impl SubscriptionState for Subscription {
+impl SubscriptionState for SipContactSubscription {
     const IS_INBOUND: bool = false;
 
     fn next_timer(&self) -> Option<u64> {

@@ -67,7 +67,7 @@ enum ProxySocket {
 
 /// Why a request has no response from the proxy.
 #[derive(Debug, PartialEq, Eq)]
-enum SendFailure {
+enum SipSendFailure {
     /// The request was not sent, because it is invalid or too large. Holds the SIP status code to
     /// report.
     Unsent(u32),
@@ -102,8 +102,8 @@ impl SipProxy {
                 let class = ResponseClass::of(response.status);
                 (response, class)
             }
-            Err(SendFailure::Unsent(status)) => return SipResponse::new(status),
-            Err(SendFailure::Timeout) => {
+            Err(SipSendFailure::Unsent(status)) => return SipResponse::new(status),
+            Err(SipSendFailure::Timeout) => {
                 self.warn(
                     "a SIP request got no response; check that the proxy is running and reachable",
                 );
@@ -112,7 +112,7 @@ impl SipProxy {
                     ResponseClass::None,
                 )
             }
-            Err(SendFailure::Unreachable) => (
+            Err(SipSendFailure::Unreachable) => (
                 SipResponse::because(503, "Proxy Unreachable"),
                 ResponseClass::None,
             ),
@@ -136,8 +136,8 @@ impl SipProxy {
         }
     }
 
-    async fn transact(&self, mut request: SipRequest) -> Result<SipResponse, SendFailure> {
-        let link = self.link().await.ok_or(SendFailure::Unreachable)?;
+    async fn transact(&self, mut request: SipRequest) -> Result<SipResponse, SipSendFailure> {
+        let link = self.link().await.ok_or(SipSendFailure::Unreachable)?;
         let is_message = request.method() == SipMethod::Message;
         if !is_message {
             let contact = self.contact_at(link.local, request.text("From").unwrap_or_default());
@@ -148,19 +148,19 @@ impl SipProxy {
             "SIP/2.0/{transport} {};rport;branch=z9hG4bK{branch}{}",
             link.local, request.branch_suffix
         );
-        let request = convert::to_request(request, via).ok_or(SendFailure::Unsent(416))?;
+        let request = convert::to_request(request, via).ok_or(SipSendFailure::Unsent(416))?;
         if is_message && request.to_bytes().len() > self.config.max_message_bytes {
-            return Err(SendFailure::Unsent(513));
+            return Err(SipSendFailure::Unsent(513));
         }
         let key = TransactionKey::from_request(&request, TransactionRole::Client);
-        let key = key.map_err(|_| SendFailure::Unsent(400))?;
+        let key = key.map_err(|_| SipSendFailure::Unsent(400))?;
         let library = Arc::clone(&self.endpoint.transactions);
         let mut transaction = Transaction::new_client(key, request, library, None);
         transaction.destination = Some(link.proxy.into());
         match link.socket {
             ProxySocket::Udp(socket) => {
                 let connection = udp_connection(&socket).await;
-                transaction.connection = Some(connection.map_err(|_| SendFailure::Unreachable)?);
+                transaction.connection = Some(connection.map_err(|_| SipSendFailure::Unreachable)?);
                 final_response(transaction).await
             }
             ProxySocket::Stream(stream) => {
@@ -168,11 +168,11 @@ impl SipProxy {
                 let reads = stream.reads();
                 let response = Box::pin(final_response(transaction));
                 let outcome = stream.closed.run_until_cancelled(response).await;
-                if outcome == Some(Err(SendFailure::Timeout)) && stream.reads() == reads {
+                if outcome == Some(Err(SipSendFailure::Timeout)) && stream.reads() == reads {
                     // Nothing has arrived during the whole timeout, so the connection is dead.
                     stream.closed.cancel();
                 }
-                outcome.unwrap_or(Err(SendFailure::Unreachable))
+                outcome.unwrap_or(Err(SipSendFailure::Unreachable))
             }
         }
     }
@@ -315,7 +315,7 @@ async fn source_address(listener: IpAddr, proxy: SocketAddr) -> io::Result<IpAdd
     Ok(socket.local_addr()?.ip())
 }
 
-async fn final_response(mut transaction: Transaction) -> Result<SipResponse, SendFailure> {
+async fn final_response(mut transaction: Transaction) -> Result<SipResponse, SipSendFailure> {
     let response = timeout(RESPONSE_TIMEOUT, async {
         transaction.send().await.ok()?;
         loop {
@@ -326,6 +326,6 @@ async fn final_response(mut transaction: Transaction) -> Result<SipResponse, Sen
             }
         }
     });
-    let response = response.await.map_err(|_| SendFailure::Timeout)?;
-    response.ok_or(SendFailure::Unreachable)
+    let response = response.await.map_err(|_| SipSendFailure::Timeout)?;
+    response.ok_or(SipSendFailure::Unreachable)
 }

@@ -20,7 +20,7 @@ use super::framing::{MAX_MESSAGE_BYTES, ParsedMessage, parse_datagram};
 use super::stream::SipStream;
 use super::{ReceivedMessage, SipEndpoint, SipListeners, convert, udp_connection};
 use crate::config::SipTransport;
-use crate::context::GatewayContext;
+use crate::context::SipGatewayContext;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
 use crate::metrics::{RequestDirection, ResponseClass, SipRefusalReason};
 use crate::order::{InboundMessageSequencer, MessageSequenceGuard};
@@ -36,7 +36,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts the tasks that serve the listeners.
 pub(crate) fn serve(
-    context: &Arc<GatewayContext>,
+    context: &Arc<SipGatewayContext>,
     listeners: SipListeners,
 ) -> Result<(), TaskSpawnError> {
     let endpoint = &context.endpoint;
@@ -141,7 +141,7 @@ async fn accept(
 /// Checks each received SIP message, passes the accepted ones to `rsipstack`, and starts a task for
 /// each new transaction.
 async fn admit_all(
-    context: Arc<GatewayContext>,
+    context: Arc<SipGatewayContext>,
     mut received: mpsc::Receiver<ReceivedMessage>,
     mut transactions: TransactionReceiver,
 ) {
@@ -174,7 +174,7 @@ async fn admit_all(
 
 /// Passes a received SIP message to `rsipstack`, or refuses it. For an accepted request, returns
 /// the sender's SIP domain.
-async fn admit(context: &GatewayContext, received: ReceivedMessage) -> Option<BareJid> {
+async fn admit(context: &SipGatewayContext, received: ReceivedMessage) -> Option<BareJid> {
     let ReceivedMessage {
         parsed: ParsedMessage { message, refusal },
         connection,
@@ -213,7 +213,7 @@ async fn admit(context: &GatewayContext, received: ReceivedMessage) -> Option<Ba
 /// Checks an incoming SIP request, and returns its sender's SIP domain. `Err` holds a response to
 /// send at once, without a transaction: a refusal, or the answer to `OPTIONS`.
 fn check(
-    context: &GatewayContext,
+    context: &SipGatewayContext,
     original: &Request,
     refusal: Option<u32>,
     source: SocketAddr,
@@ -248,7 +248,7 @@ fn check(
 
 /// Checks that the source address may send requests from the domain in the `From` header.
 fn check_sender(
-    context: &GatewayContext,
+    context: &SipGatewayContext,
     request: &SipRequest,
     source: SocketAddr,
 ) -> Result<BareJid, SipResponse> {
@@ -265,7 +265,7 @@ fn check_sender(
 
 /// Checks that a request is complete, needs no extension, and is within the rate limit.
 fn check_form(
-    context: &GatewayContext,
+    context: &SipGatewayContext,
     original: &Request,
     request: &SipRequest,
 ) -> Result<(), SipResponse> {
@@ -292,7 +292,7 @@ fn check_form(
 }
 
 async fn respond(
-    context: Arc<GatewayContext>,
+    context: Arc<SipGatewayContext>,
     domain: BareJid,
     mut transaction: Transaction,
     request: SipRequest,

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, LastIdAndUndeliveredCount,
-    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
-    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, LastIdAndUndeliveredCount, MessageLog,
+    MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
+    NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet,
 };
 use tokio::sync::oneshot;
 
@@ -102,7 +102,7 @@ impl MessageLog for EmbeddedMessageLog {
     async fn get(
         &self,
         account: &BareJid,
-        set: ArchivedOrUndelivered,
+        set: StoredMessageSet,
         ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {

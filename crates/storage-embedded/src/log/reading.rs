@@ -6,9 +6,9 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivedOrUndelivered,
-    LastIdAndUndeliveredCount as LogTail, MessageLogScan, MessageLogScanResult, MessageRow,
-    MessageStoragePurpose, StanzaDedupId, StoredMessageId,
+    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, LastIdAndUndeliveredCount as LogTail,
+    MessageLogScan, MessageLogScanResult, MessageRow, MessageStoragePurpose, StanzaDedupId,
+    StoredMessageId, StoredMessageSet,
 };
 use rusqlite::Connection;
 
@@ -87,7 +87,7 @@ impl AccountLogReader<'_> {
         let wanted = limit.saturating_add(1);
         let (set, found) = match scan {
             MessageLogScan::Owed { after } => {
-                (ArchivedOrUndelivered::Owed, self.view.owed(*after, wanted)?)
+                (StoredMessageSet::Owed, self.view.owed(*after, wanted)?)
             }
             MessageLogScan::Archive {
                 filter,
@@ -102,11 +102,11 @@ impl AccountLogReader<'_> {
                     end: *end,
                     limit: wanted,
                 };
-                (ArchivedOrUndelivered::Archived, self.view.page(&query)?)
+                (StoredMessageSet::Archived, self.view.page(&query)?)
             }
             MessageLogScan::Origin { with, origin } => {
                 let found = self.view.by_origin(with, *origin, wanted)?;
-                (ArchivedOrUndelivered::Archived, found)
+                (StoredMessageSet::Archived, found)
             }
         };
         let all = found.len();
@@ -122,13 +122,13 @@ impl AccountLogReader<'_> {
 
     pub(crate) fn get(
         &self,
-        set: ArchivedOrUndelivered,
+        set: StoredMessageSet,
         ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, LogReadError> {
         let is_in_set = |found: &StoredMessageLocation| match set {
-            ArchivedOrUndelivered::Archived => found.archived,
-            ArchivedOrUndelivered::Owed => found.owed,
+            StoredMessageSet::Archived => found.archived,
+            StoredMessageSet::Owed => found.owed,
         };
         let find = |id: &StoredMessageId| Ok(self.view.by_id(*id)?.filter(is_in_set));
         self.read_rows(set, ids.iter().map(find), bytes)
@@ -159,13 +159,13 @@ impl AccountLogReader<'_> {
     /// Loads the found messages from the segments until their payloads reach `bytes`.
     fn read_rows(
         &self,
-        set: ArchivedOrUndelivered,
+        set: StoredMessageSet,
         found: impl Iterator<Item = rusqlite::Result<Option<StoredMessageLocation>>>,
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, LogReadError> {
         let read = |found| match set {
-            ArchivedOrUndelivered::Archived => self.row(found),
-            ArchivedOrUndelivered::Owed => self.owed_row(found),
+            StoredMessageSet::Archived => self.row(found),
+            StoredMessageSet::Owed => self.owed_row(found),
         };
         let (mut rows, mut size) = (Vec::new(), 0);
         for found in found {

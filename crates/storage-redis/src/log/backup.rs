@@ -16,7 +16,7 @@ use rookery_storage::record::VersionedRecord;
 use super::archive::{ArchiveStreamEntry, MessageSortKeyRange, parse_rows};
 use super::place;
 use super::record::RedisMessageRow;
-use crate::directory::{self, AccountsOrMessageLogs};
+use crate::directory::{self, HostKeyListKind};
 use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
 use crate::reply;
@@ -123,7 +123,7 @@ impl MessageLogImportStore for RedisStore {
             command.arg(u8::from(is_owed)).arg(stored.to_record());
         }
         // Add the account to its host's list first, so that every message log with messages is listed.
-        directory::add(&self.dispatcher, AccountsOrMessageLogs::Logs, account).await?;
+        directory::add(&self.dispatcher, HostKeyListKind::Logs, account).await?;
         let put = self
             .dispatcher
             .write(&keys, vec![command], FullQueuePolicy::Overfill);

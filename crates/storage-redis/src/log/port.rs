@@ -5,13 +5,12 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivedOrUndelivered,
-    LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
-    MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, RetentionOutcome,
-    StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageQuery, LastIdAndUndeliveredCount,
+    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
+    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet,
 };
 
-use crate::directory::{self, AccountsOrMessageLogs};
+use crate::directory::{self, HostKeyListKind};
 use crate::store::RedisStore;
 
 /// Maximum messages fetched by id in one call.
@@ -80,14 +79,14 @@ impl MessageLog for RedisStore {
     async fn get(
         &self,
         account: &BareJid,
-        set: ArchivedOrUndelivered,
+        set: StoredMessageSet,
         ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
         let ids = ids.get(..MAX_IDS_PER_READ).unwrap_or(ids);
         match set {
-            ArchivedOrUndelivered::Owed => self.read_owed_by_ids(account, ids, bytes).await,
-            ArchivedOrUndelivered::Archived => self.archive_rows(account, ids, bytes).await,
+            StoredMessageSet::Owed => self.read_owed_by_ids(account, ids, bytes).await,
+            StoredMessageSet::Archived => self.archive_rows(account, ids, bytes).await,
         }
     }
 
@@ -132,14 +131,7 @@ impl MessageLog for RedisStore {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        directory::page(
-            &self.dispatcher,
-            AccountsOrMessageLogs::Logs,
-            host,
-            after,
-            limit,
-        )
-        .await
+        directory::page(&self.dispatcher, HostKeyListKind::Logs, host, after, limit).await
     }
 
     async fn erase(&self, account: &BareJid) -> Result<(), StoreError> {

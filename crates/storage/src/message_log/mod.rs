@@ -14,8 +14,8 @@ mod writer;
 pub use memory::MemoryMessageLog;
 pub use query::{
     ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
-    ArchivedMessagePage, ArchivedOrUndelivered, MessageLogScan, MessageLogScanResult,
-    MessageRetention, RetentionOutcome,
+    ArchivedMessagePage, MessageLogScan, MessageLogScanResult, MessageRetention, RetentionOutcome,
+    StoredMessageSet,
 };
 pub use reads::MessageLogPaging;
 pub use rookery_stanza::{InvalidStoredMessageId, StanzaDedupId, StoredMessageId};
@@ -130,7 +130,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     async fn get(
         &self,
         account: &BareJid,
-        set: ArchivedOrUndelivered,
+        set: StoredMessageSet,
         ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError>;

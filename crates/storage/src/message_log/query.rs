@@ -30,7 +30,7 @@ pub enum ArchivePageDirection {
 
 /// The two sets that a stored message can belong to: archived, and awaiting delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ArchivedOrUndelivered {
+pub enum StoredMessageSet {
     /// The messages in the archive (XEP-0313).
     Archived,
     /// The undelivered messages: those whose receipt no client has confirmed.

@@ -7,8 +7,8 @@ use rookery_stanza::BareJid;
 
 use super::{
     ArchivePageDirection, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
-    ArchivedOrUndelivered, MessageIdDigest, MessageLog, MessageLogScan, MessageLogScanResult,
-    MessageRow, MessageRowHeader, PAGE_BYTES, StoredMessageId,
+    MessageIdDigest, MessageLog, MessageLogScan, MessageLogScanResult, MessageRow,
+    MessageRowHeader, PAGE_BYTES, StoredMessageId, StoredMessageSet,
 };
 use crate::error::StoreError;
 
@@ -96,7 +96,7 @@ pub trait MessageLogPaging: MessageLog {
         account: &BareJid,
         ids: Vec<StoredMessageId>,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
-        get_page(self, account, ArchivedOrUndelivered::Archived, &ids).await
+        get_page(self, account, StoredMessageSet::Archived, &ids).await
     }
 
     /// Like [`Self::rows`], but reads undelivered messages instead of archived ones.
@@ -105,7 +105,7 @@ pub trait MessageLogPaging: MessageLog {
         account: &BareJid,
         ids: Vec<StoredMessageId>,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
-        get_page(self, account, ArchivedOrUndelivered::Owed, &ids).await
+        get_page(self, account, StoredMessageSet::Owed, &ids).await
     }
 
     /// Finds up to `limit` archived messages whose `id` attribute has the digest `origin`, newest first. Digests can
@@ -174,7 +174,7 @@ async fn scan_page<L: MessageLog + ?Sized>(
 async fn get_page<L: MessageLog + ?Sized>(
     log: &L,
     account: &BareJid,
-    set: ArchivedOrUndelivered,
+    set: StoredMessageSet,
     ids: &[StoredMessageId],
 ) -> Result<Vec<Option<MessageRow>>, StoreError> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
@@ -204,7 +204,7 @@ async fn first_missing<L: MessageLog + ?Sized>(
 ) -> Result<Option<StoredMessageId>, StoreError> {
     for id in ids {
         let found = log
-            .get(account, ArchivedOrUndelivered::Archived, &[id], PAGE_BYTES)
+            .get(account, StoredMessageSet::Archived, &[id], PAGE_BYTES)
             .await?;
         if found.iter().all(Option::is_none) {
             return Ok(Some(id));

@@ -53,7 +53,7 @@ pub enum RecordDecodeError {
     Field(&'static str),
     /// A newer server version wrote the record.
     #[error(
-        "it has version {found}, but this server reads record versions only up to {known}: a newer rookery wrote it, so upgrade this server"
+        "the stored record has version {found}, but this server reads record versions only up to {known}: a newer rookery wrote it, so upgrade this server"
     )]
     Newer {
         /// The version of the record.

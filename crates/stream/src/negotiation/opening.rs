@@ -9,7 +9,7 @@ use super::{OpenStreamAttributes, StreamNegotiation, StreamNegotiationState, Str
 use crate::config::StartTlsPolicy;
 use crate::effect::StreamEffect;
 use crate::features;
-use crate::header::{self, ClientStreamHeader, StreamToAttribute, XmppVersion};
+use crate::header::{self, ClientStreamHeader, StreamHeaderToAddress, XmppVersion};
 use crate::service::StreamNegotiationStage;
 
 impl StreamNegotiation {
@@ -40,7 +40,7 @@ impl StreamNegotiation {
     /// Sends the server's header when the client's is invalid or has not arrived (§4.9.1.2).
     pub(super) fn send_default_header(&mut self, effects: &mut Vec<StreamEffect>) {
         let greeting = ClientStreamHeader {
-            to: StreamToAttribute::Absent,
+            to: StreamHeaderToAddress::Absent,
             from: None,
             lang: None,
             version: XmppVersion::Numbers(1, 0),
@@ -79,11 +79,11 @@ impl StreamNegotiation {
     /// host, in this order.
     fn choose_host(&self, greeting: &ClientStreamHeader) -> Result<String, StreamCondition> {
         match &greeting.to {
-            StreamToAttribute::Host(host) if self.service.serves(host) => Ok(host.clone()),
-            StreamToAttribute::Host(_) | StreamToAttribute::Malformed => {
+            StreamHeaderToAddress::Host(host) if self.service.serves(host) => Ok(host.clone()),
+            StreamHeaderToAddress::Host(_) | StreamHeaderToAddress::Malformed => {
                 Err(StreamCondition::HostUnknown)
             }
-            StreamToAttribute::Absent => {
+            StreamHeaderToAddress::Absent => {
                 let authenticated = self.account.as_ref().map(BareJid::domain);
                 let named = || self.tls().and_then(|tls| tls.server_name.as_deref());
                 let host = authenticated

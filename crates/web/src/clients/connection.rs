@@ -34,7 +34,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connection data that marks a request as received over HTTPS.
-pub(super) struct HttpsMarker;
+pub(super) struct ReceivedOverHttps;
 
 /// A client's connection.
 pub(super) struct HttpConnection {
@@ -71,7 +71,7 @@ pub(super) fn service(
         .on_connect_ext(|connection: &HttpConnection, data| {
             data.insert(Rc::clone(&connection.activity));
             if matches!(connection.socket, HttpSocket::Tls(_)) {
-                data.insert(HttpsMarker);
+                data.insert(ReceivedOverHttps);
             }
         })
         .upgrade(fn_service(move |(request, framed)| {

@@ -12,10 +12,10 @@ use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use futures_util::SinkExt;
 
-use super::connection::{HttpConnection, HttpsMarker};
+use super::connection::{HttpConnection, ReceivedOverHttps};
 use super::websocket::WebSocketFraming;
 use super::{
-    AdmittedHttpClient, HttpBinding, HttpError, HttpHandlerContext, UpgradedConnection,
+    AdmittedHttpClient, HttpError, HttpHandlerContext, HttpTransportKind, UpgradedConnection,
     WEBSOCKET_PATH,
 };
 
@@ -55,7 +55,7 @@ async fn validate_and_admit(
     let head = request.head();
     let path = head.uri.path();
     if path.strip_suffix('/').unwrap_or(path) != WEBSOCKET_PATH
-        || !clients.offers(HttpBinding::Websocket)
+        || !clients.offers(HttpTransportKind::Websocket)
     {
         return Err(HttpError(
             StatusCode::NOT_FOUND,
@@ -80,9 +80,9 @@ async fn validate_and_admit(
         }
         response.insert_header((header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL));
     }
-    let is_https = request.conn_data::<HttpsMarker>().is_some();
+    let is_https = request.conn_data::<ReceivedOverHttps>().is_some();
     let place = clients
-        .admit(HttpBinding::Websocket, head, is_https)
+        .admit(HttpTransportKind::Websocket, head, is_https)
         .await?;
     response.insert_header((header::CACHE_CONTROL, "no-store"));
     let response = response.message_body(()).map_err(|_| {

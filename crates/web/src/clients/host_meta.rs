@@ -5,7 +5,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use rookery_xml::Element;
 use serde_json::json;
 
-use super::{BOSH_PATH, HttpBinding, HttpHandlerContext, WEBSOCKET_PATH};
+use super::{BOSH_PATH, HttpHandlerContext, HttpTransportKind, WEBSOCKET_PATH};
 
 /// The namespace of the XML host-meta document (RFC 6415 §3.1).
 const XRD: &str = "http://docs.oasis-open.org/ns/xri/xrd-1.0";
@@ -14,14 +14,14 @@ const XRD: &str = "http://docs.oasis-open.org/ns/xri/xrd-1.0";
 fn links(clients: &HttpHandlerContext, request: &HttpRequest) -> Vec<(&'static str, String)> {
     let base = clients.base_url(request);
     let mut links = Vec::new();
-    if clients.offers(HttpBinding::Websocket) {
+    if clients.offers(HttpTransportKind::Websocket) {
         let base = base.replacen("http", "ws", 1);
         links.push((
             "urn:xmpp:alt-connections:websocket",
             format!("{base}{WEBSOCKET_PATH}"),
         ));
     }
-    if clients.offers(HttpBinding::Bosh) {
+    if clients.offers(HttpTransportKind::Bosh) {
         links.push((
             "urn:xmpp:alt-connections:xbosh",
             format!("{base}{BOSH_PATH}"),

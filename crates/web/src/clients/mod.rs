@@ -37,11 +37,12 @@ use tokio_rustls::TlsAcceptor;
 
 pub use admission::WebLimits;
 use admission::{AddressConnectionSlot, HttpConnectionLimiter};
-use connection::HttpsMarker;
+use connection::ReceivedOverHttps;
 use forwarded::{ForwardingHeaders, RequestOrigin};
 pub use metrics::WebMetrics;
 pub use streams::{
-    AdmittedHttpClient, ClientNotAdmitted, HttpBinding, HttpStreamAcceptor, UpgradedConnection,
+    AdmittedHttpClient, ClientNotAdmitted, HttpStreamAcceptor, HttpTransportKind,
+    UpgradedConnection,
 };
 
 use crate::listening;
@@ -284,11 +285,11 @@ impl HttpHandlerContext {
                     .app_data(self.challenges.clone())
                     .route(web::get().to(acme::answer)),
             );
-        if self.offers(HttpBinding::Websocket) {
+        if self.offers(HttpTransportKind::Websocket) {
             let paths = with_trailing_slash(WEBSOCKET_PATH);
             routes.service(web::resource(paths).route(web::get().to(handshake::upgrade_required)));
         }
-        if self.offers(HttpBinding::Bosh) {
+        if self.offers(HttpTransportKind::Bosh) {
             let bind = web::resource(with_trailing_slash(BOSH_PATH))
                 .route(web::post().to(bosh::handle_request))
                 .route(web::method(Method::OPTIONS).to(bosh::preflight));
@@ -316,10 +317,10 @@ impl HttpHandlerContext {
         }
     }
 
-    fn offers(&self, binding: HttpBinding) -> bool {
+    fn offers(&self, binding: HttpTransportKind) -> bool {
         match binding {
-            HttpBinding::Websocket => self.config.get().websocket,
-            HttpBinding::Bosh => self.config.get().bosh,
+            HttpTransportKind::Websocket => self.config.get().websocket,
+            HttpTransportKind::Bosh => self.config.get().bosh,
         }
     }
 
@@ -358,7 +359,7 @@ impl HttpHandlerContext {
         if let Some(url) = &self.config.get().url {
             return url.trim_end_matches('/').to_owned();
         }
-        let is_https = request.conn_data::<HttpsMarker>().is_some();
+        let is_https = request.conn_data::<ReceivedOverHttps>().is_some();
         let scheme = if self.origin(request.head(), is_https).is_https {
             "https"
         } else {
@@ -372,7 +373,7 @@ impl HttpHandlerContext {
     /// Admits the client of a new stream. Requires HTTPS unless the client is on a loopback address.
     async fn admit(
         &self,
-        binding: HttpBinding,
+        binding: HttpTransportKind,
         head: &RequestHead,
         is_https: bool,
     ) -> Result<Box<dyn AdmittedHttpClient>, HttpError> {

@@ -9,7 +9,7 @@ use tokio::io::DuplexStream;
 
 /// The HTTP transport of a client stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HttpBinding {
+pub enum HttpTransportKind {
     /// WebSocket (RFC 7395).
     Websocket,
     /// BOSH (XEP-0124).
@@ -22,7 +22,7 @@ pub trait HttpStreamAcceptor: Send + Sync {
     /// Admits a client from this address. `is_https` means that its traffic is encrypted.
     async fn admit(
         &self,
-        binding: HttpBinding,
+        binding: HttpTransportKind,
         client: SocketAddr,
         is_https: bool,
     ) -> Result<Box<dyn AdmittedHttpClient>, ClientNotAdmitted>;

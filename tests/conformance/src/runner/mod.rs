@@ -342,7 +342,7 @@ fn expecting(elements: &[Element], cause: StepError) -> StepError {
         (StepError::Client(ClientError::Silence), Some(expected)) => StepError::Different {
             expected: to_xml(expected),
             received: "nothing".to_owned(),
-            because: "nothing came in time".to_owned(),
+            because: "timed out waiting for the server".to_owned(),
         },
         (cause, _) => cause,
     }

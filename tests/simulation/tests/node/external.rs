@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterNodes, DomainService, RejectedStanza, RemoteRoomDeduplicator, ServicePlacement,
-    ServiceStanza, ServiceStanzaSink, UnreachableReason,
+    ClusterPeerRouting, DomainService, RejectedStanza, RemoteRoomDeduplicator,
+    ServiceNodePlacement, ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::Notify;
@@ -29,7 +29,7 @@ pub(crate) struct ExternalLink {
     /// The link has no stream, because the name of the remote domain is not resolved yet.
     is_connecting: AtomicBool,
     pub(super) inlet: OnceLock<Arc<dyn ServiceStanzaSink>>,
-    pub(super) nodes: OnceLock<Arc<dyn ClusterNodes>>,
+    pub(super) nodes: OnceLock<Arc<dyn ClusterPeerRouting>>,
 }
 
 impl ExternalLink {
@@ -92,12 +92,12 @@ impl DomainService for ExternalLink {
         domain.into_iter().collect()
     }
 
-    fn placement(&self, to: &Jid) -> ServicePlacement {
+    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
         if self.is_component {
             let is_here = self.is_connected.load(Ordering::Relaxed);
-            return ServicePlacement::Connection { is_here };
+            return ServiceNodePlacement::Connection { is_here };
         }
-        ServicePlacement::Home(BareJid::parse(to.domain()).unwrap())
+        ServiceNodePlacement::Home(BareJid::parse(to.domain()).unwrap())
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {

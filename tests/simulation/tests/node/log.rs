@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, LastIdAndUndeliveredCount,
-    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
-    MessageRow, NewMessageRow, RetentionOutcome,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, LastIdAndUndeliveredCount, MessageLog,
+    MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
+    NewMessageRow, RetentionOutcome, StoredMessageSet,
 };
 use tokio::time::{Instant, sleep};
 
@@ -397,7 +397,7 @@ impl MessageLog for FaultyLog {
     async fn get(
         &self,
         account: &BareJid,
-        set: ArchivedOrUndelivered,
+        set: StoredMessageSet,
         ids: &[StoredMessageId],
         bytes: usize,
     ) -> StoreReturn<Vec<Option<MessageRow>>> {

@@ -26,7 +26,7 @@ use actix_rt::Arbiter;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rookery_delivery::{
-    ClusterNodes, ClusterViewForSessionRestore, ComponentRouteRegistrar as _, LocalSessions,
+    ClusterPeerRouting, ClusterViewForSessionRestore, ComponentRouteRegistrar as _, LocalSessions,
     SenderCredit, ServiceStanzaSink as _, StanzaAndByteCount,
 };
 use rookery_extension::{FeatureRegistry, VirtualHost, VirtualHosts};
@@ -302,7 +302,7 @@ fn nodes_port(
     context: &Arc<RunContext>,
     node: usize,
     joined: &ClusterHandle,
-) -> Arc<dyn ClusterNodes> {
+) -> Arc<dyn ClusterPeerRouting> {
     Arc::new(InstrumentedNodes {
         context: Arc::clone(context),
         node,
@@ -322,7 +322,7 @@ fn session_homes(
     };
     let view = Arc::clone(&joined.view);
     let homes =
-        rookery_cluster::ClusterAccountHomes::new(view, shards, CONFLICT_POLICY, scope.clone());
+        rookery_cluster::ClusterSessionBinder::new(view, shards, CONFLICT_POLICY, scope.clone());
     Arc::new(homes)
 }
 

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterEventHandler, ClusterNodes, HomeToSessionMessage, LocalSessions, MovedOrRestoredSession,
-    NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId, SessionKey, SessionMoveError,
-    SessionMoveReason, SessionRegistration, SessionTransfer, UnprocessedPeerMessageRef,
+    ClusterEventHandler, ClusterPeerRouting, HomeToSessionMessage, LocalSessions,
+    MovedOrRestoredSession, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId,
+    SessionKey, SessionMoveError, SessionMoveReason, SessionRegistration, SessionTransfer,
+    UnprocessedPeerMessageRef,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::sleep;
@@ -22,12 +23,12 @@ use crate::hazard::Hazard;
 use crate::inspect;
 use crate::mutant::Mutant;
 
-/// The `ClusterNodes` port through which a node's homes send to other nodes.
+/// The `ClusterPeerRouting` port through which a node's homes send to other nodes.
 #[derive(Debug)]
 pub(super) struct InstrumentedNodes {
     pub(super) context: Arc<RunContext>,
     pub(super) node: usize,
-    pub(super) nodes: Arc<dyn ClusterNodes>,
+    pub(super) nodes: Arc<dyn ClusterPeerRouting>,
 }
 
 /// The `ClusterEventHandler` through which a node's homes receive from other nodes.
@@ -86,7 +87,7 @@ impl InstrumentedNodes {
     }
 }
 
-impl ClusterNodes for InstrumentedNodes {
+impl ClusterPeerRouting for InstrumentedNodes {
     fn own_id(&self) -> NodeId {
         self.nodes.own_id()
     }
@@ -239,7 +240,7 @@ impl ClusterEventHandler for InstrumentedHandler {
     }
 
     fn home_moved(&self, account: BareJid) -> BoxFuture<'_, ()> {
-        self.homes.context.record(Hazard::HomeMoved);
+        self.homes.context.record(Hazard::AccountLeftNode);
         self.handler.home_moved(account)
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actix_rt::ArbiterHandle;
-use rookery_delivery::{ClusterNodes, DomainService, DomainServices, ServiceStanzaSink};
+use rookery_delivery::{ClusterPeerRouting, DomainService, DomainServices, ServiceStanzaSink};
 use rookery_homes::ServiceActorDeps;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_muc::MucService;
@@ -31,7 +31,7 @@ pub(super) struct ServiceRuntime {
     pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) log: Arc<dyn MessageLog>,
     pub(super) arbiters: Vec<ArbiterHandle>,
-    pub(super) nodes: Option<Arc<dyn ClusterNodes>>,
+    pub(super) nodes: Option<Arc<dyn ClusterPeerRouting>>,
     pub(super) scope: TaskScope,
     pub(super) clock: Clock,
 }

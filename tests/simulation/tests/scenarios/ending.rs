@@ -1,6 +1,6 @@
 //! Scenarios in which a session ends while stanzas from it or for it are delayed.
 
-use super::{CHAT, ROOMS, run_scenario};
+use super::{CHAT, ROOMS, run_scenario, run_scenario_from};
 use crate::setup::Setup;
 
 /// Regression: an ended session's room join and leave were resent after a new session with the same
@@ -91,7 +91,7 @@ fn a_moving_session_overflows_before_its_message_is_refused() {
         has_short_queues: true,
         ..CHAT
     };
-    run_scenario(setup, async |sim| {
+    run_scenario_from(45, setup, async |sim| {
         let romeo = sim.log_in("romeo/one", 0).await;
         let nurse = sim.log_in("nurse/one", 2).await;
         let juliet = sim.log_in("juliet/one", 1).await;

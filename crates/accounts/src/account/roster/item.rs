@@ -71,7 +71,8 @@ fn parse_groups(item: &Element, config: &RouterConfig) -> Result<Vec<String>, St
             return Err(not_acceptable("the name of a group is too long"));
         }
         if groups.contains(&group) {
-            return Err(StanzaError::new(Condition::BadRequest).with_text("duplicate group"));
+            return Err(StanzaError::new(Condition::BadRequest)
+                .with_text("the roster item lists the same group twice"));
         }
         if groups.len() >= config.roster_groups {
             return Err(not_acceptable("too many groups"));

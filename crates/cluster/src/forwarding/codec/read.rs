@@ -47,7 +47,7 @@ pub struct DecodedPeerMessage {
 
 /// A peer message cannot be decoded. Names the invalid part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("peer message has a missing or invalid {0}")]
+#[error("a message from another node has a missing or invalid {0}")]
 pub struct PeerMessageDecodeError(pub &'static str);
 
 /// Decodes a peer message that was received at `now`.

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
     BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationBlockUpdate,
-    FinishedStanzaSeqNumbers, FlowControlPermit, HomeToSessionMessage, PeerEnvelope, PeerMessage,
+    FlowControlPermit, HandledStanzaNotifier, HomeToSessionMessage, PeerEnvelope, PeerMessage,
     ReturnedPeerMessages, RoutedPayload, SenderCredit, SessionCloseReason, SessionDelivery,
     SessionId, SessionKey, SessionRegistration, SessionToHomeMessage, StanzaAndByteCount,
     StanzaRecoveryMode, UnprocessedPeerMessageRef,
@@ -268,7 +268,7 @@ fn permit(now: Instant, age: u64, is_awaited: bool) -> FlowControlPermit {
     };
     let permit = SenderCredit::new(nothing).take(nothing, before(now, age));
     if is_awaited {
-        permit.report_when_settled(&FinishedStanzaSeqNumbers::new(), 1..2)
+        permit.report_when_settled(&HandledStanzaNotifier::new(), 1..2)
     } else {
         permit
     }

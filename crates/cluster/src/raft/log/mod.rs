@@ -51,7 +51,7 @@ pub(crate) struct RaftLogContents {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RaftLogError {
     /// A file cannot be read or written.
-    #[error("{path}: {source}")]
+    #[error("cannot read or write the Raft log at {path}: {source}")]
     Io {
         /// Path of the file or directory that could not be accessed.
         path: String,

@@ -23,12 +23,12 @@ pub(crate) enum RaftLogRecord {
 
 #[derive(Clone, PartialEq, Message)]
 struct RaftLogRecordProto {
-    #[prost(oneof = "RecordKindProto", tags = "1, 2, 3, 4, 5")]
-    kind: Option<RecordKindProto>,
+    #[prost(oneof = "RaftLogRecordKindProto", tags = "1, 2, 3, 4, 5")]
+    kind: Option<RaftLogRecordKindProto>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum RecordKindProto {
+enum RaftLogRecordKindProto {
     #[prost(message, tag = "1")]
     Vote(wire::Vote),
     #[prost(message, tag = "2")]
@@ -53,11 +53,11 @@ impl RaftLogRecord {
     /// Writes the record at the end of `bytes`.
     pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
         let kind = match self {
-            Self::Vote(vote) => RecordKindProto::Vote(message::vote(vote)),
-            Self::Entry(entry) => RecordKindProto::Entry(message::entry(entry)),
-            Self::Truncated(from) => RecordKindProto::Truncated(*from),
-            Self::Purged(id) => RecordKindProto::Purged(message::log_id(id)),
-            Self::Committed(id) => RecordKindProto::Committed(message::log_id(id)),
+            Self::Vote(vote) => RaftLogRecordKindProto::Vote(message::vote(vote)),
+            Self::Entry(entry) => RaftLogRecordKindProto::Entry(message::entry(entry)),
+            Self::Truncated(from) => RaftLogRecordKindProto::Truncated(*from),
+            Self::Purged(id) => RaftLogRecordKindProto::Purged(message::log_id(id)),
+            Self::Committed(id) => RaftLogRecordKindProto::Committed(message::log_id(id)),
         };
         let body = RaftLogRecordProto { kind: Some(kind) }.encode_to_vec();
         bytes.put_u32_le(u32::try_from(body.len()).unwrap_or(u32::MAX));
@@ -81,11 +81,11 @@ impl RaftLogRecord {
             return None;
         }
         let record = match RaftLogRecordProto::decode(body).ok()?.kind? {
-            RecordKindProto::Vote(vote) => Self::Vote(message::read_vote(Some(vote)).ok()?),
-            RecordKindProto::Entry(entry) => Self::Entry(message::read_entry(entry).ok()?),
-            RecordKindProto::Truncated(from) => Self::Truncated(from),
-            RecordKindProto::Purged(id) => Self::Purged(message::read_log_id(id)),
-            RecordKindProto::Committed(id) => Self::Committed(message::read_log_id(id)),
+            RaftLogRecordKindProto::Vote(vote) => Self::Vote(message::read_vote(Some(vote)).ok()?),
+            RaftLogRecordKindProto::Entry(entry) => Self::Entry(message::read_entry(entry).ok()?),
+            RaftLogRecordKindProto::Truncated(from) => Self::Truncated(from),
+            RaftLogRecordKindProto::Purged(id) => Self::Purged(message::read_log_id(id)),
+            RaftLogRecordKindProto::Committed(id) => Self::Committed(message::read_log_id(id)),
         };
         *bytes = rest;
         Some(record)

@@ -66,7 +66,7 @@ pub(crate) fn read_all(
     let mut numbers = segment_numbers(directory).map_err(|source| io_error(directory, source))?;
     numbers.sort_unstable();
     let mut segments = Vec::with_capacity(numbers.len());
-    let mut continuity = RaftLogGapCheck::default();
+    let mut continuity = MissingRaftEntryCheck::default();
     for number in numbers {
         let mut segment = RaftLogSegment::new(directory, number);
         let bytes = fs::read(&segment.path).map_err(|source| io_error(&segment.path, source))?;
@@ -96,7 +96,7 @@ pub(crate) fn read_all(
 
 /// Checks that no entries are missing after the damaged end of a segment.
 #[derive(Debug, Default)]
-struct RaftLogGapCheck {
+struct MissingRaftEntryCheck {
     /// The Raft log index that the next entry should have.
     next: u64,
     /// The error for a damaged record that was found after the last intact log entry. It is
@@ -104,9 +104,9 @@ struct RaftLogGapCheck {
     damage: Option<RaftLogError>,
 }
 
-// === impl RaftLogGapCheck ===
+// === impl MissingRaftEntryCheck ===
 
-impl RaftLogGapCheck {
+impl MissingRaftEntryCheck {
     /// Processes the next record, and fails if entries are missing before it.
     fn check(&mut self, record: &RaftLogRecord) -> Result<(), RaftLogError> {
         match record {

@@ -195,7 +195,7 @@ fn a_count_that_is_too_high_ends_the_stream_s6() {
             [format!(
                 "<stream:error><undefined-condition xmlns='urn:ietf:params:xml:ns:xmpp-streams'/>\
                  <text xmlns='urn:ietf:params:xml:ns:xmpp-streams' xml:lang='en'>\
-                 {handled} stanzas were acknowledged, {sent} were sent</text>\
+                 you acknowledged {handled} stanzas, but only {sent} were sent</text>\
                  <handled-count-too-high xmlns='urn:xmpp:sm:3' h='{handled}' send-count='{sent}'/></stream:error>"
             )]
         );

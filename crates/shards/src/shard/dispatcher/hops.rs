@@ -9,7 +9,7 @@ use rookery_stanza::{Condition, StanzaType};
 use super::StanzaDispatcher;
 use crate::metrics::{FullQueueLabel, MessageLossReason, QueueKindLabel, RoutingOutcome};
 use crate::shard::message::ShardStanzaBatch;
-use crate::shard::todo::ShardFollowUp;
+use crate::shard::todo::DeferredShardWork;
 
 /// Maximum stanzas buffered for the accounts of another worker thread while that thread's mailbox is full.
 const MAX_BUFFERED_STANZAS: usize = 65_536;
@@ -40,7 +40,8 @@ impl StanzaDispatcher {
             permit: permit.cloned(),
         };
         if home == self.tasks.index {
-            self.follow_ups.push_back(ShardFollowUp::Receive(routed));
+            self.follow_ups
+                .push_back(DeferredShardWork::Receive(routed));
         } else {
             self.add(home, routed);
         }

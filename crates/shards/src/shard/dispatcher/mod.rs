@@ -15,7 +15,7 @@ use rookery_stanza::{
 
 use super::message::FeatureIqAnswered;
 use super::tasks::ShardTaskSpawner;
-use super::todo::{FollowUpQueue, ShardFollowUp};
+use super::todo::{DeferredShardWork, DeferredShardWorkQueue};
 use crate::metrics::{MessageLossReason, RouterMetrics, RoutingOutcome};
 
 /// Routes the outgoing stanzas of one worker thread's accounts to other accounts and to services such as rooms.
@@ -29,7 +29,7 @@ pub(super) struct StanzaDispatcher {
     /// Whether a batch must be retried, because the mailbox of its shard was full.
     pub(super) is_waiting: bool,
     /// Follow-up work that this shard does before it takes its next actor message.
-    pub(super) follow_ups: FollowUpQueue,
+    pub(super) follow_ups: DeferredShardWorkQueue,
 }
 
 impl StanzaDispatcher {
@@ -45,7 +45,7 @@ impl StanzaDispatcher {
             clock,
             batches: Vec::new(),
             is_waiting: false,
-            follow_ups: FollowUpQueue::default(),
+            follow_ups: DeferredShardWorkQueue::default(),
         }
     }
 
@@ -209,7 +209,7 @@ impl StanzaDispatcher {
     fn answer_later(
         &mut self,
         request: Stanza,
-        future: futures_util::future::BoxFuture<'static, rookery_accounts::IqResult>,
+        future: futures_util::future::BoxFuture<'static, rookery_accounts::IqReplyPayload>,
         permit: Option<&FlowControlPermit>,
     ) {
         let (shards, index) = self.tasks.address();
@@ -230,7 +230,7 @@ impl StanzaDispatcher {
         if !self.tasks.spawn("iq-answer", task) {
             let answer = Err(Condition::ResourceConstraint.into());
             self.follow_ups
-                .push_back(ShardFollowUp::Replied(Box::new(FeatureIqAnswered {
+                .push_back(DeferredShardWork::Replied(Box::new(FeatureIqAnswered {
                     request,
                     answer,
                     permit: permit.cloned(),

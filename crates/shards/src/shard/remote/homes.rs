@@ -2,21 +2,21 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rookery_accounts::{AccountInput, InputOrigin, QueuedInput};
+use rookery_accounts::{AccountInput, InputSourceAndPermit, QueuedInput};
 use rookery_delivery::{
-    ClusterNodes, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope, PeerMessage,
+    ClusterPeerRouting, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope, PeerMessage,
     ReturnedPeerMessages, SessionId, SessionRegistration,
 };
 use rookery_homes::HomeOutbox;
 use rookery_stanza::{BareJid, Condition};
 
 use super::AccountHomeRouter;
-use super::{HomeLocation, InputsHeldDuringAccountMove, ShardClusterState};
+use super::{AccountInputRoute, InputsHeldDuringAccountMove, ShardClusterState};
 use crate::metrics::{FullQueueLabel, StaleRouteAction};
 
 /// The home of an account on another node.
 #[derive(Debug)]
-pub(super) struct RemoteHome {
+pub(super) struct AccountOnOtherNode {
     pub(super) outbox: HomeOutbox<QueuedInput>,
     /// The account's sessions that are on this node.
     pub(super) sessions: Vec<SessionId>,
@@ -27,9 +27,9 @@ pub(super) struct RemoteHome {
     pub(super) sent: InFlightCounter,
 }
 
-// === impl RemoteHome ===
+// === impl AccountOnOtherNode ===
 
-impl RemoteHome {
+impl AccountOnOtherNode {
     pub(super) fn new(node: NodeId) -> Self {
         Self {
             outbox: HomeOutbox::new(node),
@@ -46,7 +46,7 @@ impl RemoteHome {
 
     /// Whether this record of a remote account must be kept: the account has sessions on this node,
     /// or its node has yet to acknowledge messages from this one.
-    pub(super) fn is_needed(&self, nodes: &dyn ClusterNodes) -> bool {
+    pub(super) fn is_needed(&self, nodes: &dyn ClusterPeerRouting) -> bool {
         !self.sessions.is_empty()
             || !self
                 .outbox
@@ -59,18 +59,18 @@ impl RemoteHome {
 impl ShardClusterState {
     /// Decides where an input goes if its account was last known to be on another node: to that
     /// node, or on hold because the account has moved. `None` if no such node is on record.
-    pub(super) fn known_location(&mut self, account: &BareJid) -> Option<HomeLocation> {
+    pub(super) fn known_location(&mut self, account: &BareJid) -> Option<AccountInputRoute> {
         let home = self.homes.get(account)?;
         if home.outbox.is_moving() {
-            return Some(HomeLocation::Hold);
+            return Some(AccountInputRoute::Hold);
         }
         let there = self.nodes.home(account);
         if there == Some(home.outbox.owner()) {
-            return there.map(HomeLocation::OnNode);
+            return there.map(AccountInputRoute::OnNode);
         }
         if home.is_needed(&*self.nodes) {
             self.recall(account);
-            return Some(HomeLocation::Hold);
+            return Some(AccountInputRoute::Hold);
         }
         self.homes.remove(account);
         None
@@ -116,13 +116,14 @@ impl AccountHomeRouter<'_> {
         &mut self,
         account: &BareJid,
         input: AccountInput,
-        cause: InputOrigin,
+        cause: InputSourceAndPermit,
     ) {
         let config = self.local.env.config.get();
         let (inputs, bytes) = (config.waiting_stanzas, config.waiting_bytes);
         let remote = self.local.remote.as_mut();
         let home = remote.and_then(|remote| remote.homes.get_mut(account));
-        let Some(RemoteHome { outbox, .. }) = home.filter(|it| it.outbox.is_moving()) else {
+        let Some(AccountOnOtherNode { outbox, .. }) = home.filter(|it| it.outbox.is_moving())
+        else {
             return self.route_input(account, input, cause);
         };
         if input.may_be_refused() && !outbox.has_room(input.size(), inputs, bytes) {
@@ -190,7 +191,7 @@ impl AccountHomeRouter<'_> {
 
     /// Resends an input that the account's previous node did not acknowledge. It goes ahead of any
     /// inputs that are held back for the account, because those are newer.
-    fn resend(&mut self, account: &BareJid, input: AccountInput, cause: InputOrigin) {
+    fn resend(&mut self, account: &BareJid, input: AccountInput, cause: InputSourceAndPermit) {
         let remote = self.local.remote.as_mut().filter(|_| input.is_of_session());
         match remote.and_then(|remote| remote.held_inputs.get_mut(account)) {
             Some(behind) => behind.waiting.push_redo((input, cause)),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use rookery_accounts::{AccountInput, InputOrigin, QueuedInput};
+use rookery_accounts::{AccountInput, InputSourceAndPermit, QueuedInput};
 use rookery_delivery::{FlowControlPermit, SessionDelivery, SessionId, StanzaSourceNode};
 use rookery_stanza::{BareJid, StanzaType};
 
@@ -88,7 +88,7 @@ impl ShardClusterState {
         &mut self,
         account: &BareJid,
         input: &AccountInput,
-        cause: InputOrigin,
+        cause: InputSourceAndPermit,
         sessions: &mut ShardSessions,
     ) {
         if let AccountInput::Bind(bind) = input {
@@ -132,7 +132,7 @@ impl ShardClusterState {
 
 impl AccountHomeRouter<'_> {
     /// Handles a node's request to get back its unprocessed messages for an account whose home has moved.
-    pub(super) fn recalled(&mut self, account: &BareJid, cause: InputOrigin) {
+    pub(super) fn recalled(&mut self, account: &BareJid, cause: InputSourceAndPermit) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
@@ -195,7 +195,8 @@ impl AccountHomeRouter<'_> {
             if !slot.may_leave() || epoch < fenced_by {
                 return false;
             }
-            // The home was on another node for a while, so the state in memory is stale. Close it, to be reloaded.
+            // Another node has owned the account meanwhile, so its state in memory is stale. Unload the account;
+            // its next input loads it again.
             self.close_home(account);
             return true;
         }

@@ -1,6 +1,6 @@
 //! Local sessions whose account's *home* (its actor) is on another node, and sessions that move to or from this node.
 
-use rookery_accounts::{AccountHome, AccountInput, InputOrigin, QueuedInput};
+use rookery_accounts::{AccountHome, AccountInput, InputSourceAndPermit, QueuedInput};
 use rookery_delivery::{
     FlowControlPermit, HomeToSessionMessage, MovedOrRestoredSession, NodeId, PeerMessage,
     SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
@@ -10,8 +10,8 @@ use rookery_stanza::{BareJid, StanzaType};
 
 use super::super::sessions::{SessionDeliveryState, ShardSessions};
 use super::AccountHomeRouter;
-use super::homes::RemoteHome;
-use super::{HomeLocation, ShardClusterState};
+use super::homes::AccountOnOtherNode;
+use super::{AccountInputRoute, ShardClusterState};
 use crate::metrics::StaleRouteAction;
 
 /// The size of a client's queue, in bytes, at which its remote home is told to slow down.
@@ -50,7 +50,7 @@ impl ShardClusterState {
         };
         port.cached_state.get_or_insert_default();
         let home = self.homes.entry(session.jid.bare());
-        let home = home.or_insert_with(|| RemoteHome::new(node));
+        let home = home.or_insert_with(|| AccountOnOtherNode::new(node));
         if !home.sessions.contains(&session.id) {
             home.sessions.push(session.id);
         }
@@ -200,7 +200,7 @@ impl AccountHomeRouter<'_> {
             if let StanzaType::Message(_) = delivery.stanza.kind {
                 self.local.metrics.count_accepted();
             }
-            let cause = InputOrigin::from(permit.clone());
+            let cause = InputSourceAndPermit::from(permit.clone());
             (AccountInput::Received(delivery.stanza, None), cause)
         };
         batch.into_iter().filter(is_sent).map(again).collect()
@@ -231,7 +231,9 @@ impl AccountHomeRouter<'_> {
                 if let Some(remote) = &mut self.local.remote {
                     remote.record_local_session(&key, node, &mut self.local.sessions);
                 }
-                if self.location(&account, StanzaSourceNode::Here) == HomeLocation::OnNode(node) {
+                if self.location(&account, StanzaSourceNode::Here)
+                    == AccountInputRoute::OnNode(node)
+                {
                     let message = PeerMessage::Register(account.clone(), vec![registration]);
                     let permit = self.local.remote.as_ref().map(|it| it.empty_permit());
                     let permit = permit.map(|it| it.counted_on(&self.local.shards.registering));
@@ -242,7 +244,7 @@ impl AccountHomeRouter<'_> {
             (_, None) => {
                 let registered = AccountInput::Registered(vec![registration]);
                 self.local
-                    .submit_input(&account, registered, InputOrigin::default());
+                    .submit_input(&account, registered, InputSourceAndPermit::default());
             }
         }
     }
@@ -324,7 +326,8 @@ impl AccountHomeRouter<'_> {
                 continue;
             }
             let (jid, account) = (port.jid.clone(), port.jid.bare());
-            if let HomeLocation::OnNode(node) = self.location(&account, StanzaSourceNode::Here) {
+            if let AccountInputRoute::OnNode(node) = self.location(&account, StanzaSourceNode::Here)
+            {
                 let key = SessionKey { jid, id: session };
                 let message = PeerMessage::FromSession(key, SessionToHomeMessage::Queued(queued));
                 self.post(node, [&account], message, None);

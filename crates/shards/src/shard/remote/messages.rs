@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use rookery_accounts::{AccountInput, InputOrigin, ResourceBindRequest, messages};
+use rookery_accounts::{AccountInput, InputSourceAndPermit, ResourceBindRequest, messages};
 use rookery_delivery::{
     ClientStanza, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId,
     SessionKey, SessionToHomeMessage, StanzaSourceNode,
@@ -12,8 +12,8 @@ use rookery_stanza::{BareJid, Condition, Jid, StanzaType};
 
 use super::super::sessions::BindingSession;
 use super::AccountHomeRouter;
-use super::HomeLocation;
-use super::homes::RemoteHome;
+use super::AccountInputRoute;
+use super::homes::AccountOnOtherNode;
 use super::returned::input_of;
 use crate::metrics::{FullQueueLabel, SessionStateLabel};
 
@@ -130,7 +130,7 @@ impl AccountHomeRouter<'_> {
                 let account = session.jid.bare();
                 let remote = self.local.remote.as_mut();
                 if let Some(remote) = remote {
-                    let new = || RemoteHome::new(node);
+                    let new = || AccountOnOtherNode::new(node);
                     remote.homes.entry(account.clone()).or_insert_with(new);
                 }
                 self.count_sent(&account, permit)
@@ -151,7 +151,7 @@ impl AccountHomeRouter<'_> {
                     if let Some(home) = remote.homes.get_mut(account.borrow()) {
                         home.outbox.posted(number);
                     } else {
-                        let mut home = RemoteHome::new(node);
+                        let mut home = AccountOnOtherNode::new(node);
                         home.outbox.posted(number);
                         remote.homes.insert(account.borrow().clone(), home);
                     }
@@ -165,7 +165,7 @@ impl AccountHomeRouter<'_> {
     /// Reroutes or refuses a peer message that was rejected because its node is down or its queue is full.
     fn not_posted(&mut self, node: NodeId, envelope: PeerEnvelope) {
         for (account, input, cause) in self.inputs_of(envelope) {
-            if self.location(&account, StanzaSourceNode::Here) != HomeLocation::OnNode(node) {
+            if self.location(&account, StanzaSourceNode::Here) != AccountInputRoute::OnNode(node) {
                 self.route_input(&account, input, cause);
                 continue;
             }
@@ -206,7 +206,7 @@ impl AccountHomeRouter<'_> {
             number,
             items,
         } = envelope;
-        let cause = InputOrigin {
+        let cause = InputSourceAndPermit {
             permit,
             source: StanzaSourceNode::Node {
                 node: from,
@@ -245,7 +245,11 @@ impl AccountHomeRouter<'_> {
     }
 
     /// Routes stanzas to accounts of this shard. A fan-out is sent once to each remote node.
-    pub(in crate::shard) fn route_stanzas(&mut self, content: RoutedPayload, cause: InputOrigin) {
+    pub(in crate::shard) fn route_stanzas(
+        &mut self,
+        content: RoutedPayload,
+        cause: InputSourceAndPermit,
+    ) {
         self.route_with_indices(content, cause, None);
     }
 
@@ -254,7 +258,7 @@ impl AccountHomeRouter<'_> {
     fn route_with_indices(
         &mut self,
         content: RoutedPayload,
-        cause: InputOrigin,
+        cause: InputSourceAndPermit,
         items: Option<&[u32]>,
     ) {
         match content {
@@ -279,7 +283,7 @@ impl AccountHomeRouter<'_> {
     fn fan_out(
         &mut self,
         to: Vec<Jid>,
-        cause: &InputOrigin,
+        cause: &InputSourceAndPermit,
         items: Option<&[u32]>,
         input: impl Fn(Jid) -> AccountInput,
         away: impl Fn(Vec<Jid>) -> RoutedPayload,
@@ -292,11 +296,11 @@ impl AccountHomeRouter<'_> {
                 .and_then(|at| items?.get(at).copied());
             let at = item.unwrap_or(at);
             match self.location(&account, cause.source) {
-                HomeLocation::OnNode(node) => nodes.entry(node).or_default().push(to),
+                AccountInputRoute::OnNode(node) => nodes.entry(node).or_default().push(to),
                 _ => self.route_input(
                     &account,
                     input(to),
-                    InputOrigin {
+                    InputSourceAndPermit {
                         source: cause.source.item(at),
                         ..cause.clone()
                     },
@@ -315,20 +319,20 @@ impl AccountHomeRouter<'_> {
         &mut self,
         session: SessionKey,
         batch: impl IntoIterator<Item = ClientStanza>,
-        mut cause: InputOrigin,
+        mut cause: InputSourceAndPermit,
     ) {
         let account = session.jid.bare();
         if self.local.remote.is_some() && cause.source == StanzaSourceNode::Here {
             let remote = self.local.remote.as_ref();
             let is_behind = remote.is_some_and(|remote| remote.held_inputs.contains_key(&account));
             match self.location(&account, cause.source) {
-                HomeLocation::OnNode(node) if !is_behind => {
+                AccountInputRoute::OnNode(node) if !is_behind => {
                     let batch = batch.into_iter().map(|sent| self.with_ingress_id(sent));
                     let from_session = SessionToHomeMessage::Submit(batch.collect());
                     let message = PeerMessage::FromSession(session, from_session);
                     return self.post(node, [&account], message, cause.permit);
                 }
-                HomeLocation::Here if !is_behind => {
+                AccountInputRoute::Here if !is_behind => {
                     cause.permit = self.count_sent(&account, cause.permit);
                 }
                 _ => {}
@@ -344,7 +348,7 @@ impl AccountHomeRouter<'_> {
             self.route_input(
                 &account,
                 input,
-                InputOrigin {
+                InputSourceAndPermit {
                     source: cause.source.item(at),
                     ..cause.clone()
                 },
@@ -357,7 +361,7 @@ impl AccountHomeRouter<'_> {
         &mut self,
         key: SessionKey,
         from_session: SessionToHomeMessage,
-        cause: InputOrigin,
+        cause: InputSourceAndPermit,
     ) {
         let account = key.jid.bare();
         match &from_session {
@@ -373,7 +377,7 @@ impl AccountHomeRouter<'_> {
                     .for_each(|remote_port| remote_port.set_reported_queue(*bytes));
             }
             SessionToHomeMessage::Bind(_)
-                if self.location(&account, cause.source) == HomeLocation::Here =>
+                if self.location(&account, cause.source) == AccountInputRoute::Here =>
             {
                 self.expect_binding(&key, cause.source);
             }

@@ -28,9 +28,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rookery_accounts::{AccountInput, DeduplicationIdGenerator, InputOrigin, InputQueue};
+use rookery_accounts::{AccountInput, DeduplicationIdGenerator, InputQueue, InputSourceAndPermit};
 use rookery_delivery::{
-    ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, NodeId, PeerMessage,
+    ClusterPeerRouting, DomainServices, FlowControlPermit, InFlightCounter, NodeId, PeerMessage,
     SessionCloseReason, SessionId, StanzaSourceNode,
 };
 use rookery_homes::PeerMessagesToReturn;
@@ -41,7 +41,7 @@ use super::WorkerLocalAccounts;
 use super::slots::LoadedAccountTable;
 use crate::metrics::RouterMetrics;
 
-use homes::RemoteHome;
+use homes::AccountOnOtherNode;
 use releasing::PendingResourceRelease;
 pub(super) use remote_session::RemoteSession;
 
@@ -54,14 +54,14 @@ pub(super) struct AccountHomeRouter<'a> {
 
 /// One worker thread's state about other nodes: remote homes, homes that are moving, and nodes that are down.
 pub(super) struct ShardClusterState {
-    nodes: Arc<dyn ClusterNodes>,
+    nodes: Arc<dyn ClusterPeerRouting>,
     services: DomainServices,
     clock: Clock,
     metrics: RouterMetrics,
     /// Generates the deduplication ids of messages from local clients to remote homes.
     ingress: DeduplicationIdGenerator,
     /// The accounts on other nodes that this node has recently sent to, or that have sessions here.
-    homes: HashMap<BareJid, RemoteHome>,
+    homes: HashMap<BareJid, AccountOnOtherNode>,
     /// Inputs of local sessions that are held back after a home move, so that they do not overtake earlier stanzas
     /// that are still passing through the former home.
     held_inputs: BTreeMap<BareJid, InputsHeldDuringAccountMove>,
@@ -98,7 +98,7 @@ struct InputsHeldDuringAccountMove {
 
 /// The destination of an input for an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HomeLocation {
+enum AccountInputRoute {
     /// The account's home is on this node.
     Here,
     /// The home is on this other node.
@@ -114,7 +114,7 @@ enum HomeLocation {
 impl ShardClusterState {
     /// Creates the cluster state of a shard. `ingress`, the prefix of deduplication ids, must be globally unique.
     pub(super) fn new(
-        nodes: Arc<dyn ClusterNodes>,
+        nodes: Arc<dyn ClusterPeerRouting>,
         services: DomainServices,
         clock: Clock,
         metrics: RouterMetrics,
@@ -146,7 +146,7 @@ impl ShardClusterState {
         account: &BareJid,
         source: StanzaSourceNode,
         slots: &mut LoadedAccountTable,
-    ) -> HomeLocation {
+    ) -> AccountInputRoute {
         if source == StanzaSourceNode::Here
             && let Some(location) = self.known_location(account)
         {
@@ -155,7 +155,7 @@ impl ShardClusterState {
         if let StanzaSourceNode::Node { node, .. } = source
             && self.returns.is_returning(node, account)
         {
-            return HomeLocation::ReturnToSender;
+            return AccountInputRoute::ReturnToSender;
         }
         let there = self.nodes.home(account);
         // A home that is about to move still queues inputs, so that they all reach the next home in order.
@@ -163,12 +163,12 @@ impl ShardClusterState {
             if there.is_some() {
                 self.mark_if_leaving(account, slots);
             }
-            return HomeLocation::Here;
+            return AccountInputRoute::Here;
         }
         match (there, source) {
-            (None, _) => HomeLocation::Here,
-            (Some(node), StanzaSourceNode::Here) => HomeLocation::OnNode(node),
-            (Some(_), StanzaSourceNode::Node { .. }) => HomeLocation::ReturnToSender,
+            (None, _) => AccountInputRoute::Here,
+            (Some(node), StanzaSourceNode::Here) => AccountInputRoute::OnNode(node),
+            (Some(_), StanzaSourceNode::Node { .. }) => AccountInputRoute::ReturnToSender,
         }
     }
 
@@ -195,7 +195,7 @@ impl ShardClusterState {
 
     /// The number of messages that are held for other nodes.
     pub(super) fn messages(&self) -> i64 {
-        let waiting = self.homes.values().map(RemoteHome::messages);
+        let waiting = self.homes.values().map(AccountOnOtherNode::messages);
         let behind = self.held_inputs.values().map(|it| it.waiting.messages());
         waiting.sum::<i64>() + behind.sum::<i64>()
     }
@@ -228,7 +228,7 @@ impl AccountHomeRouter<'_> {
         &mut self,
         account: &BareJid,
         input: AccountInput,
-        cause: InputOrigin,
+        cause: InputSourceAndPermit,
     ) {
         if cause.source == StanzaSourceNode::Here
             && input.is_of_session()
@@ -239,10 +239,12 @@ impl AccountHomeRouter<'_> {
         }
         let location = self.location(account, cause.source);
         match location {
-            HomeLocation::Here => self.local.submit_input(account, input, cause),
-            HomeLocation::OnNode(node) => self.send_to_home(node, account, input, cause.permit),
-            HomeLocation::Hold => self.hold_until_recalled(account, input, cause),
-            HomeLocation::ReturnToSender => {
+            AccountInputRoute::Here => self.local.submit_input(account, input, cause),
+            AccountInputRoute::OnNode(node) => {
+                self.send_to_home(node, account, input, cause.permit);
+            }
+            AccountInputRoute::Hold => self.hold_until_recalled(account, input, cause),
+            AccountInputRoute::ReturnToSender => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.return_input(account, &input, cause, &mut self.local.sessions);
                 }
@@ -250,7 +252,7 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    fn location(&mut self, account: &BareJid, source: StanzaSourceNode) -> HomeLocation {
+    fn location(&mut self, account: &BareJid, source: StanzaSourceNode) -> AccountInputRoute {
         // Every node handles stanzas to a host's own domain itself, so look up the owner node only
         // for a JID with a localpart.
         match self
@@ -260,7 +262,7 @@ impl AccountHomeRouter<'_> {
             .filter(|_| account.local().is_some())
         {
             Some(remote) => remote.location(account, source, &mut self.local.slots),
-            None => HomeLocation::Here,
+            None => AccountInputRoute::Here,
         }
     }
 
@@ -285,7 +287,7 @@ impl AccountHomeRouter<'_> {
             .unpersisted
             .extend(unpersisted.map(|slot| slot.home.account.jid().clone()));
         for (account, reason) in closing {
-            self.close_account_anywhere(&account, reason, InputOrigin::default());
+            self.close_account_anywhere(&account, reason, InputSourceAndPermit::default());
         }
     }
 
@@ -294,21 +296,21 @@ impl AccountHomeRouter<'_> {
         &mut self,
         account: &BareJid,
         reason: SessionCloseReason,
-        cause: InputOrigin,
+        cause: InputSourceAndPermit,
     ) {
         match self.location(account, cause.source) {
-            HomeLocation::OnNode(node) => {
+            AccountInputRoute::OnNode(node) => {
                 let message = PeerMessage::CloseAccount(account.clone(), reason);
                 self.post(node, [account], message, cause.permit);
             }
-            HomeLocation::ReturnToSender => {
+            AccountInputRoute::ReturnToSender => {
                 if let Some(remote) = &mut self.local.remote {
                     remote
                         .returns
                         .return_item(account, cause.source, cause.permit);
                 }
             }
-            HomeLocation::Here
+            AccountInputRoute::Here
                 if self
                     .local
                     .slots
@@ -318,7 +320,7 @@ impl AccountHomeRouter<'_> {
                 self.local.close_account(account, reason);
             }
             // The home is moving, or does not know all of the account's sessions yet, so close them later.
-            HomeLocation::Here | HomeLocation::Hold => {
+            AccountInputRoute::Here | AccountInputRoute::Hold => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.closing.push((account.clone(), reason));
                 }

@@ -9,7 +9,7 @@ use rookery_stanza::BareJid;
 use super::super::slot::{AwaitedSessionRegistrations, LoadedAccountHome};
 use super::super::slots::LoadedAccountTable;
 use super::AccountHomeRouter;
-use super::{HomeLocation, ShardClusterState};
+use super::{AccountInputRoute, ShardClusterState};
 use crate::metrics::HomeMoveOutcome;
 
 /// How long a home waits to hear from a session that is moving between nodes, in milliseconds.
@@ -129,7 +129,7 @@ impl AccountHomeRouter<'_> {
             return;
         };
         if !sessions.is_empty() {
-            let new = || super::homes::RemoteHome::new(node);
+            let new = || super::homes::AccountOnOtherNode::new(node);
             let home = remote.homes.entry(account.clone());
             home.or_insert_with(new).sessions = sessions;
         }
@@ -151,7 +151,7 @@ impl AccountHomeRouter<'_> {
             // sessions with the new owner node.
             return self.moved(account);
         }
-        if self.location(account, StanzaSourceNode::Here) == HomeLocation::Hold {
+        if self.location(account, StanzaSourceNode::Here) == AccountInputRoute::Hold {
             return;
         }
         let remote = self.local.remote.as_mut();

@@ -7,8 +7,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    BatchRejectReason, ClusterNodes, FlowControlPermit, HomeToSessionMessage, NodeId, PeerEnvelope,
-    PeerMessage, RejectedBatch, SenderCredit, SessionCloseReason, SessionDelivery,
+    BatchRejectReason, ClusterPeerRouting, FlowControlPermit, HomeToSessionMessage, NodeId,
+    PeerEnvelope, PeerMessage, RejectedBatch, SenderCredit, SessionCloseReason, SessionDelivery,
     SessionDeliverySink, SessionKey, StanzaAndByteCount,
 };
 use rookery_lifecycle::Clock;
@@ -20,7 +20,7 @@ const MAX_QUEUED_BYTES: usize = 8 * 1024 * 1024;
 /// A handle to a session on another node.
 #[derive(Debug)]
 pub(in crate::shard) struct RemoteSession {
-    nodes: Arc<dyn ClusterNodes>,
+    nodes: Arc<dyn ClusterPeerRouting>,
     pub(super) node: NodeId,
     pub(super) key: SessionKey,
     clock: Clock,
@@ -36,7 +36,7 @@ pub(in crate::shard) struct RemoteSession {
 
 impl RemoteSession {
     pub(super) fn new(
-        nodes: &Arc<dyn ClusterNodes>,
+        nodes: &Arc<dyn ClusterPeerRouting>,
         node: NodeId,
         key: SessionKey,
         clock: &Clock,

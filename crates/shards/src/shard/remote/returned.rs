@@ -1,6 +1,6 @@
 //! Handles messages that another node did not process, because it is down or no longer owns their account.
 
-use rookery_accounts::{self as account, AccountInput, InputOrigin};
+use rookery_accounts::{self as account, AccountInput, InputSourceAndPermit};
 use rookery_delivery::{
     BatchRejectReason, ClientStanza, HomeToSessionMessage, PeerEnvelope, PeerMessage,
     RoutedPayload, SessionKey, SessionToHomeMessage,
@@ -15,7 +15,7 @@ impl AccountHomeRouter<'_> {
     pub(super) fn inputs_of(
         &mut self,
         envelope: PeerEnvelope,
-    ) -> Vec<(BareJid, AccountInput, InputOrigin)> {
+    ) -> Vec<(BareJid, AccountInput, InputSourceAndPermit)> {
         let is_counted = matches!(
             &envelope.message,
             PeerMessage::FromSession(_, SessionToHomeMessage::Submit(_))
@@ -24,7 +24,7 @@ impl AccountHomeRouter<'_> {
             Some(permit) if is_counted => Some(permit.leave_route()),
             permit => permit,
         };
-        let cause = InputOrigin::from(permit);
+        let cause = InputSourceAndPermit::from(permit);
         let all = |to: Vec<Jid>, input: &dyn Fn(Jid) -> AccountInput| {
             let input = |to: Jid| (to.bare(), input(to), cause.clone());
             to.into_iter().map(input).collect()

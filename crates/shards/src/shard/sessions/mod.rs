@@ -16,7 +16,7 @@ use rookery_stanza::{BareJid, StanzaError};
 use tokio::time::Instant;
 
 use super::by_session::SessionIdMap;
-use super::todo::{FollowUpQueue, ShardFollowUp};
+use super::todo::{DeferredShardWork, DeferredShardWorkQueue};
 use crate::metrics::{FullQueueLabel, RouterMetrics, SessionStateLabel};
 
 pub(super) use port::{BindReply, BindingSession, SessionDeliveryState};
@@ -71,7 +71,7 @@ impl ShardSessions {
         session: SessionId,
         delivery: SessionDelivery,
         permit: Option<&FlowControlPermit>,
-        todo: &mut FollowUpQueue,
+        todo: &mut DeferredShardWorkQueue,
     ) {
         match self.ports.get_mut(&session) {
             Some(port) if port.is_suspended && port.outgoing.len() >= MAX_SUSPENDED_DELIVERIES => {
@@ -103,7 +103,7 @@ impl ShardSessions {
         session: SessionId,
         bound: Result<BoundResource, Box<StanzaError>>,
         permit: Option<&FlowControlPermit>,
-        todo: &mut FollowUpQueue,
+        todo: &mut DeferredShardWorkQueue,
     ) {
         let Some(binding) = self.binding.remove(&session) else {
             if let (Ok(BoundResource { jid, .. }), Some(_)) = (bound, account)
@@ -250,11 +250,11 @@ impl ShardSessions {
     }
 
     /// Reports the sessions that have missed their deadline to unbind, and frees spare memory.
-    pub(super) fn sweep(&mut self, now: Instant, todo: &mut FollowUpQueue) {
+    pub(super) fn sweep(&mut self, now: Instant, todo: &mut DeferredShardWorkQueue) {
         while self.expiring.front().is_some_and(|it| it.0 <= now)
             && let Some((_, account, session)) = self.expiring.pop_front()
         {
-            todo.push_back(ShardFollowUp::Input(
+            todo.push_back(DeferredShardWork::Input(
                 account,
                 AccountInput::Expired(session),
                 None,

@@ -14,7 +14,7 @@ use super::port::{CachedSessionRegistration, SessionDeliveryState};
 use crate::metrics::{SessionStateLabel, StaleRouteAction};
 use crate::shard::remote::RemoteSession;
 use crate::shard::slot::LoadedAccountHome;
-use crate::shard::todo::FollowUpQueue;
+use crate::shard::todo::DeferredShardWorkQueue;
 
 /// How many recently confirmed messages are remembered for a session, so that the next home does not deliver them
 /// again.
@@ -145,7 +145,7 @@ impl ShardSessions {
         session: SessionId,
         batch: Vec<SessionDelivery>,
         permit: Option<FlowControlPermit>,
-        todo: &mut FollowUpQueue,
+        todo: &mut DeferredShardWorkQueue,
     ) {
         if let Some(port) = self.ports.get_mut(&session) {
             let known = port.cached_state.get_or_insert_default();

@@ -151,9 +151,9 @@ mod tests {
 
     /// A segment that counts its syncs.
     #[derive(Debug, Default)]
-    struct SyncCounter(AtomicU32);
+    struct SyncCountingTestSegment(AtomicU32);
 
-    impl SegmentFile for SyncCounter {
+    impl SegmentFile for SyncCountingTestSegment {
         fn write_at(&self, _: &[u8], _: u64) -> io::Result<()> {
             Ok(())
         }
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_write_covered_by_a_later_sync_is_not_synced_again() {
-        let segment = Arc::new(SyncCounter::default());
+        let segment = Arc::new(SyncCountingTestSegment::default());
         let file = SyncTrackedSegmentFile::new(segment.clone());
         let syncs = || segment.0.load(Ordering::Relaxed);
         let written = file.pending_sync();

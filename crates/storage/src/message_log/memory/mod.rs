@@ -10,10 +10,10 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 
 use super::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivedOrUndelivered,
-    DEDUP_WINDOW_MS, LastIdAndUndeliveredCount, MAX_ORIGIN_SCAN, MessageIdDigest, MessageLog,
-    MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
-    MessageStoragePurpose, NewMessageRow, RetentionOutcome, StanzaDedupId, StoredMessageId,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageDirection, DEDUP_WINDOW_MS,
+    LastIdAndUndeliveredCount, MAX_ORIGIN_SCAN, MessageIdDigest, MessageLog, MessageLogOpenOutcome,
+    MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow, MessageStoragePurpose,
+    NewMessageRow, RetentionOutcome, StanzaDedupId, StoredMessageId, StoredMessageSet,
 };
 use crate::error::StoreError;
 
@@ -156,13 +156,13 @@ impl MessageLog for MemoryMessageLog {
     async fn get(
         &self,
         account: &BareJid,
-        set: ArchivedOrUndelivered,
+        set: StoredMessageSet,
         ids: &[StoredMessageId],
         _: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
         let is_in_set = |kept: &&MemoryMessageRow| match set {
-            ArchivedOrUndelivered::Archived => kept.archived,
-            ArchivedOrUndelivered::Owed => kept.owed,
+            StoredMessageSet::Archived => kept.archived,
+            StoredMessageSet::Owed => kept.owed,
         };
         self.query(account, |log| {
             let read = |id| log.rows.get(id).filter(is_in_set)?.read();

@@ -27,9 +27,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use self::body::BoshBodyError;
 use self::session::{BoshEffect, BoshSession, BoshTerminalCondition, HTTPBIND};
 use super::activity::HttpConnectionActivity;
-use super::connection::HttpsMarker;
+use super::connection::ReceivedOverHttps;
 use super::translation::{ServerOutputFrame, XmppOutputFrameSplitter};
-use super::{BoshForwarder, HttpBinding, HttpError, HttpHandlerContext, WebLimits, plain};
+use super::{BoshForwarder, HttpError, HttpHandlerContext, HttpTransportKind, WebLimits, plain};
 
 /// Maximum number of queued requests per session.
 const MAX_QUEUED_REQUESTS: usize = 8;
@@ -198,9 +198,9 @@ async fn create_session(
         .ok_or(BoshTerminalCondition::BadRequest);
     let begun = body.and_then(|body| BoshSession::begin(&sid, &body, Instant::now()));
     let (session, effects) = begun.map_err(|condition| answer(condition.body()))?;
-    let is_https = request.conn_data::<HttpsMarker>().is_some();
+    let is_https = request.conn_data::<ReceivedOverHttps>().is_some();
     let place = clients
-        .admit(HttpBinding::Bosh, request.head(), is_https)
+        .admit(HttpTransportKind::Bosh, request.head(), is_https)
         .await;
     let stream = place.and_then(|place| Ok(place.pipe()?));
     let stream = stream.map_err(|HttpError(status, text)| plain(status, text))?;

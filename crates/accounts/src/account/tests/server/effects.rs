@@ -21,7 +21,7 @@ impl TestServer {
         }
         self.work(
             jid,
-            Some((input, InputOrigin::default())),
+            Some((input, InputSourceAndPermit::default())),
             ActionsAwaitingStore::new(),
         );
         let home = &self.accounts[jid].account;
@@ -151,7 +151,7 @@ impl TestServer {
                 count(&done.steps) + count(&done.unblocked),
                 done.answer.fenced,
             );
-            let WorkAfterStoreJobs {
+            let ActionsAfterStoreReply {
                 steps,
                 mut turn,
                 has_panicked: is_broken,
@@ -371,7 +371,10 @@ fn a_panic_of_the_state_machine_is_reported_and_contained() {
         .scheduler
         .begin(ActionsAwaitingStore::new(), false)
         .unwrap();
-    let (cause, mut step) = (InputOrigin::default(), AccountActionsAndWrites::default());
+    let (cause, mut step) = (
+        InputSourceAndPermit::default(),
+        AccountActionsAndWrites::default(),
+    );
     let handled = home.handle(&mut turn, input, &cause, &cx, &mut step);
     assert!(handled.is_err());
 }

@@ -34,8 +34,9 @@ use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::super::{
     Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountHome, AccountInput,
-    AccountNextAction, AccountStoreOperation, ActionsAwaitingStore, InputOrigin, QueuedInput,
-    ResourceBindRequest, SharedAccountContext, UnconfirmedMessageSummary, WorkAfterStoreJobs,
+    AccountNextAction, AccountStoreOperation, ActionsAfterStoreReply, ActionsAwaitingStore,
+    InputSourceAndPermit, QueuedInput, ResourceBindRequest, SharedAccountContext,
+    UnconfirmedMessageSummary,
 };
 use crate::config::RouterConfig;
 use crate::job::{AccountStoreJob, open_account};
@@ -460,7 +461,8 @@ impl TestServer {
         let account = bare(account);
         let home = self.accounts.get_mut(&account).unwrap();
         for input in inputs {
-            home.queue.push_back((input, InputOrigin::default()));
+            home.queue
+                .push_back((input, InputSourceAndPermit::default()));
         }
         self.work(&account, None, ActionsAwaitingStore::new());
     }
