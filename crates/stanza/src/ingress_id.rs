@@ -15,6 +15,9 @@ pub struct StanzaDedupId {
 /// Bit of `StanzaDedupId::count` that marks a deduplication id as derived from the message's content, not from a session.
 const CONTENT_FLAG: u64 = 1 << 63;
 
+/// Bit of `StanzaDedupId::count` that marks a redelivery, if `CONTENT_FLAG` is not set.
+const REDELIVERY_FLAG: u64 = 1 << 62;
+
 /// A message from another server counts as a duplicate only within this many milliseconds of an identical one.
 const DUPLICATE_WINDOW_MS: u64 = 60_000;
 
@@ -29,6 +32,20 @@ impl StanzaDedupId {
             session: hash,
             count: count | CONTENT_FLAG,
         }
+    }
+
+    /// Creates the id of a message that is routed again because one of its recipient sessions, `session`, has not
+    /// received it yet. `nonce` is a random number.
+    ///
+    /// A node of the previous version treats it as an ordinary id, and picks the recipients anew.
+    pub fn of_redelivery(session: u64, nonce: u64) -> Self {
+        let count = nonce & !CONTENT_FLAG | REDELIVERY_FLAG;
+        Self { session, count }
+    }
+
+    /// The session that the message is for, if the id was made by [`of_redelivery`](Self::of_redelivery).
+    pub fn redelivery_session(self) -> Option<u64> {
+        (self.count & (CONTENT_FLAG | REDELIVERY_FLAG) == REDELIVERY_FLAG).then_some(self.session)
     }
 
     /// Whether the id was made by [`of_content`](Self::of_content).
@@ -46,6 +63,21 @@ impl StanzaDedupId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_redelivery_names_a_session() {
+        for nonce in [0, u64::MAX] {
+            let id = StanzaDedupId::of_redelivery(7, nonce);
+            assert_eq!(
+                (id.redelivery_session(), id.is_of_content()),
+                (Some(7), false)
+            );
+            assert_eq!(
+                StanzaDedupId::of_content(7, nonce).redelivery_session(),
+                None
+            );
+        }
+    }
 
     #[test]
     fn identical_content_much_later_is_not_a_duplicate() {

@@ -9,7 +9,7 @@
 //! reply must not overtake; or the node is in a cluster, where another node may take over and redo the work.
 
 use bytes::Bytes;
-use rookery_archive::{ConversationSide, MessageClassification, PushUrgency};
+use rookery_archive::{CarbonEligibility, ConversationSide, MessageClassification, PushUrgency};
 use rookery_delivery::{ExceededLimit, SessionId, SessionKey, StanzaRecoveryMode};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StoredMessageId};
@@ -248,7 +248,11 @@ impl Account {
         cx: &AccountContext<'_>,
         step: &mut AccountActionsAndWrites,
     ) {
-        let treatment = self.treatment(&stanza, ConversationSide::Recipient, cx);
+        let mut treatment = self.treatment(&stanza, ConversationSide::Recipient, cx);
+        if ingress.is_some_and(|id| id.redelivery_session().is_some()) {
+            // Its carbons were sent when it was first routed.
+            treatment.copies = CarbonEligibility::No;
+        }
         if self.existence != AccountExistence::Stored {
             if to.is_empty() && treatment.stored_until_delivered {
                 return step

@@ -2,7 +2,7 @@
 
 use rookery_delivery::SessionId;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{Condition, MessageType, Stanza};
+use rookery_stanza::{Condition, Jid, MessageType, Stanza};
 use rookery_storage::message_log::StanzaDedupId;
 
 use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
@@ -33,6 +33,18 @@ impl Account {
             return no_such_user(stanza, kind, step.next_effects());
         }
         StanzaId::remove_forged(&mut stanza, &self.jid);
+        // The account's previous node had already picked this message's recipients, and only one has yet to get it.
+        if let Some(id) = ingress
+            .and_then(StanzaDedupId::redelivery_session)
+            .map(SessionId)
+        {
+            if self.sessions.get(id).is_some() {
+                return self.message_for(vec![id], stanza, ingress, cx, step);
+            }
+            if stanza.to.as_ref().is_some_and(Jid::is_bare) {
+                return self.message_returned(stanza, kind, None, cx, step);
+            }
+        }
         match self.recipients(&stanza, kind, cx) {
             MessageRecipients::Sessions(to) => self.message_for(to, stanza, ingress, cx, step),
             MessageRecipients::Bounce => step

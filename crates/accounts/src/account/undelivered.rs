@@ -66,7 +66,8 @@ impl Account {
         }
     }
 
-    fn message_returned(
+    /// Routes a message anew that a session did not deliver, unless the account's other sessions have it too.
+    pub(super) fn message_returned(
         &mut self,
         mut stanza: Stanza,
         kind: MessageType,

@@ -198,8 +198,8 @@ impl AccountWorkerActor {
                     DeferredShardWork::Input(account, input, permit) => {
                         self.protocol().input(&account, input, permit);
                     }
-                    DeferredShardWork::Resend(account, batch) => {
-                        self.protocol().reroute_deliveries(&account, batch);
+                    DeferredShardWork::Resend(account, session, batch) => {
+                        self.protocol().reroute_deliveries(&account, session, batch);
                     }
                     DeferredShardWork::Loaded(loaded) => self.local.loaded(*loaded),
                     DeferredShardWork::Written(written) => self.local.written(written),

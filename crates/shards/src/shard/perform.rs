@@ -147,7 +147,7 @@ impl WorkerLocalAccounts {
         if let Some((account, batch)) = self.try_flush_session(session) {
             self.dispatcher
                 .follow_ups
-                .push_back(DeferredShardWork::Resend(account, batch));
+                .push_back(DeferredShardWork::Resend(account, session, batch));
         }
     }
 

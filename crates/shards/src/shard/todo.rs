@@ -21,7 +21,7 @@ pub(super) enum DeferredShardWork {
     /// Pass an input to an account.
     Input(BareJid, AccountInput, Option<FlowControlPermit>),
     /// Reroute the unsent deliveries of a session that has moved to another node.
-    Resend(BareJid, Vec<SessionDelivery>),
+    Resend(BareJid, SessionId, Vec<SessionDelivery>),
     /// Report the failure of an account load that could not be started.
     Loaded(Box<AccountLoaded>),
     /// Report the failure of store jobs that could not be started.

@@ -111,3 +111,25 @@ fn a_moving_session_overflows_before_its_message_is_refused() {
         sim.run_for(500).await;
     });
 }
+
+/// An unstored message to the bare JID waited for a moving session when the account's home moved. The next home sent it
+/// to all sessions again.
+#[test]
+fn a_home_moves_while_a_message_waits_for_one_of_two_sessions() {
+    run_scenario(CHAT, async |sim| {
+        let romeo = sim.log_in("romeo/one", 0).await;
+        let oldest = sim.log_in("juliet/one", 0).await;
+        let moving = sim.log_in("juliet/two", 2).await;
+        sim.log_in("juliet/three", 0).await;
+        let juliet = sim.jid(moving).bare().to_jid();
+        sim.resume_on(moving, 1);
+        let last = sim.random_below(6);
+        for round in 0..12 {
+            if round == last {
+                sim.log_out(oldest);
+            }
+            sim.send_to(romeo, &juliet, true);
+            sim.run_for(10).await;
+        }
+    });
+}

@@ -16,7 +16,11 @@ use crate::metrics::{HomeMoveOutcome, RoutingOutcome};
 
 /// A session's unsent stanzas, with their senders' flow-control permits. The senders are not acknowledged until the
 /// account's next home has the stanzas.
-type UnsentDeliveries = (Vec<SessionDelivery>, Vec<FlowControlPermit>);
+struct UnsentDeliveries {
+    session: SessionId,
+    batch: Vec<SessionDelivery>,
+    permit: Option<FlowControlPermit>,
+}
 
 // === impl ShardClusterState ===
 
@@ -249,7 +253,7 @@ impl AccountHomeRouter<'_> {
         let (mut sessions, mut late) = (Vec::new(), Vec::new());
         for (id, (state, rows)) in states {
             if let Some((account, batch)) = self.local.try_flush_session(id) {
-                self.reroute_deliveries(&account, batch);
+                self.reroute_deliveries(&account, id, batch);
             }
             if here.contains(&id) {
                 self.local
@@ -257,15 +261,15 @@ impl AccountHomeRouter<'_> {
                     .cache_state(id, state, rows, &unpersisted);
                 sessions.push(id);
             } else {
-                late.push(self.remove_remote_session(account, id, &state));
+                late.extend(self.remove_remote_session(account, id, &state));
             }
         }
         late.extend(self.register_again(account, &mut waiting, &here, &mut sessions));
         // Stanzas that were not yet sent to sessions on other nodes are older than everything in
         // the account's input queue, so requeue them first.
         let late = late.into_iter();
-        let late = late
-            .flat_map(|(batch, by)| self.deliveries_to_inputs(batch, FlowControlPermit::merge(by)));
+        let late =
+            late.flat_map(|it| self.deliveries_to_inputs(it.session, it.batch, it.permit.as_ref()));
         let mut own: VecDeque<QueuedInput> = late.collect();
         if let Some(remote) = &mut self.local.remote {
             own.extend(remote.return_queue(account, waiting, &mut self.local.sessions));
@@ -285,13 +289,16 @@ impl AccountHomeRouter<'_> {
         account: &BareJid,
         id: SessionId,
         state: &Bytes,
-    ) -> UnsentDeliveries {
-        let Some(port) = self.local.sessions.ports.get_mut(&id) else {
-            return UnsentDeliveries::default();
+    ) -> Option<UnsentDeliveries> {
+        let port = self.local.sessions.ports.get_mut(&id)?;
+        let permit = FlowControlPermit::merge(std::mem::take(&mut port.permits));
+        let unsent = |batch| UnsentDeliveries {
+            session: id,
+            batch,
+            permit,
         };
-        let permits = std::mem::take(&mut port.permits);
         if port.is_local() {
-            return (self.remove_local_session(account, id), permits);
+            return Some(unsent(self.remove_local_session(account, id)));
         }
         if let Some(remote_port) = &port.remote_port {
             // Send the session's state to the session's node, which passes it on to the account's
@@ -300,7 +307,7 @@ impl AccountHomeRouter<'_> {
         }
         let rest = std::mem::take(&mut port.outgoing);
         self.local.sessions.ports.remove(&id);
-        (rest, permits)
+        Some(unsent(rest))
     }
 
     /// Removes the pending session registrations from the queue of an account that is leaving this
@@ -321,7 +328,7 @@ impl AccountHomeRouter<'_> {
             for session in registered {
                 let id = session.key.id;
                 if !here.contains(&id) {
-                    late.push(self.remove_remote_session(account, id, &session.state));
+                    late.extend(self.remove_remote_session(account, id, &session.state));
                 } else if !sessions.contains(&id) {
                     let (state, rows) = (session.state.clone(), session.unconfirmed.clone());
                     self.local

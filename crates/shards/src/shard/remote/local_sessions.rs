@@ -6,7 +6,7 @@ use rookery_delivery::{
     SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
     StanzaRecoveryMode, StanzaSourceNode,
 };
-use rookery_stanza::{BareJid, StanzaType};
+use rookery_stanza::{BareJid, StanzaDedupId, StanzaType};
 
 use super::super::sessions::{SessionDeliveryState, ShardSessions};
 use super::AccountHomeRouter;
@@ -169,39 +169,40 @@ impl AccountHomeRouter<'_> {
     pub(in crate::shard) fn reroute_deliveries(
         &mut self,
         account: &BareJid,
+        session: SessionId,
         batch: Vec<SessionDelivery>,
     ) {
-        for (input, cause) in self.deliveries_to_inputs(batch, None) {
+        for (input, cause) in self.deliveries_to_inputs(session, batch, None) {
             self.route_input(account, input, cause);
         }
     }
 
-    /// Turns the stanzas that were not sent to a session back into inputs of its account, to be
-    /// routed again. Skips stored messages, which are reread from the message log, and carbons,
-    /// whose originals are in the archive.
+    /// Turns the stanzas that were not sent to `session` back into inputs of its account, to be routed again.
+    ///
+    /// A message then goes only to that session, because the others already have it. Skips stored messages, which are
+    /// reread from the message log, and carbons, whose originals are in the archive.
     pub(super) fn deliveries_to_inputs(
-        &self,
+        &mut self,
+        session: SessionId,
         batch: Vec<SessionDelivery>,
-        permit: Option<FlowControlPermit>,
+        permit: Option<&FlowControlPermit>,
     ) -> Vec<QueuedInput> {
+        let (metrics, numbers) = (&self.local.metrics, &mut self.local.numbers);
         let is_sent = |delivery: &SessionDelivery| match delivery.recovery {
             StanzaRecoveryMode::Session => true,
             StanzaRecoveryMode::Copy(_) | StanzaRecoveryMode::RepeatedCopy(_) => {
-                self.local
-                    .metrics
-                    .stale
-                    .of(StaleRouteAction::Archived)
-                    .increment();
+                metrics.stale.of(StaleRouteAction::Archived).increment();
                 false
             }
             StanzaRecoveryMode::Log(_) => false,
         };
-        let again = |delivery: SessionDelivery| {
-            if let StanzaType::Message(_) = delivery.stanza.kind {
-                self.local.metrics.count_accepted();
-            }
-            let cause = InputSourceAndPermit::from(permit.clone());
-            (AccountInput::Received(delivery.stanza, None), cause)
+        let again = |SessionDelivery { stanza, .. }| {
+            let id = matches!(stanza.kind, StanzaType::Message(_)).then(|| {
+                metrics.count_accepted();
+                StanzaDedupId::of_redelivery(session.0, numbers.next())
+            });
+            let cause = InputSourceAndPermit::from(permit.cloned());
+            (AccountInput::Received(stanza, id), cause)
         };
         batch.into_iter().filter(is_sent).map(again).collect()
     }
@@ -293,7 +294,7 @@ impl AccountHomeRouter<'_> {
         });
         if !is_known {
             let rest = self.remove_local_session(&account, session.id);
-            self.reroute_deliveries(&account, rest);
+            self.reroute_deliveries(&account, session.id, rest);
         }
     }
 }
