@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use crate::account::{
     Account, AccountStoreOperation, ActionsAwaitingStore, DIRECTED, MessageLogSummary, PAGE_ROWS,
-    StoreJobResults, UnconfirmedMessageSummary,
+    StoreJobResults, UnackedMessageSummary,
 };
 use crate::tombstones::PendingRetraction;
 
@@ -196,14 +196,14 @@ pub async fn open_account(
     account: &BareJid,
     fence: WriteFencingToken,
     kinds: &[&'static str],
-) -> Result<(AccountOrServiceOpenResult, UnconfirmedMessageSummary), StoreError> {
+) -> Result<(AccountOrServiceOpenResult, UnackedMessageSummary), StoreError> {
     let kinds = [kinds, &[removal::REMOVED_CONTACT_KIND, DIRECTED]].concat();
     let opening = entities.open(account, fence, &kinds).await?;
     let owed_summary = match &opening {
         AccountOrServiceOpenResult::Found(_, tail) if tail.owed > 0 => {
             read_owed_summary(&*entities.log, account, tail.owed).await?
         }
-        _ => UnconfirmedMessageSummary::default(),
+        _ => UnackedMessageSummary::default(),
     };
     Ok((opening, owed_summary))
 }
@@ -213,14 +213,14 @@ async fn read_owed_summary(
     log: &dyn MessageLog,
     account: &BareJid,
     owed: u64,
-) -> Result<UnconfirmedMessageSummary, StoreError> {
+) -> Result<UnackedMessageSummary, StoreError> {
     if owed <= PAGE_ROWS as u64
         && let Ok(rows) = log.read_owed(account, None, PAGE_ROWS).await
         && rows.len() as u64 == owed
     {
-        return Ok(UnconfirmedMessageSummary::of_rows(rows));
+        return Ok(UnackedMessageSummary::of_rows(rows));
     }
-    Ok(UnconfirmedMessageSummary::of_bytes(
+    Ok(UnackedMessageSummary::of_bytes(
         log.owed_bytes(account).await?,
     ))
 }

@@ -11,21 +11,20 @@
 
 mod account;
 mod config;
-mod decide;
+mod destination;
 mod job;
 mod labels;
 mod tombstones;
 
 pub use account::{
     Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEffects, AccountHome,
-    AccountInput, AccountInputBatch, AccountNextAction, AccountPanic, AccountWriteAndActions,
-    ActionsAfterStoreReply, ActionsAwaitingStore, CrashedSessionPresence, DeduplicationIdGenerator,
-    FinishedAccountJob, InputQueue, InputSourceAndPermit, IqReplyPayload, QueuedInput,
-    ResourceBindRequest, SharedAccountContext, StoreJobResults, UnconfirmedMessageIds,
-    UnconfirmedMessageSummary, decode_legacy_sessions, messages, removal_notice,
-    stamp_resent_message,
+    AccountInput, AccountInputBatch, AccountPanic, AccountWriteAndActions, ActionsAfterStoreReply,
+    ActionsAwaitingStore, CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob,
+    InputQueue, InputSourceAndPermit, IqReplyPayload, NextWorkForAccountActor, QueuedInput,
+    ResourceBindRequest, SharedAccountContext, StoreJobResults, UnackedMessageSummary,
+    UnconfirmedMessageIds, decode_legacy_sessions, messages, removal_notice, stamp_resent_message,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
-pub use decide::{StanzaDestination, destination_of};
+pub use destination::{StanzaDestination, destination_of};
 pub use job::{AccountStoreJob, open_account};
 pub use labels::{RoutingOutcome, SessionStateLabel};

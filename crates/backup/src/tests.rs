@@ -11,7 +11,7 @@ use rookery_storage::{
     AccountRecordStore, AccountRecordUpdate, AccountRecordWrite, AccountStore, ScramCredentials,
     ScramKeys, StoreError, WriteFencingToken,
 };
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 
 use crate::{
     BackupError, BackupHeader, BackupReader, BackupSource, BackupSummary, RestoreScope,

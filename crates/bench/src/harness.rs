@@ -10,11 +10,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use crate::error::BenchError;
 use crate::latency::LatencyHistogram;
 use crate::options::BenchOptions;
+use crate::payload;
 use crate::process::ProcessTree;
 use crate::progress::BenchProgress;
 use crate::report::WallAndCpuTime;
 use crate::session::{BenchSession, LoginContext};
-use crate::stamp;
 
 /// The options, clock and login state that all benchmark scenarios share.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ struct LoginRateLimiter(Option<tokio::time::Interval>);
 fn run() -> Result<u32, BenchError> {
     let mut bytes = [0; 4];
     getrandom::fill(&mut bytes).map_err(|error| std::io::Error::other(error.to_string()))?;
-    Ok(u32::from_be_bytes(bytes) % stamp::RUN_ID_LIMIT)
+    Ok(u32::from_be_bytes(bytes) % payload::RUN_ID_LIMIT)
 }
 
 // === impl BenchHarness ===

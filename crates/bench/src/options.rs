@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use crate::error::BenchError;
-use crate::stamp;
+use crate::payload;
 
 /// `rookery bench`: a load generator for any XMPP server.
 #[derive(Clone, Debug, Args)]
@@ -51,7 +51,7 @@ pub enum BenchScenario {
         #[arg(long, conflicts_with = "in_flight", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
         rate: Option<u32>,
         /// Body size in bytes
-        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(stamp::LENGTH as i64..=60_000))]
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(payload::LENGTH as i64..=60_000))]
         body: u32,
     },
     /// Broadcast presence: each account sends a new status once all its contacts have received the last one

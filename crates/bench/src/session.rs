@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 use crate::accounts::{self, ScramKeyCache};
 use crate::error::BenchError;
-use crate::management::{self, ClientStreamManagement};
 use crate::mechanism::{self, ChosenMechanism};
 use crate::options::{BenchOptions, BenchTransportMode, LoginProtocol};
 use crate::sasl::BenchSaslProfile;
 use crate::scram::ClientScramExchange;
+use crate::stream_management::{self, ClientStreamManagement};
 use crate::transport::{BenchTlsConnector, BenchTransport};
 use crate::websocket::ClientWebSocket;
 
@@ -77,7 +77,8 @@ impl BenchSession {
     pub(crate) async fn flush(&mut self) -> Result<(), BenchError> {
         if !self.output.is_empty() {
             if self.management.is_some() {
-                self.output.extend_from_slice(management::ACK_REQUEST);
+                self.output
+                    .extend_from_slice(stream_management::ACK_REQUEST);
             }
             if let Some(web) = &mut self.web {
                 let mut messages = BytesMut::new();
@@ -205,7 +206,7 @@ impl BenchSession {
 
     /// Enables stream management (XEP-0198 §3).
     async fn enable_management(&mut self) -> Result<(), BenchError> {
-        self.send(management::ENABLE).await?;
+        self.send(stream_management::ENABLE).await?;
         let enabled = self.expect("enabled").await?;
         self.management = Some(Box::new(ClientStreamManagement::of(&enabled)));
         Ok(())

@@ -44,7 +44,7 @@ pub(crate) enum HandshakeStepCpuCost {
 }
 
 /// A future that completes when it is an unauthenticated connection's turn to read from its socket.
-pub(crate) type HandshakeReadPermitFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type WaitForHandshakeCpu = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
@@ -94,7 +94,7 @@ impl HandshakeScheduler {
         &self,
         arbiter: usize,
         step: HandshakeStepCpuCost,
-    ) -> Option<HandshakeReadPermitFuture> {
+    ) -> Option<WaitForHandshakeCpu> {
         let share = self.allowances.get(arbiter)?;
         if share.try_consume(step) {
             return None;

@@ -20,7 +20,7 @@ mod service;
 mod socket;
 mod stream_errors;
 mod throttle;
-mod tls_facts;
+mod tls_details;
 mod transport;
 mod web_clients;
 

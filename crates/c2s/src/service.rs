@@ -14,7 +14,7 @@ use rookery_stream::{
     StreamNegotiationStage, StreamTlsDetails, write_features,
 };
 
-use crate::tls_facts;
+use crate::tls_details;
 
 /// Provides hosts, SASL offers and stream features to client streams.
 #[derive(Debug)]
@@ -179,7 +179,7 @@ impl StreamFeatureProvider for C2sStreamFeatureProvider {
             }
         });
         known.cloned().unwrap_or_else(|| {
-            let protection = tls.map(tls_facts::for_offer);
+            let protection = tls.map(tls_details::for_offer);
             Arc::new(self.build_offer(host, protection.as_ref()))
         })
     }

@@ -14,9 +14,9 @@
 mod components;
 mod config;
 mod connection;
-mod edge;
 mod header;
 mod listener;
+mod listener_context;
 mod metrics;
 mod queue;
 mod secret;
@@ -37,7 +37,7 @@ pub use config::{
 pub use rookery_lifecycle::ListenError;
 pub use secret::ComponentSecret;
 
-use edge::{ComponentConnectionLimiter, ComponentListenerContext};
+use listener_context::{ComponentConnectionLimiter, ComponentListenerContext};
 
 /// How often shutdown checks whether all components have disconnected.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -10,7 +10,7 @@ use rookery_lifecycle::{ListenError, ListenerOptions, handle_accept};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::connection;
-use crate::edge::ComponentListenerContext;
+use crate::listener_context::ComponentListenerContext;
 
 const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 64,

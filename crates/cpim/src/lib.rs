@@ -12,7 +12,7 @@ mod jid_escaping;
 mod mime;
 mod object;
 mod pidf;
-mod secured;
+mod smime;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -24,6 +24,6 @@ pub use header::{HeaderValue, split_list};
 pub use mime::MimeEntity;
 pub use object::{CPIM, CpimObject};
 pub use pidf::{PIDF, parse_pidf, write_pidf};
-pub use secured::{is_secured, unwrap_secured, wrap_secured};
+pub use smime::{is_secured, unwrap_secured, wrap_secured};
 pub use text::{LocalisedText, is_language_tag};
 pub use tuple::{Availability, PresenceTuple};

@@ -9,7 +9,7 @@ use std::time::Instant;
 use futures_util::task::AtomicWaker;
 use rookery_telemetry::TraceSpan;
 
-use crate::settlement::HandledStanzaNotifier;
+use crate::handled_stanzas::HandledStanzaNotifier;
 
 /// Counts the stanzas, and their bytes, that one connection has in flight inside the server.
 ///

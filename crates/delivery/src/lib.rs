@@ -13,12 +13,13 @@
 //!
 //! This crate does not know actors, sockets, the store or the routing table.
 
+mod block_updates;
 mod budget;
 mod client_addresses;
 mod credit;
+mod handled_stanzas;
 mod home;
 mod metrics;
-mod notice;
 mod peer_message;
 mod remote_occupants;
 mod room_positions;
@@ -26,20 +27,20 @@ mod routed;
 mod service;
 mod session;
 mod session_transfer;
-mod settlement;
 
+pub use block_updates::FederationBlockUpdate;
 pub use budget::SessionQueueByteLimit;
 pub use client_addresses::{ClientAddressGuard, ClientIpsByJid};
 pub use credit::{
     FlowControlPermit, InFlightCounter, SenderCredit, StanzaAndByteCount, WeakInFlightCounter,
 };
+pub use handled_stanzas::HandledStanzaNotifier;
 pub use home::{
     AccountHomes, AccountMailboxFull, BindParams, BindRefused, BindRequest, BoundResource,
 };
 pub use metrics::{
     DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,
 };
-pub use notice::FederationBlockUpdate;
 pub use peer_message::{
     ClientStanza, ClusterEventHandler, ClusterPeerRouting, HomeToSessionMessage, NodeId,
     PeerEnvelope, PeerMessage, ReturnedPeerMessages, SessionRegistration, SessionToHomeMessage,
@@ -60,4 +61,3 @@ pub use session_transfer::{
     ClusterViewForSessionRestore, ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession,
     SessionMoveError, SessionMoveReason, SessionTransfer,
 };
-pub use settlement::HandledStanzaNotifier;

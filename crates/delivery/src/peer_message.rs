@@ -14,9 +14,9 @@ use futures_util::future::BoxFuture;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaDedupId, StanzaError, StoredMessageId};
 
+use crate::block_updates::FederationBlockUpdate;
 use crate::credit::FlowControlPermit;
 use crate::home::{BindParams, BoundResource};
-use crate::notice::FederationBlockUpdate;
 use crate::routed::RoutedPayload;
 use crate::session::{
     BatchRejectReason, SessionCloseReason, SessionDelivery, SessionId, SessionKey,

@@ -15,8 +15,8 @@ use rookery_stanza::{
     BareJid, Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaErrorType, StanzaType,
 };
 
+use crate::block_updates::FederationBlockUpdate;
 use crate::credit::FlowControlPermit;
-use crate::notice::FederationBlockUpdate;
 use crate::peer_message::StanzaSourceNode;
 use crate::routed::RoutedStanzas;
 use crate::session::SessionId;

@@ -14,6 +14,7 @@ use rookery_xml::Element;
 
 use crate::account::{AccountView, FeatureStateMap, FeatureStateUpdate};
 use crate::account_node::{AccountDiscoNodes, HostDiscoNodes, OwnerOnlyDiscoNode};
+use crate::action::FeatureAction;
 use crate::archiving::ArchivingPolicy;
 use crate::before_login::PreLoginIqHandler;
 use crate::command::AdHocCommand;
@@ -21,13 +22,12 @@ use crate::filter::{FilterVerdict, StanzaFilter};
 use crate::host::VirtualHost;
 use crate::host_handler::HostStanzaHandler;
 use crate::iq::{ErasedIqHandler, IqAnswer, IqContext};
-use crate::order::FeatureAction;
 use crate::session_data::SerializedSessionData;
 use crate::session_events::{PresenceEvent, SessionEventHandler};
 use crate::sessions::SessionView;
 use crate::spec::FeatureSpec;
 use crate::stream_feature::{StreamFeature, StreamFeatureStage};
-use crate::waiting::{UndeliveredMessage, UndeliveredMessageHandler};
+use crate::undelivered::{UndeliveredMessage, UndeliveredMessageHandler};
 
 /// All installed features. Cheap to clone.
 #[derive(Clone, Default)]

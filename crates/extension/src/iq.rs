@@ -9,9 +9,9 @@ use rookery_storage::message_log::MessageRowHeader;
 use rookery_xml::Element;
 
 use crate::account::AccountView;
+use crate::action::IqAnswerWithActions;
 use crate::features::InstalledFeatures;
 use crate::host::VirtualHost;
-use crate::order::IqAnswerWithActions;
 use crate::results::ResultMessageStream;
 
 /// The type of an IQ request.

@@ -18,6 +18,7 @@
 
 mod account;
 mod account_node;
+mod action;
 mod archiving;
 mod before_login;
 mod command;
@@ -26,7 +27,6 @@ mod filter;
 mod host;
 mod host_handler;
 mod iq;
-mod order;
 mod privileges;
 mod registry;
 mod results;
@@ -35,12 +35,13 @@ mod session_events;
 mod sessions;
 mod spec;
 mod stream_feature;
-mod waiting;
+mod undelivered;
 
 pub use account::{
     AccountData, AccountView, EmptyRoster, FeatureStateMap, FeatureStateUpdate, RosterView,
 };
 pub use account_node::{AccountDiscoNodes, HostDiscoNodes, OwnerOnlyDiscoNode};
+pub use action::{FeatureAction, IqAnswerWithActions, IqToClient};
 pub use archiving::ArchivingPolicy;
 pub use before_login::PreLoginIqHandler;
 pub use command::AdHocCommand;
@@ -54,7 +55,6 @@ pub use iq::{
     EmptyPayloadIqSpec, IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod,
     IqRequest, OfflineMessagesCallback, SenderRelationToAccount,
 };
-pub use order::{FeatureAction, IqAnswerWithActions, IqToClient};
 pub use privileges::{ComponentPrivileges, PRIVILEGE};
 pub use registry::{FeatureConflictError, FeatureRegistry};
 pub use results::{ResultMessageSink, ResultMessageStream};
@@ -65,7 +65,7 @@ pub use spec::{
     DiscoIdentity, FeatureSpec, HostDiscoFormBuilder, SupportStatus, SupportedStandard,
 };
 pub use stream_feature::{StreamFeature, StreamFeatureStage};
-pub use waiting::{UndeliveredMessage, UndeliveredMessageHandler};
+pub use undelivered::{UndeliveredMessage, UndeliveredMessageHandler};
 
 /// A protocol feature of the server.
 pub trait Feature: Send + Sync {

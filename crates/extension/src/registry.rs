@@ -21,7 +21,7 @@ use crate::iq::{
 use crate::session_data::SessionData;
 use crate::session_events::SessionEventHandler;
 use crate::stream_feature::StreamFeature;
-use crate::waiting::UndeliveredMessageHandler;
+use crate::undelivered::UndeliveredMessageHandler;
 
 /// A conflict between features. Detected only at startup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use rookery_stanza::{Stanza, StanzaError};
 use rookery_xml::Element;
 
-use crate::order::FeatureAction;
+use crate::action::FeatureAction;
 
 /// The result messages of a query, such as a MAM query, by one of the account's own sessions. They
 /// are sent in order, before the IQ answer.

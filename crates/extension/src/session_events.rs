@@ -4,7 +4,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, StanzaError};
 use rookery_xml::Element;
 
 use crate::account::AccountView;
-use crate::order::FeatureAction;
+use crate::action::FeatureAction;
 
 /// A session has broadcast presence, or has become unavailable.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 //! * `node` starts and stops the subsystems in order; `context.rs` builds them; `slow_waits.rs` reports slow steps;
 //! * `directory.rs` has the layout of `data_dir`; `certificates.rs`, `acme.rs`, `accounts.rs` and `components.rs`
 //!   build the subsystems that need more than their configuration;
-//! * `threads.rs` starts the threads and their heartbeats; `gates.rs` monitors readiness, and `memory.rs` memory use;
+//! * `threads.rs` starts the threads and their heartbeats; `readiness.rs` monitors readiness, and `memory.rs` memory use;
 //! * `cluster.rs` joins the cluster, and `administration.rs` exposes it to operators; `handover.rs` moves sessions
 //!   to other nodes, and `saved_sessions.rs` writes them to disk when there are none;
 //! * `stores.rs` opens the configured store; `stopwatch.rs` times start-up;
@@ -26,7 +26,6 @@ mod drain_metrics;
 mod error;
 mod federation;
 mod files;
-mod gates;
 mod handover;
 mod log_limit;
 mod memory;
@@ -34,6 +33,7 @@ mod node;
 mod panics;
 mod pubsub;
 mod quiet;
+mod readiness;
 mod relay;
 mod rooms;
 mod saved_sessions;

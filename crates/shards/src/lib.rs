@@ -6,7 +6,7 @@
 //!
 //! * `shard`: the actor that runs [`rookery_accounts::AccountHome`]s;
 //! * `saving`, `saved`: saves sessions across a restart of the node;
-//! * `service_inlet`: the entry point for stanzas from services; `peers`: for messages from other nodes;
+//! * `service_sink`: the entry point for stanzas from services; `peers`: for messages from other nodes;
 //! * [`AccountRouter`]: the entry point for sessions ([`rookery_delivery::AccountHomes`]) and administration.
 //!
 //! This crate knows nothing of connections, and reaches sessions only through a trait.
@@ -16,7 +16,7 @@ mod metrics;
 mod peers;
 mod saved;
 mod saving;
-mod service_inlet;
+mod service_sink;
 mod shard;
 
 pub use homes::{AccountRouter, AccountRouterDeps};

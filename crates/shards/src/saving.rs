@@ -85,7 +85,7 @@ pub struct SessionsToSave {
 }
 
 /// Iterates over the length-prefixed account records in the saved data.
-struct SavedAccountReader(Bytes);
+struct SavedSessionsFileReader(Bytes);
 
 // === impl SessionSaver ===
 
@@ -114,7 +114,7 @@ impl SessionSaver {
 
     /// Restores the sessions that [`SessionsToSave::finish`] has saved. Must finish before any client is accepted.
     pub async fn restore(&self, contents: Bytes, router: &AccountRouter) {
-        let accounts = stream::iter(SavedAccountReader(contents));
+        let accounts = stream::iter(SavedSessionsFileReader(contents));
         let woken = accounts.map(|account| self.restore_account(account, router));
         let count: usize = woken
             .buffer_unordered(RESTORE_CONCURRENCY)
@@ -342,9 +342,9 @@ impl SessionsToSave {
     }
 }
 
-// === impl SavedAccountReader ===
+// === impl SavedSessionsFileReader ===
 
-impl SavedAccountReader {
+impl SavedSessionsFileReader {
     /// Takes the next account record, without its length prefix. `None` if the data is truncated.
     fn record(&mut self) -> Option<Bytes> {
         let length = usize::try_from(self.0.try_get_u64().ok()?).ok()?;
@@ -358,7 +358,7 @@ impl fmt::Debug for SessionsToSave {
     }
 }
 
-impl Iterator for SavedAccountReader {
+impl Iterator for SavedSessionsFileReader {
     type Item = SavedAccount;
 
     fn next(&mut self) -> Option<SavedAccount> {
@@ -387,11 +387,11 @@ mod tests {
     #[test]
     fn records_are_length_prefixed_and_a_truncated_one_is_not_returned() {
         let contents = b"\0\0\0\0\0\0\0\x03one\0\0\0\0\0\0\0\x03tw";
-        let mut records = SavedAccountReader(Bytes::from_static(contents));
+        let mut records = SavedSessionsFileReader(Bytes::from_static(contents));
         assert_eq!(records.record().unwrap(), b"one"[..]);
         assert_eq!(records.record(), None);
         assert_eq!(
-            SavedAccountReader(Bytes::from_static(b"\0\0")).record(),
+            SavedSessionsFileReader(Bytes::from_static(b"\0\0")).record(),
             None
         );
     }

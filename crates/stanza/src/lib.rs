@@ -9,20 +9,20 @@
 
 mod client_id;
 pub mod date;
+mod dedup_id;
 pub mod error;
-mod ingress_id;
 pub mod jid;
 pub mod ns;
 pub mod payload;
-mod row_id;
 pub mod stanza;
+mod stored_message_id;
 
 pub use client_id::{ClientId, InvalidClientId};
+pub use dedup_id::StanzaDedupId;
 pub use error::{Condition, StanzaError, StanzaErrorType, StreamCondition, StreamError};
-pub use ingress_id::StanzaDedupId;
 pub use jid::{BareJid, Jid, JidError, JidPartProblem};
-pub use row_id::{InvalidStoredMessageId, StoredMessageId};
 pub use stanza::{
     InvalidStanza, IqType, MessageType, PayloadName, PresenceType, Stanza, StanzaParseError,
     StanzaType,
 };
+pub use stored_message_id::{InvalidStoredMessageId, StoredMessageId};

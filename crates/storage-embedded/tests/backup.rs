@@ -20,7 +20,7 @@ use rookery_storage_embedded::{
     EmbeddedStoreConfig, MessageLogConfig,
 };
 use rookery_storage_suite::backup::BackupStoreUnderTest;
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 

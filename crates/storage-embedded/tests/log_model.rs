@@ -14,7 +14,7 @@ use rookery_storage::message_log::{
     StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 
 /// Receive time of the first message.

@@ -14,7 +14,7 @@ use rookery_storage::{
     AccountRecord, AccountStore, EntityCreateOutcome, StoreError, StoredEntityKind,
 };
 
-use crate::dial;
+use crate::connect;
 use crate::directory::{self, HostKeyListKind};
 use crate::failure::RedisFailure;
 use crate::keys::RedisKeyBuilder;
@@ -104,7 +104,7 @@ impl RedisStore {
                 let mut scan = Pipeline::new();
                 scan.cmd("SCAN").arg(&cursor).arg("MATCH").arg(&pattern);
                 scan.arg("COUNT").arg(SCAN_COUNT);
-                let answer = dial::send_checked(&mut connection, &scan).await;
+                let answer = connect::send_checked(&mut connection, &scan).await;
                 let answer = reply::one(answer.map_err(RedisFailure::into_error)?)?;
                 let [next, keys] = reply::exactly(reply::list(answer)?)?;
                 for key in reply::list(keys)? {

@@ -9,7 +9,7 @@ use rookery_storage::StoreError;
 use tokio::sync::Notify;
 
 use crate::config::RedisDurability;
-use crate::dial::{self, RedisConnector};
+use crate::connect::{self, RedisConnector};
 use crate::failure::{self, RedisFailure};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::preflight::{self, RedisHealthReport};
@@ -179,7 +179,7 @@ async fn query_health(
             Some("WAITAOF")
         }
     };
-    let mut answers = dial::send(&mut connection, &pipe).await?.into_iter();
+    let mut answers = connect::send(&mut connection, &pipe).await?.into_iter();
     let info = answers.next().unwrap_or_default();
     if let Some(failure) = failure::first_error(std::slice::from_ref(&info)) {
         return Err(failure);

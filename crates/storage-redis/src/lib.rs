@@ -1,10 +1,10 @@
 //! Store on Redis or a compatible server: standalone, behind Sentinel, or Redis Cluster.
 //!
 //! * `config.rs`, `address.rs`: settings and server URLs.
-//! * `dial.rs`, `tls.rs`: connection setup. `route.rs`, `slot.rs`: mapping of keys to slots and servers.
+//! * `connect.rs`, `tls.rs`: connection setup. `route.rs`, `slot.rs`: mapping of keys to slots and servers.
 //! * `wire.rs`: entry point for all commands, with retries. `reads.rs`: the shared read connection.
-//! * `queue.rs`: write queue per server. `lane.rs`: sends queued writes in one pipeline with one `WAIT`.
-//!   `confirming.rs`: when a write is acknowledged.
+//! * `queue.rs`: write queue per server. `write_connection.rs`: sends queued writes in one pipeline with one `WAIT`.
+//!   `write_ack.rs`: when a write is acknowledged.
 //! * `reply.rs`, `failure.rs`: reply parsing and error classification.
 //! * `preflight.rs`, `health.rs`: server checks, and their periodic repetition.
 //! * `keys.rs`, `scripts.rs`: all key names and Lua scripts.
@@ -18,15 +18,13 @@ mod address;
 mod backup;
 mod claims;
 mod config;
-mod confirming;
+mod connect;
 mod data;
-mod dial;
 mod directory;
 mod failure;
 mod fence;
 mod health;
 mod keys;
-mod lane;
 mod log;
 mod metrics;
 mod preflight;
@@ -41,10 +39,12 @@ mod store;
 mod terms;
 mod tls;
 mod wire;
+mod write_ack;
+mod write_connection;
 
 pub use address::{RedisAddress, RedisAddressError};
 pub use config::{RedisConfig, RedisConfigError, RedisDurability, RedisTlsConfig, RedisTopology};
-pub use dial::RedisOpenError;
+pub use connect::RedisOpenError;
 pub use metrics::RedisBackendLabel;
 pub use store::RedisStore;
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rookery_telemetry::Gauge;
 use tokio::sync::Notify;
 
-use crate::lane::RedisWriteJob;
+use crate::write_connection::RedisWriteJob;
 
 /// Writes with `FullQueuePolicy::Overfill` are accepted until the queue reaches this multiple of
 /// its normal limit. Backpressure slows down their senders instead.

@@ -7,7 +7,7 @@ use redis::aio::MultiplexedConnection;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-use crate::dial::{RedisConnectTarget, RedisConnector};
+use crate::connect::{RedisConnectTarget, RedisConnector};
 use crate::failure::RedisFailure;
 
 /// After a failed attempt to connect, reads fail with the same error for this long, without trying

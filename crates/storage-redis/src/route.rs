@@ -13,14 +13,14 @@ use tokio::time::Instant;
 
 use crate::address::RedisAddress;
 use crate::config::RedisTopology;
-use crate::dial::{RedisConnectTarget, RedisConnector};
+use crate::connect::{RedisConnectTarget, RedisConnector};
 use crate::failure::RedisFailure;
 use crate::keys::RedisKeyBuilder;
-use crate::lane::{DummyKeyForWaitCommand, WRITE_CONNECTIONS, WriteConnection};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::FairWriteQueue;
 use crate::reads::ReadConnection;
 use crate::slot::SLOTS;
+use crate::write_connection::{DummyKeyForWaitCommand, WRITE_CONNECTIONS, WriteConnection};
 
 /// Minimum interval between refreshes of the slot map.
 const SLOT_MAP_TTL: Duration = Duration::from_millis(200);

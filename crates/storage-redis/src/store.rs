@@ -10,7 +10,7 @@ use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
 use crate::config::RedisConfig;
-use crate::dial::{RedisConnector, RedisOpenError};
+use crate::connect::{RedisConnector, RedisOpenError};
 use crate::health::{self, RedisHealth};
 use crate::metrics::RedisMetrics;
 use crate::route::RedisSlotRouter;

@@ -7,7 +7,7 @@ use redis::{Client, ClientTlsConfig, ConnectionInfo, RedisError, TlsCertificates
 use rookery_tls::{PemBlockKind, clean_pem};
 
 use crate::config::RedisTlsConfig;
-use crate::dial::{RedisOpenError, file};
+use crate::connect::{RedisOpenError, file};
 
 /// Reads the CA file and the client certificate and key.
 pub(crate) async fn certificates(tls: &RedisTlsConfig) -> Result<TlsCertificates, RedisOpenError> {

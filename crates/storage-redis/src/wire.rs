@@ -10,14 +10,14 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
 use crate::address::RedisAddress;
-use crate::dial::{self, RedisConnector};
+use crate::connect::{self, RedisConnector};
 use crate::failure::{self, RedisFailure};
 use crate::keys::RedisKeyBuilder;
-use crate::lane::RedisWriteJob;
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::{FullQueuePolicy, WriteQueuePushError};
 use crate::route::RedisSlotRouter;
 use crate::scripts::LuaScripts;
+use crate::write_connection::RedisWriteJob;
 
 /// The pause before a read is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -210,7 +210,7 @@ impl RedisDispatcher {
     ) -> Result<Vec<Value>, RedisFailure> {
         let server = self.routes.server_for_slot(keys.slot).await?;
         let mut connection = server.read_connection(&self.dialer).await?;
-        let answered = match dial::send(&mut connection, pipe).await {
+        let answered = match connect::send(&mut connection, pipe).await {
             Ok(values) => self.follow_ask_redirects(pipe, values).await,
             Err(failure) => Err(failure),
         };
@@ -248,7 +248,7 @@ impl RedisDispatcher {
                     asking.add_command(command.clone());
                 }
             }
-            let answers = match dial::send_checked(&mut connection, &asking).await {
+            let answers = match connect::send_checked(&mut connection, &asking).await {
                 Err(RedisFailure::ConnectionLost(text)) => {
                     there.reads.request_reconnect();
                     return Err(RedisFailure::Temporary(text));

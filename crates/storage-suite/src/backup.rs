@@ -3,7 +3,7 @@
 use rookery_stanza::{BareJid, Jid};
 
 use super::{credentials, jid};
-use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use crate::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_storage::EntityCreateOutcome;
 use rookery_storage::ScramCredentials;
 use rookery_storage::StoreError;

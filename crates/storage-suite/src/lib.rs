@@ -1,14 +1,14 @@
 //! Conformance suite for store adapters: one function per test case, and a macro that generates the tests.
 
 pub mod accounts;
+mod append_helpers;
 pub mod backup;
 pub mod claims;
 pub mod data;
-mod drafts;
 pub mod message_log;
 pub mod rosters;
 
-pub use drafts::{AppendWithoutIdsExt, MessageRowWithoutId};
+pub use append_helpers::{MessageLogTestExt, MessageRowWithoutId};
 
 use rookery_stanza::BareJid;
 

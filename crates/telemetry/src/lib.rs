@@ -10,13 +10,13 @@
 //!
 //! This crate does not know what is measured.
 
+mod dynamic_labels;
 mod escape;
 mod family;
-mod growing;
-mod highest;
 mod labels;
 mod log;
 mod log_writer;
+mod max_gauge;
 mod measure;
 mod registry;
 mod reloads;
@@ -24,19 +24,19 @@ pub mod span;
 mod trace_config;
 mod tracer;
 
+pub use dynamic_labels::DynamicLabelMetric;
 pub use escape::escape;
 pub use family::{
     CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, DurationGaugeFamily,
     GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, LabeledMetric,
     MetricWithBoundedLabelValues,
 };
-pub use growing::DynamicLabelMetric;
-pub use highest::MaxGauge;
 pub use labels::{MetricLabel, MetricLabelSet};
 pub use log::{
     LogConfig, LogFormat, LogSetupError, change_level, init as init_log,
     reset_rate_limit as reset_log_rate_limit,
 };
+pub use max_gauge::MaxGauge;
 pub use measure::{
     CountHistogram, Counter, DurationGauge, Gauge, Histogram, MetricHandle, SizeHistogram,
 };

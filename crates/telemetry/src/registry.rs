@@ -9,12 +9,12 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricType;
 use prometheus::{Encoder, TextEncoder};
 
+use crate::dynamic_labels::DynamicLabelMetric;
 use crate::family::{
     CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, DurationGaugeFamily,
     GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, LabeledMetric, LabeledSeries,
     MetricFamilyCollector, MetricWithBoundedLabelValues,
 };
-use crate::growing::DynamicLabelMetric;
 use crate::labels::{MetricLabel, MetricLabelSet};
 use crate::measure::{Counter, Gauge, Histogram, MetricHandle};
 

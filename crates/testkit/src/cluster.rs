@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::balancer::Balancer;
-use crate::mover::NodeDrainLoop;
+use crate::drain_loop::NodeDrainLoop;
 use crate::network::Network;
 use crate::redis::Redis;
 use crate::server::{Server, ServerOptions, free_address};

@@ -25,8 +25,8 @@ use crate::certificate::{CertificateChainAndKey, CertificateFields};
 use crate::client_trust::{name_verifier, roots, trust_error};
 use crate::error::CertificateError;
 use crate::files::{FileContents, ReloadableFileValue};
-use crate::findings::{self, CertificateWarning};
 use crate::source::to_ascii_host;
+use crate::warnings::{self, CertificateWarning};
 
 /// The name of the configuration table for TLS between nodes.
 pub(crate) const TABLE: &str = "cluster.tls";
@@ -127,7 +127,7 @@ impl NodeTls {
         let files = ReloadableFileValue::load(paths.to_vec(), |paths, contents| {
             NodeRustlsConfigs::make(paths, contents, &name, &provider).map(Arc::new)
         })?;
-        findings::log(TABLE, &files.value.warnings);
+        warnings::log(TABLE, &files.value.warnings);
         let inner = NodeTlsState {
             current: RwLock::new(Arc::clone(&files.value)),
             files: Mutex::new(files),
@@ -147,7 +147,7 @@ impl NodeTls {
             NodeRustlsConfigs::make(paths, contents, name, provider).map(Arc::new)
         });
         if matches!(refreshed, Some(Ok(()))) {
-            findings::log(TABLE, &files.value.warnings);
+            warnings::log(TABLE, &files.value.warnings);
             *self.inner.current.write() = Arc::clone(&files.value);
         }
         refreshed

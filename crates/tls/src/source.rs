@@ -8,8 +8,8 @@ use rustls::crypto::CryptoProvider;
 use crate::certificate::CertificateChainAndKey;
 use crate::error::CertificateError;
 use crate::files::ReloadableFileValue;
-use crate::findings::{self, CertificateWarning};
 use crate::store::CertificateInfo;
+use crate::warnings::{self, CertificateWarning};
 
 /// A configured certificate and the hosts that use it.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl ConfiguredCertificate {
     /// Checks the certificate for its hosts at `now`, in Unix seconds.
     pub(crate) fn warnings(&self, now: i64) -> Vec<CertificateWarning> {
         let path = self.pair.paths().first().cloned().unwrap_or_default();
-        findings::check_certificate(&path, &self.pair.value, &self.hosts, now)
+        warnings::check_certificate(&path, &self.pair.value, &self.hosts, now)
     }
 
     /// Logs the loaded certificate and warns of problems that make clients refuse it.
@@ -58,7 +58,7 @@ impl ConfiguredCertificate {
         } = self.info();
         let (issuer, not_after) = (&facts.issuer, facts.not_after);
         tracing::info!(table, path = %path.display(), ?names, issuer, %not_after, "certificate loaded");
-        findings::log(&table, &self.warnings(now));
+        warnings::log(&table, &self.warnings(now));
     }
 }
 

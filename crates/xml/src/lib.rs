@@ -28,9 +28,9 @@ mod parse;
 mod plain;
 mod reader;
 mod scanner;
+mod shallow;
 mod skipper;
 mod tag;
-mod top;
 mod write;
 
 pub use chars::is_xml_text;
@@ -43,7 +43,7 @@ pub use mend::repair_names;
 pub use namespaces::{StreamNamespaces, XML_NAMESPACE};
 pub use plain::write_normalised;
 pub use scanner::{FrameScanner, ScannedFrame};
-pub use skipper::ElementSkipper;
-pub use top::{
+pub use shallow::{
     ChildElementSpan, NamespaceDeclaration, ResolvedAttribute, ShallowParsedStanza, read_outline,
 };
+pub use skipper::ElementSkipper;

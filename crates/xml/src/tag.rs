@@ -12,7 +12,7 @@ use crate::escape::{attribute_value, is_usual_value};
 use crate::limits::XmlLimits;
 use crate::names::split_qname;
 use crate::namespaces::NamespaceScope;
-use crate::top::{NamespaceDeclaration, ResolvedAttribute};
+use crate::shallow::{NamespaceDeclaration, ResolvedAttribute};
 
 /// With up to this many attributes, duplicate names are found by comparing all pairs. Longer lists
 /// are sorted instead.

@@ -1,12 +1,14 @@
-//! Appends messages to the account's message log, and delivers or forwards them once they are durable.
+//! Writes the account's incoming and outgoing messages to its message log.
 //!
-//! An inbound message is durable before a client gets it. Its recipients are chosen before the write, and later
-//! stanzas queue behind it, so every client sees the messages in log order.
+//! An incoming message is written before a client gets it. Later stanzas queue behind it, so every client sees the
+//! messages in log order.
 //!
-//! An outbound message is forwarded to the recipient's account at once, so that one disk sync covers the log entries of
-//! both accounts. The sender is acknowledged when both are durable. Forwarding waits for the sender's entry in three
-//! cases: the recipient is a component, which has no message log; other clients of the sender get carbons, which a
-//! reply must not overtake; or the node is in a cluster, where another node may take over and redo the work.
+//! An outgoing message is forwarded to the recipient's account while it is being written, so that one disk sync covers
+//! both accounts. The sender is acknowledged after both writes. The message is written first, and forwarded then, if:
+//!
+//! * the recipient is a component, which has no message log;
+//! * other clients of the sender get carbons, which a reply must not overtake; or
+//! * the node is in a cluster, where another node may take over the account and redo the work.
 
 use bytes::Bytes;
 use rookery_archive::{CarbonEligibility, ConversationSide, MessageClassification, PushUrgency};

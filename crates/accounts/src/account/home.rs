@@ -13,7 +13,7 @@ use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::subscription::removed_contacts;
 use super::{
     Account, AccountContext, AccountInput, InputQueue, InputSourceAndPermit, QueuedInput,
-    StoreJobResults, UnconfirmedMessageSummary,
+    StoreJobResults, UnackedMessageSummary,
 };
 
 /// An account's actions that wait for store writes, grouped by the input that caused them, with that input's origin.
@@ -23,7 +23,7 @@ pub type ActionsAwaitingStore = Vec<(AccountActionsAndWrites, InputSourceAndPerm
 pub type AccountInputBatch =
     rookery_homes::HomeInputBatch<(AccountActionsAndWrites, InputSourceAndPermit)>;
 /// What to do after a batch of an account's inputs, such as starting a store write or loading the account.
-pub type AccountNextAction =
+pub type NextWorkForAccountActor =
     rookery_homes::SchedulerAction<(AccountActionsAndWrites, InputSourceAndPermit)>;
 /// A finished batch of an account's store reads and writes, with its results.
 pub type FinishedAccountJob = rookery_homes::FinishedStoreJob<
@@ -84,7 +84,7 @@ impl AccountHome {
             FeatureStateMap,
             LastIdAndUndeliveredCount,
         )>,
-        owed_summary: UnconfirmedMessageSummary,
+        owed_summary: UnackedMessageSummary,
     ) {
         if let Some((state, ..)) = &stored {
             for removed in removed_contacts(self.account.jid(), &state.data) {
@@ -261,7 +261,7 @@ impl AccountHome {
         &mut self,
         turn: AccountInputBatch,
         first: Option<QueuedInput>,
-    ) -> AccountNextAction {
+    ) -> NextWorkForAccountActor {
         if let Some(first) = first {
             self.queue.push_front(first);
         }

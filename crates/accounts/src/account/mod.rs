@@ -8,28 +8,28 @@
 //! * `host`: stanzas to a host from elsewhere (RFC 6120 §10.5.1, §10.5.2);
 //! * `inbound`: stanzas to the account (RFC 6121 §8.5), with `message`, `iq`, `presence`, `probe`;
 //! * `roster` (RFC 6121 §2) and `subscription` (RFC 6121 §3, Appendix A);
-//! * `appending`: writes to the account's message log; `deliver`: delivery to sessions; `owed`: stored messages that
-//!   no client has confirmed (XEP-0160); `backlog`: their paged delivery; `unlogged`: unstored messages that queue
+//! * `appending`: writes to the account's message log; `deliver`: delivery to sessions; `offline_state`: stored messages that
+//!   no client has confirmed (XEP-0160); `backlog`: their paged delivery; `unstored`: unstored messages that queue
 //!   behind a backlog;
 //! * `carbons` (XEP-0280), `offline` (XEP-0013), `directed` (RFC 6121 §4.6);
-//! * `bind` (RFC 6120 §7), `log_summary` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `attention`: which
+//! * `bind` (RFC 6120 §7), `log_summary` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `client_activity`: which
 //!   clients the user is actively using;
 //! * `anonymous`: keeps anonymous logins from federating (XEP-0175);
 //! * `registration`: existing sessions, which a node learns of when it takes over the account;
-//! * `orders`: actions that features request; `notifications`: reports pending messages to features.
+//! * `feature_actions`: actions that features request; `notifications`: reports pending messages to features.
 
 mod anonymous;
-mod answers;
 mod appending;
-mod attention;
 mod backlog;
 mod bind;
 mod carbons;
+mod client_activity;
 mod deliver;
 mod detached;
 mod directed;
 mod durable;
 mod effect;
+mod feature_actions;
 mod home;
 mod host;
 mod inbound;
@@ -40,9 +40,8 @@ mod log_summary;
 mod message;
 mod notifications;
 mod offline;
-mod orders;
+mod offline_state;
 mod outbound;
-mod owed;
 mod presence;
 mod privileged;
 mod probe;
@@ -52,11 +51,12 @@ mod session;
 mod session_state;
 mod sessions;
 mod store_requests;
+mod store_results;
 mod subscription;
 #[cfg(test)]
 mod tests;
 mod undelivered;
-mod unlogged;
+mod unstored;
 
 use rookery_archive::copied::CarbonCopiedMessageHashes;
 use rookery_delivery::SessionId;
@@ -66,7 +66,6 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoredAccountState;
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageIdAssigner};
 
-pub use answers::StoreJobResults;
 pub use appending::DeduplicationIdGenerator;
 pub(crate) use backlog::PAGE_ROWS;
 pub(crate) use directed::DIRECTED;
@@ -76,15 +75,16 @@ pub use effect::{
     AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWriteAndActions, IqReplyPayload,
 };
 pub use home::{
-    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, ActionsAfterStoreReply,
-    ActionsAwaitingStore, FinishedAccountJob,
+    AccountHome, AccountInputBatch, AccountPanic, ActionsAfterStoreReply, ActionsAwaitingStore,
+    FinishedAccountJob, NextWorkForAccountActor,
 };
 pub use input::{AccountInput, CrashedSessionPresence, ResourceBindRequest, messages};
 pub use inputs::{InputQueue, InputSourceAndPermit, QueuedInput};
-pub use owed::UnconfirmedMessageSummary;
+pub use offline_state::UnackedMessageSummary;
 pub use registration::decode_legacy_sessions;
 pub use session_state::UnconfirmedMessageIds;
 pub(crate) use store_requests::PendingMessageAppend;
+pub use store_results::StoreJobResults;
 
 pub(crate) use log_summary::MessageLogSummary;
 pub use subscription::removal_notice;
@@ -92,7 +92,7 @@ pub use undelivered::stamp_resent_message;
 
 use crate::config::RouterConfig;
 use bind::PendingBind;
-use owed::OfflineMessageState;
+use offline_state::OfflineMessageState;
 use roster::AccountRoster;
 use sessions::AccountSessions;
 

@@ -9,7 +9,7 @@ use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType, n
 
 use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
 use super::{Account, AccountContext, iq};
-use crate::decide::{StanzaDestination, destination_of};
+use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
 
 impl Account {

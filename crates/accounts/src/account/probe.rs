@@ -39,7 +39,7 @@ impl Account {
         }
     }
 
-    /// Answers a plain probe stanza.
+    /// Answers a `<presence type='probe'/>` stanza.
     fn probe_received(
         &mut self,
         stanza: &Stanza,

@@ -11,8 +11,8 @@ use crate::error::BenchError;
 use crate::harness::BenchHarness;
 use crate::latency::{LatencyHistogram, LatencyPercentiles};
 use crate::ledger::{DeliveryCounts, SequenceTracker};
+use crate::payload::BenchStanzaPayload;
 use crate::session::{BenchSession, quote};
-use crate::stamp::BenchStanzaPayload;
 
 /// Messages that each client sends per round. A round ends when both clients have received all of the other's messages.
 const MESSAGES_PER_ROUND: u64 = 10;

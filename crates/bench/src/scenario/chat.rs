@@ -11,9 +11,9 @@ use crate::harness::{BenchHarness, MeasurementWindow};
 use crate::latency::LatencyHistogram;
 use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::options::{BenchCommand, BenchScenario};
+use crate::payload::{self, BenchStanzaPayload};
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-use crate::stamp::{self, BenchStanzaPayload};
 
 /// How late the load generator may send a message and still count as on time (the timer's
 /// resolution is 1 ms). The latency of a later message is measured from its scheduled send time.
@@ -115,7 +115,7 @@ impl ChatPair {
             head: format!("<message to='{jid}' type='chat'><body>").into_bytes(),
             padding: usize::try_from(body)
                 .unwrap_or(0)
-                .saturating_sub(stamp::LENGTH),
+                .saturating_sub(payload::LENGTH),
             harness: harness.clone(),
             window,
             sender,

@@ -14,9 +14,9 @@ use crate::harness::{BenchHarness, MeasurementWindow};
 use crate::latency::LatencyHistogram;
 use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::options::BenchCommand;
+use crate::payload::BenchStanzaPayload;
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-use crate::stamp::BenchStanzaPayload;
 
 /// Counts deliveries of one sender's status updates, and wakes that sender when the count changes.
 #[derive(Debug, Default)]

@@ -14,9 +14,9 @@ use crate::harness::{BenchHarness, MeasurementWindow};
 use crate::latency::LatencyHistogram;
 use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::options::BenchCommand;
+use crate::payload::BenchStanzaPayload;
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-use crate::stamp::BenchStanzaPayload;
 
 /// The options of the `rooms` scenario.
 #[derive(Clone, Copy, Debug)]

@@ -12,9 +12,9 @@ use crate::harness::{BenchHarness, MeasurementWindow};
 use crate::latency::LatencyHistogram;
 use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::options::BenchCommand;
+use crate::payload::BenchStanzaPayload;
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-use crate::stamp::BenchStanzaPayload;
 
 /// The interval between the sender's batches of messages.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);

@@ -8,7 +8,7 @@ use rookery_stream::{
     StartTlsPolicy, StreamInput, StreamNegotiation, StreamTlsDetails, StreamTlsMode,
 };
 
-use super::pump::ClientSocketIoLoop;
+use super::io_loop::ClientSocketIoLoop;
 use super::{
     AcceptedConnection, C2sConnection, ClientConnectionInfo, ConnectionPhase, OpenConnectionGuard,
     PendingLogin,

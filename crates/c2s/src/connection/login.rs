@@ -17,7 +17,7 @@ use super::actor::ClientConnectionActor;
 use super::{C2sConnection, ConnectionActorContext};
 use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
 use crate::security::{HTTPS, LoginSecurityLabels};
-use crate::tls_facts::EstablishedTls;
+use crate::tls_details::EstablishedTls;
 use crate::transport::ClientTransportError;
 
 impl C2sConnection {

@@ -5,7 +5,7 @@
 //! decisions about the stream; this module moves bytes and executes the actions that it requests:
 //!
 //! - `actor`: the actix actor
-//! - `pump`: reads, writes and timers
+//! - `io_loop`: reads, writes and timers
 //! - `graceful_close`: flushes, then closes TLS and the socket
 //! - `effects`: executes the stream's effects
 //! - `login`: TLS handshake and SASL
@@ -17,9 +17,9 @@ mod actor;
 mod binding;
 mod effects;
 mod graceful_close;
+mod io_loop;
 mod login;
 mod migration;
-mod pump;
 mod resuming;
 
 use std::fmt;
@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 use crate::admission::ClientConnectionSlot;
 use crate::context::ClientConnectionContext;
-use crate::handshakes::HandshakeReadPermitFuture;
+use crate::handshakes::WaitForHandshakeCpu;
 use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
 use crate::outgoing::{ClientOutputItem, ClientOutputQueue};
 use crate::security::LoginSecurityLabels;
@@ -91,7 +91,7 @@ struct PendingLogin {
     /// TLS details for the authenticator.
     tls: Option<rookery_auth::TlsAuthDetails>,
     /// Completes when this unauthenticated connection may read again. Such connections take turns, to limit CPU use.
-    turn: Option<HandshakeReadPermitFuture>,
+    turn: Option<WaitForHandshakeCpu>,
 }
 
 /// A connection's peer address, its slot in the connection limits, and its data for metrics and tracing.

@@ -40,7 +40,7 @@ pub(super) enum ImportLineError {
     )]
     InQuotes,
     #[error(
-        "the field separator has blanks around it: separate address and password with either the separator alone or blanks alone"
+        "the field separator has blanks around it: remove them, because they could be part of the password"
     )]
     BetweenBlanks,
     #[error(

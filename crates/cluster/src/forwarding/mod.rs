@@ -2,23 +2,23 @@
 //! the receiver has delivered, stored or bounced its stanzas.
 //!
 //! Each peer process has a queue of numbered messages. `sending` keeps one gRPC stream to the peer, and resumes after
-//! a reconnect. `receiving` dispatches each message with a drop guard (`FlowControlPermit`); `answers` acknowledges the
+//! a reconnect. `receiving` dispatches each message with a drop guard (`FlowControlPermit`); `acks` acknowledges the
 //! message when that guard is dropped.
 //!
 //! When the routing table shows that a peer's process has ended, its queue is closed, and the actors of accounts and
 //! rooms reroute the unacknowledged messages.
 
-mod answers;
+mod acks;
 pub mod codec;
 mod flush;
 mod load;
 mod metrics;
-mod outstanding;
 mod pace;
 mod peer_queue;
 mod probing;
 mod progress;
 mod receiving;
+mod send_window;
 mod sending;
 #[cfg(test)]
 mod tests;
@@ -154,7 +154,7 @@ impl PeerForwarder {
         messages: BoxStream<'static, Result<Batch, Status>>,
     ) -> Result<PeerAckStream, Status> {
         let inbox = self.shared.inbox(caller)?;
-        Ok(answers::PeerAckReporter::new(inbox, messages).boxed())
+        Ok(acks::PeerAckReporter::new(inbox, messages).boxed())
     }
 
     /// Stops acknowledging messages from other nodes. Call it before stopping the account and room

@@ -11,7 +11,7 @@ use rookery_wire::forwarding as wire;
 use tokio::sync::Notify;
 
 use super::metrics::PeerForwardingMetrics;
-use super::outstanding::{OutgoingPeerBatch, QueuedPeerMessage, SendWindow};
+use super::send_window::{OutgoingPeerBatch, QueuedPeerMessage, SendWindow};
 use super::{PeerQueueLimits, RoutingTableView, load};
 
 /// The ordered queue of messages to one process of another node.

@@ -15,7 +15,7 @@ use tokio::sync::{SetOnce, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::answers::PeerReceiveState;
+use super::acks::PeerReceiveState;
 use super::metrics::PeerForwardingMetrics;
 use super::{PeerForwarder, PeerForwarderState, codec, load};
 use crate::peer_api::PeerAckStream;

@@ -10,9 +10,9 @@
 //! keeps running while a process is frozen.
 
 pub(crate) mod failure;
+pub(crate) mod grants;
 pub(crate) mod holder;
 pub(crate) mod service;
-pub(crate) mod witness;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use tonic::Status;
 
 use crate::error::ClusterError;
 use crate::member::RaftMember;
-use witness::LeaseRenewalTracker;
+use grants::LeaseRenewalTracker;
 
 /// Interval between renewals, and between the leader's failure checks.
 const RENEW_INTERVAL: Duration = Duration::from_millis(500);

@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
-use crate::edge::{ComponentConnectionSlot, ComponentListenerContext};
+use crate::listener_context::{ComponentConnectionSlot, ComponentListenerContext};
 use crate::metrics::{ComponentConnectOutcome, ComponentStanzaDirection};
 use crate::queue::ComponentConnectionId;
 use crate::stream::{ComponentCloseReason, ComponentStream, ComponentStreamEffect};

@@ -15,7 +15,7 @@ use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, MemoryMessageLog, MessageLog, MessageStoragePurpose,
     StanzaDedupId,
 };
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 use rookery_xml::Element;
 

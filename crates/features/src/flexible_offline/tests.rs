@@ -7,7 +7,7 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, MessageLogPaging as _, MessageRow, MessageStoragePurpose, StanzaDedupId,
 };
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_xml::Element;
 
 use super::request::OfflineRetrievalRequest;

@@ -16,7 +16,7 @@ use rookery_storage::records::to_stanza_error;
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use super::newcomers::SignupHandler;
+use super::signup::SignupHandler;
 use crate::invitations::{NAMESPACE, PREAUTH, RegistrationInvitation};
 
 /// The stream feature that advertises registration with an invitation token (§3).

@@ -1,13 +1,13 @@
 //! XEP-0077: In-Band Registration.
 //!
-//! This module handles password changes and account removal. `newcomers.rs` creates accounts on hosts that allow
+//! This module handles password changes and account removal. `signup.rs` creates accounts on hosts that allow
 //! it. When a user changes the password, the requesting session continues and all others end. When an operator
 //! changes it, all sessions end.
 
 mod command;
 mod form;
 mod invited;
-mod newcomers;
+mod signup;
 #[cfg(test)]
 mod tests;
 
@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use self::form::{RegistrationFields, RegistrationRequest};
 use self::invited::InvitationTokenHandler;
-use self::newcomers::SignupHandler;
+use self::signup::SignupHandler;
 use crate::{FeatureDependencies, FeaturesConfigError};
 use rookery_storage::records::{QuotaLimitedRecordStore, to_stanza_error};
 

@@ -1,6 +1,6 @@
 //! The shared dependencies of a node, and the constructors of its subsystems.
 
-mod operators;
+mod admin_tokens;
 mod services;
 
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::scopes::NodeTaskScopes;
 use crate::settings::RunningSettings;
 use crate::stores::OpenedStores;
 use crate::threads::{self, WorkerThreads};
-use crate::{certificates, clients, components, development, files, gates, memory, slow_waits};
+use crate::{certificates, clients, components, development, files, memory, readiness, slow_waits};
 use rookery_config::{LoadedConfig, RookeryConfig};
 use services::BuiltInServices;
 
@@ -140,7 +140,7 @@ impl NodeContext {
 
     pub(crate) fn certificates(&self) -> Result<Arc<CertificateStore>, NodeError> {
         let store = certificates::load(&self.config, &self.directory, &self.clock, &self.registry)?;
-        gates::check_certificate_expiry(&store, &self.health, &self.clock);
+        readiness::check_certificate_expiry(&store, &self.health, &self.clock);
         rookery_tls::watch(store.clone(), &self.scopes.node, self.drain_signal.clone())?;
         let (changed, directory) = (store.clone(), self.directory.clone());
         let clock = self.clock.clone();
@@ -161,7 +161,7 @@ impl NodeContext {
         )
         .await?;
         stores.migrate_messages().await?;
-        gates::watch_start(stores.clone(), self.health.clone(), &self.scopes.node)?;
+        readiness::watch_start(stores.clone(), self.health.clone(), &self.scopes.node)?;
         Ok(stores)
     }
 
@@ -339,7 +339,7 @@ impl NodeContext {
             .on_change(move |config| changed.configure(clients::settings(config)));
         self.settings.watch(scope, self.drain_signal.clone())?;
         let (health, clock) = (self.health.clone(), self.clock.clone());
-        gates::watch(
+        readiness::watch(
             stores.clone(),
             cluster.map(|cluster| Arc::clone(&cluster.node)),
             certificates.clone(),

@@ -15,10 +15,10 @@ use rookery_storage::message_log::MessageLog;
 use tokio::sync::{Notify, watch};
 
 use super::WorkerLocalAccounts;
+use super::deferred_work::{DeferredShardWork, DeferredShardWorkQueue};
 use super::message::ConfirmationWriteResult;
 use super::slot::LoadedAccountHome;
 use super::store_jobs::StoreJobBatcher;
-use super::todo::{DeferredShardWork, DeferredShardWorkQueue};
 
 /// How long clients' delivery confirmations are collected for one write. A crash loses the collected ones, so clients
 /// get those messages again.

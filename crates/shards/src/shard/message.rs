@@ -2,7 +2,7 @@
 
 use actix::Message;
 use bytes::Bytes;
-use rookery_accounts::{IqReplyPayload, StoreJobResults, UnconfirmedMessageSummary};
+use rookery_accounts::{IqReplyPayload, StoreJobResults, UnackedMessageSummary};
 use rookery_delivery::{
     BindRefused, BindRequest, BoundResource, FlowControlPermit, NodeId, PeerEnvelope,
     RoutedStanzas, SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
@@ -85,7 +85,7 @@ pub(crate) struct FindSessionByJid(pub(crate) Jid);
 #[rtype(result = "()")]
 pub(crate) struct AccountLoaded {
     pub(crate) account: BareJid,
-    pub(super) state: Result<(AccountOrServiceOpenResult, UnconfirmedMessageSummary), StoreError>,
+    pub(super) state: Result<(AccountOrServiceOpenResult, UnackedMessageSummary), StoreError>,
 }
 
 /// The results of finished store jobs.

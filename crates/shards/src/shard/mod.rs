@@ -12,18 +12,19 @@
 //!   * `StoreJobBatcher`: reads and writes in the background;
 //!   * `ShardClusterState`: remote homes, moves and failed nodes.
 
-mod absent;
 mod addresses;
 mod appends;
 mod by_session;
 mod confirmations;
+mod deferred_work;
 mod dispatcher;
+mod effects;
+mod existence;
 mod failure;
 mod handlers;
 mod loading;
 mod local_homes;
 mod message;
-mod perform;
 mod remote;
 mod removal;
 mod results;
@@ -35,7 +36,6 @@ mod store_jobs;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod todo;
 mod work;
 
 use std::collections::HashMap;
@@ -52,6 +52,7 @@ use rookery_storage::StoreAndMessageLog;
 use crate::metrics::{QueueKindLabel, RouterMetrics, StateMachineLabel};
 
 pub(crate) use addresses::AccountWorkerAddresses;
+use deferred_work::DeferredShardWork;
 use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
     AccountLeftNode, BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions,
@@ -62,7 +63,6 @@ pub(crate) use message::{
 };
 use remote::AccountHomeRouter;
 pub(crate) use removal::AccountRemovalNotifier;
-use todo::DeferredShardWork;
 
 /// How often to check for closed sessions that have failed to unbind, and for idle accounts to unload.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 
 use rookery_stanza::BareJid;
 
-/// How long an account removal or password change is remembered in order to reject earlier logins, in milliseconds.
-/// No connection takes longer to bind a resource.
+/// How long an account removal or password change is remembered, in milliseconds. A client that authenticated just
+/// before it must still be refused when it binds its resource, which it does within this time.
 const RETENTION_MILLIS: u64 = 5 * 60 * 1000;
 /// The tolerated clock skew between nodes, in milliseconds.
 const MAX_CLOCK_SKEW_MILLIS: u64 = 250;

@@ -10,14 +10,14 @@ use rookery_telemetry::TraceSpan;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::absent::AccountExistenceChecks;
 use super::appends::PendingAppendBatches;
 use super::confirmations::DeliveryConfirmationBatch;
+use super::deferred_work::{DeferredShardWork, DeferredShardWorkQueue};
+use super::existence::AccountExistenceChecks;
 use super::message::{AccountLoaded, StoreJobsFinished};
 use super::slot::LoadedAccountHome;
 use super::slots::AccountSlotIndex;
 use super::tasks::ShardTaskSpawner;
-use super::todo::{DeferredShardWork, DeferredShardWorkQueue};
 
 /// The timeout of a store job. When it expires, the stanzas that wait for the job bounce.
 pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(15);

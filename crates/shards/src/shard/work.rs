@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rookery_accounts::{
     AccountActionsAndWrites, AccountContext, AccountEffect, AccountInput, AccountInputBatch,
-    AccountNextAction, AccountPanic, ActionsAfterStoreReply, ActionsAwaitingStore,
-    FinishedAccountJob, InputSourceAndPermit, QueuedInput,
+    AccountPanic, ActionsAfterStoreReply, ActionsAwaitingStore, FinishedAccountJob,
+    InputSourceAndPermit, NextWorkForAccountActor, QueuedInput,
 };
 use rookery_delivery::{ExceededLimit, FlowControlPermit, StanzaSourceNode};
 use rookery_stanza::{BareJid, Condition, StanzaType};
@@ -205,10 +205,10 @@ impl WorkerLocalAccounts {
         };
         let todo = &mut self.dispatcher.follow_ups;
         match slot.home.end(turn, first) {
-            AccountNextAction::Write(steps) => self.store.write(place, slot, steps, todo),
-            AccountNextAction::Open => self.store.open(slot, self.env.features.clone(), todo),
-            AccountNextAction::Idle => self.handle_idle(place),
-            AccountNextAction::Wait | AccountNextAction::Leave => {}
+            NextWorkForAccountActor::Write(steps) => self.store.write(place, slot, steps, todo),
+            NextWorkForAccountActor::Open => self.store.open(slot, self.env.features.clone(), todo),
+            NextWorkForAccountActor::Idle => self.handle_idle(place),
+            NextWorkForAccountActor::Wait | NextWorkForAccountActor::Leave => {}
         }
     }
 

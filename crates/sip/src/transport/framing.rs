@@ -163,7 +163,7 @@ mod tests {
         frames
     }
 
-    /// Does with a received message what the gateway does before and after its transaction.
+    /// Converts a received message and builds a response to it, as the gateway does.
     fn process(message: SipMessage) {
         let source = "192.0.2.7:5060".parse().unwrap();
         match SipConnection::update_msg_received(message, source, Transport::Udp) {

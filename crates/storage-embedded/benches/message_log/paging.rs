@@ -7,7 +7,7 @@ use rookery_storage::message_log::{
     MessageLog, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::EmbeddedMessageLog;
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 use tokio::time::Instant;
 
 use crate::load::{delays, micros, millis};

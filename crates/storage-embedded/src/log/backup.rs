@@ -15,13 +15,13 @@ use rookery_storage::message_log::{
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
+use super::commit_group::LogWriteJob;
 use super::disk::FileSystemDirectory;
 use super::entry::{AccountMessageCopyProto, MessageLogEntry, MessageLogEvent, MessageStoredEvent};
-use super::group::LogWriteJob;
 use super::index::{self, LogEventWithPosition, StoredMessageLocation};
 use super::journal::{JournalError, JournalPosition, SegmentFiles};
 use super::reading::LogReadError;
-use super::tail::{CommittedLogEnd, UnindexedChanges};
+use super::unindexed::{CommittedLogEnd, UnindexedChanges};
 use super::view::{self, AccountLogSnapshot};
 use super::{EmbeddedMessageLog, INDEX_FILE_NAME, failure};
 use crate::failure::EmbeddedStoreError;

@@ -8,12 +8,12 @@ use rookery_storage::StoreError;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
+use super::commit_group::LogWriteJob;
 use super::entry::{
     AccountMessageCopyProto, LogErasedEvent, MessageLogEntry, MessageLogEvent, MessageStoredEvent,
 };
 use super::failure;
 use super::frame::RecordPosition;
-use super::group::LogWriteJob;
 use super::index::{IndexedAccount, StoredMessageLocation};
 use super::journal::{JournalError, JournalPosition, JournalRecord, SegmentFiles};
 use super::write_queue::LogWriteQueue;

@@ -17,7 +17,7 @@ use super::index::{self, IndexFileCopyStatus, IndexThrottle, IndexUpdater};
 use super::journal::{JournalPosition, PendingSegmentSync, SegmentFiles};
 use super::metrics::{MessageLogMetrics, MessageLogPartLabel};
 use super::pace::IndexerPacer;
-use super::tail::{IndexerWorkBatch, UnindexedChanges};
+use super::unindexed::{IndexerWorkBatch, UnindexedChanges};
 use super::write_queue::LogWriteQueue;
 use crate::lock::StoreLock;
 

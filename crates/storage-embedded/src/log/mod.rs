@@ -1,10 +1,10 @@
 //! The message log: append-only segment files, and a SQLite index that is updated asynchronously.
 //!
-//! * `write_queue.rs` feeds `writer.rs`, which commits queued jobs as one group (`group.rs`). `homes.rs` caches the
+//! * `write_queue.rs` feeds `writer.rs`, which commits queued jobs as one group (`commit_group.rs`). `position_cache.rs` caches the
 //!   account state that it needs, and `health.rs` tracks write failures.
 //! * `journal` is the sequence of records, `frame.rs` their framing, `entry.rs` their contents and `disk.rs` the
 //!   files. `preallocator.rs` prepares the next segment.
-//! * `tail.rs` buffers unindexed changes. `indexer.rs` applies them to `index`, throttled by `pace.rs`, and runs
+//! * `unindexed.rs` buffers unindexed changes. `indexer.rs` applies them to `index`, throttled by `pace.rs`, and runs
 //!   `compaction.rs` and `erasing.rs`.
 //! * `view.rs` is a snapshot of one account's log: the index plus `overlay.rs`. `reading.rs` serves reads from that
 //!   snapshot and the segments.
@@ -12,6 +12,7 @@
 //! * `backup.rs` exports and imports rows.
 
 mod backup;
+mod commit_group;
 mod compaction;
 mod config;
 mod disk;
@@ -20,9 +21,7 @@ mod erasing;
 mod failure;
 mod filler;
 mod frame;
-mod group;
 mod health;
-mod homes;
 mod index;
 mod indexer;
 mod journal;
@@ -30,11 +29,12 @@ mod metrics;
 mod overlay;
 mod pace;
 mod port;
+mod position_cache;
 mod preallocator;
 mod reading;
 mod recover;
 mod repair;
-mod tail;
+mod unindexed;
 mod view;
 mod write_queue;
 mod writer;
@@ -61,15 +61,15 @@ use crate::open::{self, EmbeddedOpenError};
 use crate::queue::{BlockingJobQueue, JobSubmitError};
 use crate::readers::{self, SqliteReadJob, SqliteReader};
 use crate::store::StoreThread;
+use commit_group::{JobReplySender, LogWriteJob};
 use disk::FileSystemDirectory;
-use group::{JobReplySender, LogWriteJob};
 use health::MessageLogHealth;
-use homes::AccountLogPositionCache;
 use indexer::{MessageLogIndexer, SegmentCleanupState};
 use journal::SegmentFiles;
 use metrics::MessageLogMetrics;
+use position_cache::AccountLogPositionCache;
 use preallocator::SegmentPreallocator;
-use tail::UnindexedChanges;
+use unindexed::UnindexedChanges;
 use write_queue::LogWriteQueue;
 use writer::MessageLogWriter;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::tail::UnindexedChanges;
+use super::unindexed::UnindexedChanges;
 
 /// Longest time that the indexer works without sleeping.
 const WORK_SLICE: Duration = Duration::from_millis(1);

@@ -13,7 +13,7 @@ use rookery_storage::message_log::{
 };
 use tokio::sync::oneshot;
 
-use super::group::LogWriteJob;
+use super::commit_group::LogWriteJob;
 use super::reading::{self, AccountLogReader, LogReadError};
 use super::{EmbeddedMessageLog, index};
 use crate::queue::JobSubmitError;

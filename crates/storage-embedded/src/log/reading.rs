@@ -16,7 +16,7 @@ use super::entry::{MessageLogEntry, MessageLogEvent};
 use super::failure;
 use super::index::StoredMessageLocation;
 use super::journal::{JournalError, SegmentFiles};
-use super::tail::UnindexedChanges;
+use super::unindexed::UnindexedChanges;
 use super::view::{self, AccountLogSnapshot};
 use crate::failure::EmbeddedStoreError;
 

@@ -11,7 +11,7 @@ use rusqlite::{Connection, Result};
 
 use super::index::{self, ArchiveIndexQuery, IndexedAccount, StoredMessageLocation};
 use super::overlay::{UnindexedAccountChanges, UnindexedMessage};
-use super::tail::UnindexedChanges;
+use super::unindexed::UnindexedChanges;
 
 /// The state that the writer needs to append to an account's message log.
 #[derive(Clone, Debug, Default)]

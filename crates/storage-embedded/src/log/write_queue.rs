@@ -9,7 +9,7 @@ use rookery_storage::StoreError;
 use rookery_telemetry::Gauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::group::LogWriteJob;
+use super::commit_group::LogWriteJob;
 use crate::queue::{BlockingJobQueue, JobReceiver, JobSubmitError};
 
 /// Sets the write queue's capacity for delivery confirmations: together they may name this many

@@ -11,20 +11,20 @@ use rookery_storage::message_log::{
 };
 use tokio::time::Instant;
 
+use super::commit_group::{CommitGroup, LogWriteJob, PendingJobReply};
 use super::entry::{
     LogErasedEvent, LogOpenedEvent, MessageLogEntry, MessageLogEvent, MessageStoredEvent,
     MessagesDeliveredEvent,
 };
 use super::failure;
 use super::frame::RecordPosition;
-use super::group::{CommitGroup, LogWriteJob, PendingJobReply};
 use super::health::{LogWriteError, MessageLogHealth};
-use super::homes::AccountLogPositionCache;
 use super::index::LogEventWithPosition;
 use super::journal::{JournalError, JournalWriter, SegmentFiles};
 use super::metrics::MessageLogMetrics;
+use super::position_cache::AccountLogPositionCache;
 use super::preallocator::SegmentPreallocator;
-use super::tail::{CommittedLogEnd, UnindexedChanges};
+use super::unindexed::{CommittedLogEnd, UnindexedChanges};
 use super::write_queue::WriteQueuePermit;
 use crate::config::EmbeddedDurability;
 use crate::queue::{JobReceiver, JobWaitOutcome};

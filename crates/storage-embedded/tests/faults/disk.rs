@@ -18,7 +18,7 @@ use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedStore, EmbeddedStoreConfig, MessageLogConfig,
 };
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
 
 use crate::child;

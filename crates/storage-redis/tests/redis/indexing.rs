@@ -5,7 +5,7 @@ use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageLog,
     MessageLogPaging as _, MessageRetention, MessageRow, RetentionOutcome,
 };
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 
 use crate::messages::{START, account, append, message};
 use crate::servers::RedisFixture;

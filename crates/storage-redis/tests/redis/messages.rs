@@ -6,7 +6,7 @@ use rookery_storage::message_log::{
     StoredMessageId,
 };
 use rookery_storage::{ScramCredentials, ScramKeys, StoreError};
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 
 /// Receive time of the first message, in milliseconds since the Unix epoch.
 pub(crate) const START: u64 = 1_700_000_000_000;

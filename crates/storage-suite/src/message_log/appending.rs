@@ -6,7 +6,7 @@ use super::{
     HOUR, START, add, all_owed, archive, fill, jid, juliet, message, open, owed, page, romeo, row,
     with_purpose,
 };
-use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use crate::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchivePageQuery, LastIdAndUndeliveredCount, MessageIdAssigner, MessageLog,

@@ -2,18 +2,18 @@
 
 mod appending;
 mod delivering;
-mod keeping;
 mod paging;
+mod retention;
 
 pub use appending::*;
 pub use delivering::*;
-pub use keeping::*;
 pub use paging::*;
+pub use retention::*;
 
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 
-use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use crate::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,

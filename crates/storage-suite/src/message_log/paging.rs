@@ -6,7 +6,7 @@ use super::{
     HOUR, START, add, archive, fill, ids, jid, matching, message, owed, page, romeo, row,
     with_correspondent, with_purpose,
 };
-use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use crate::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,

@@ -11,7 +11,7 @@ use crate::account::effect::{
     AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWriteAndActions,
 };
 use crate::account::{Account, AccountContext};
-use crate::decide::{StanzaDestination, destination_of};
+use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
 
 impl Account {

@@ -11,7 +11,7 @@ use crate::account::effect::{
 };
 use crate::account::roster::blank;
 use crate::account::{Account, AccountContext};
-use crate::decide::{StanzaDestination, destination_of};
+use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
 
 impl Account {

@@ -9,7 +9,7 @@ use rookery_storage::message_log::{
     self, AppendOutcome, MemoryMessageLog, MessageLog, MessageLogPaging as _,
     MessageStoragePurpose, StanzaDedupId,
 };
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;

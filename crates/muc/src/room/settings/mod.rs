@@ -1,9 +1,9 @@
 //! The configuration of a room (XEP-0045 §10.2), with the form of §16.5.3. Each group of fields has a file.
 
-mod about;
 mod access;
+mod description;
+mod messaging;
 mod record;
-mod talk;
 mod visibility;
 
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
@@ -11,10 +11,10 @@ use rookery_stanza::{BareJid, Condition, StanzaError};
 
 use crate::ns;
 
-pub(crate) use about::RoomDescription;
 pub(crate) use access::RoomAccessSettings;
+pub(crate) use description::RoomDescription;
+pub(crate) use messaging::{PrivateMessagePolicy, RoomMessagingSettings};
 pub(crate) use record::RoomConfigRecord;
-pub(crate) use talk::{PrivateMessagePolicy, RoomMessagingSettings};
 pub(crate) use visibility::RoomPrivacySettings;
 
 /// How a room is configured.

@@ -1,7 +1,7 @@
 //! Routes the stanzas that leave an account: to an account on the same worker thread, to another thread, or to a
 //! service such as a room.
 
-mod hops;
+mod batches;
 mod services;
 
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use rookery_stanza::{
     Condition, Jid, PresenceType, Stanza, StanzaDedupId, StanzaError, StanzaType,
 };
 
+use super::deferred_work::{DeferredShardWork, DeferredShardWorkQueue};
 use super::message::FeatureIqAnswered;
 use super::tasks::ShardTaskSpawner;
-use super::todo::{DeferredShardWork, DeferredShardWorkQueue};
 use crate::metrics::{MessageLossReason, RouterMetrics, RoutingOutcome};
 
 /// Routes the outgoing stanzas of one worker thread's accounts to other accounts and to services such as rooms.

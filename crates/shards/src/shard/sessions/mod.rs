@@ -16,7 +16,7 @@ use rookery_stanza::{BareJid, StanzaError};
 use tokio::time::Instant;
 
 use super::by_session::SessionIdMap;
-use super::todo::{DeferredShardWork, DeferredShardWorkQueue};
+use super::deferred_work::{DeferredShardWork, DeferredShardWorkQueue};
 use crate::metrics::{FullQueueLabel, RouterMetrics, SessionStateLabel};
 
 pub(super) use port::{BindReply, BindingSession, SessionDeliveryState};

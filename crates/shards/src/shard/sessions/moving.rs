@@ -12,9 +12,9 @@ use rookery_stanza::{BareJid, StoredMessageId};
 use super::ShardSessions;
 use super::port::{CachedSessionRegistration, SessionDeliveryState};
 use crate::metrics::{SessionStateLabel, StaleRouteAction};
+use crate::shard::deferred_work::DeferredShardWorkQueue;
 use crate::shard::remote::RemoteSession;
 use crate::shard::slot::LoadedAccountHome;
-use crate::shard::todo::DeferredShardWorkQueue;
 
 /// How many recently confirmed messages are remembered for a session, so that the next home does not deliver them
 /// again.

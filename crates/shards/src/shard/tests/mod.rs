@@ -21,7 +21,7 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId,
 };
-use rookery_storage_suite::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 
 use fixture::{Client, ONE_STANZA, TestShards, parse, run, take_permit};
 

@@ -47,7 +47,7 @@ impl TestServer {
                 let kept = self.rules.features.load_account_data(&state.data).unwrap();
                 (Some((state, kept, tail)), owed_summary)
             }
-            Ok(_) => (None, UnconfirmedMessageSummary::default()),
+            Ok(_) => (None, UnackedMessageSummary::default()),
             Err(_) => return false,
         };
         self.accounts
@@ -87,12 +87,14 @@ impl TestServer {
             self.perform_all(jid, step);
         }
         match self.accounts.get_mut(jid).unwrap().end(turn, first) {
-            AccountNextAction::Write(steps) => self.write(jid, steps),
-            AccountNextAction::Open if self.load(jid) => {
+            NextWorkForAccountActor::Write(steps) => self.write(jid, steps),
+            NextWorkForAccountActor::Open if self.load(jid) => {
                 self.work(jid, None, ActionsAwaitingStore::new());
             }
-            AccountNextAction::Open => self.not_loaded(jid),
-            AccountNextAction::Wait | AccountNextAction::Leave | AccountNextAction::Idle => {}
+            NextWorkForAccountActor::Open => self.not_loaded(jid),
+            NextWorkForAccountActor::Wait
+            | NextWorkForAccountActor::Leave
+            | NextWorkForAccountActor::Idle => {}
         }
     }
 

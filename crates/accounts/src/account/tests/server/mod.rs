@@ -34,9 +34,9 @@ use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::super::{
     Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountHome, AccountInput,
-    AccountNextAction, AccountStoreOperation, ActionsAfterStoreReply, ActionsAwaitingStore,
-    InputSourceAndPermit, QueuedInput, ResourceBindRequest, SharedAccountContext,
-    UnconfirmedMessageSummary,
+    AccountStoreOperation, ActionsAfterStoreReply, ActionsAwaitingStore, InputSourceAndPermit,
+    NextWorkForAccountActor, QueuedInput, ResourceBindRequest, SharedAccountContext,
+    UnackedMessageSummary,
 };
 use crate::config::RouterConfig;
 use crate::job::{AccountStoreJob, open_account};

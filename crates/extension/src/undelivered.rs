@@ -3,7 +3,7 @@
 use rookery_stanza::{Jid, Stanza, StanzaError};
 
 use crate::account::AccountView;
-use crate::order::FeatureAction;
+use crate::action::FeatureAction;
 
 /// A message that has not yet reached any client that the user is actively using.
 #[derive(Clone, Copy, Debug)]

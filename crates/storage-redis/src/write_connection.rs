@@ -3,7 +3,7 @@
 //! Each server has two write connections, so that it can execute one batch while the other waits for replication. An
 //! account's writes use one connection at a time.
 //!
-//! A caller gets its reply only when the replicas have what this connection wrote (`confirming.rs`). If they do not,
+//! A caller gets its reply only when the replicas have what this connection wrote (`write_ack.rs`). If they do not,
 //! or the connection is lost, or a command times out, the batch is resent in the same order and before any later
 //! write. Every write is idempotent.
 
@@ -16,13 +16,13 @@ use redis::{Cmd, Pipeline, Value};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::confirming::WriteAckRequirement;
-use crate::dial::{self, RedisConnectTarget, RedisConnector};
+use crate::connect::{self, RedisConnectTarget, RedisConnector};
 use crate::failure::{self, RedisFailure};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::{self, FairWriteQueue};
 use crate::reads::ReadConnection;
 use crate::route::RedisSlotRouter;
+use crate::write_ack::WriteAckRequirement;
 
 /// Initial retry delay; doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
@@ -146,7 +146,7 @@ impl WriteConnection {
             Some(connection) => connection,
             None => self.dial().await?,
         };
-        let mut values = dial::send(&mut connection, pipe).await?;
+        let mut values = connect::send(&mut connection, pipe).await?;
         let mut is_short = self.lacks_replicas(&values);
         for _ in 0..MAX_EXTRA_WAITS {
             if !is_short {
@@ -155,7 +155,7 @@ impl WriteConnection {
             let mut wait = Pipeline::new();
             self.ack_requirement().add_wait_commands(&mut wait);
             values.truncate(values.len().saturating_sub(wait.len()));
-            values.extend(dial::send(&mut connection, &wait).await?);
+            values.extend(connect::send(&mut connection, &wait).await?);
             is_short = self.lacks_replicas(&values);
         }
         // Keep the connection only if it is still usable.

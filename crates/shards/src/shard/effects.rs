@@ -9,8 +9,8 @@ use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{BareJid, StanzaError, ns};
 
 use super::WorkerLocalAccounts;
+use super::deferred_work::DeferredShardWork;
 use super::sessions::{BindReply, SessionFlushResult};
-use super::todo::DeferredShardWork;
 use crate::metrics::RoutingOutcome;
 
 impl WorkerLocalAccounts {

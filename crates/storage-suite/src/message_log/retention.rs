@@ -4,7 +4,7 @@ use super::{
     HOUR, START, add, all_owed, archive, fill, juliet, message, open, owed, romeo, row,
     with_purpose,
 };
-use crate::{AppendWithoutIdsExt as _, MessageRowWithoutId};
+use crate::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome,

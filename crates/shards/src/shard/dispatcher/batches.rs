@@ -8,8 +8,8 @@ use rookery_stanza::{Condition, StanzaType};
 
 use super::StanzaDispatcher;
 use crate::metrics::{FullQueueLabel, MessageLossReason, QueueKindLabel, RoutingOutcome};
+use crate::shard::deferred_work::DeferredShardWork;
 use crate::shard::message::ShardStanzaBatch;
-use crate::shard::todo::DeferredShardWork;
 
 /// Maximum stanzas buffered for the accounts of another worker thread while that thread's mailbox is full.
 const MAX_BUFFERED_STANZAS: usize = 65_536;

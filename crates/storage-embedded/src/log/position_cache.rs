@@ -12,7 +12,7 @@ use rusqlite::Connection;
 
 use super::failure;
 use super::index::StoredMessageLocation;
-use super::tail::UnindexedChanges;
+use super::unindexed::UnindexedChanges;
 use super::view::{self, AccountLogSnapshot, AccountLogWritePosition};
 
 /// Maximum cached accounts.

@@ -71,16 +71,16 @@ pub(super) struct OfflineMessageState {
 
 /// A summary of an account's unconfirmed stored messages, read when the account is loaded.
 #[derive(Debug, Default)]
-pub struct UnconfirmedMessageSummary {
+pub struct UnackedMessageSummary {
     /// The total size of the unconfirmed messages, in bytes.
     bytes: u64,
     /// The unconfirmed messages that are known to have no readable content.
     quiet: BTreeSet<StoredMessageId>,
 }
 
-// === impl UnconfirmedMessageSummary ===
+// === impl UnackedMessageSummary ===
 
-impl UnconfirmedMessageSummary {
+impl UnackedMessageSummary {
     /// Creates a summary that has only the total size of the messages.
     pub(crate) fn of_bytes(bytes: u64) -> Self {
         Self {
@@ -270,7 +270,7 @@ impl Account {
     }
 
     /// Sets the summary of the unconfirmed stored messages, as read from the message log.
-    pub(crate) fn set_owed(&mut self, owed_summary: UnconfirmedMessageSummary) {
+    pub(crate) fn set_owed(&mut self, owed_summary: UnackedMessageSummary) {
         self.set_owed_bytes(owed_summary.bytes);
         self.owed.quiet = owed_summary.quiet;
     }

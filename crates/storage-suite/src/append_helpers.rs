@@ -48,7 +48,7 @@ impl MessageRowWithoutId {
 
 /// Extension trait that lets a test append messages to any message log without assigning ids.
 #[async_trait]
-pub trait AppendWithoutIdsExt: MessageLog {
+pub trait MessageLogTestExt: MessageLog {
     /// Assigns ids to the messages and appends them. If the log rejects an id as too low, retries
     /// that message with a higher id.
     async fn append_drafts(
@@ -74,4 +74,4 @@ pub trait AppendWithoutIdsExt: MessageLog {
     }
 }
 
-impl<L: MessageLog + ?Sized> AppendWithoutIdsExt for L {}
+impl<L: MessageLog + ?Sized> MessageLogTestExt for L {}

@@ -16,10 +16,10 @@ use crate::measure::{Gauge, MetricHandle};
 /// Only [`set_all`](Self::set_all) removes values.
 #[derive(Clone, Debug)]
 pub struct DynamicLabelMetric<M, L> {
-    families: Arc<Mutex<FamiliesByLabelValue<M, L>>>,
+    families: Arc<Mutex<SeriesByDynamicLabel<M, L>>>,
 }
 
-type FamiliesByLabelValue<M, L> = BTreeMap<Box<str>, LabeledMetric<M, L>>;
+type SeriesByDynamicLabel<M, L> = BTreeMap<Box<str>, LabeledMetric<M, L>>;
 
 /// The Prometheus collector of a metric whose label values appear at run time.
 pub(crate) struct DynamicLabelCollector<M, L> {
