@@ -11,14 +11,14 @@ use crate::sections::{ComponentConfig, HostContactConfig, HostSection, RookeryCo
 /// Minimum secret length; a shorter one is easy to guess.
 pub const MIN_SECRET_LENGTH: usize = 8;
 
-/// Maximum thread count, above any machine's CPU count.
+/// Upper limit of the thread count settings. It is higher than any machine's CPU count.
 const MAX_THREADS: usize = 1024;
 
 /// The lowest allowed limit on concurrent logins; with less, a few slow clients could block all other logins.
 const MIN_CONCURRENT_LOGINS: usize = 16;
 
-/// Upper limit of `shutdown.grace_seconds`. No load balancer that checks readiness needs longer to
-/// notice a shutdown.
+/// Upper limit of `shutdown.grace_seconds`. Five minutes is enough for any load balancer to notice
+/// that the server is no longer ready.
 const MAX_GRACE_SECONDS: u64 = 300;
 
 /// Returns the key and description of every problem.

@@ -175,7 +175,8 @@ impl ConfigKey {
         ["secret", "sha256", "urls"].contains(&self.name.as_str())
     }
 
-    /// Returns the error message `text`, or a generic one if this key is a secret, since `text` may quote its value.
+    /// Returns the error message `text`. For a secret key, returns a generic message instead,
+    /// because `text` may quote the secret.
     pub(crate) fn without_secret(&self, text: String) -> String {
         if self.is_secret() {
             format!("expected {}, found something else", self.kind.expected())

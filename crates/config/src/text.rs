@@ -16,7 +16,8 @@ pub enum TextDecodeError {
         /// The encoding that was tried.
         encoding: &'static str,
     },
-    /// Another encoding was requested, but the text is valid UTF-8 and would be garbled.
+    /// The caller asked for another encoding, but the text is valid UTF-8. Decoding it as requested
+    /// would garble it.
     #[error("the text is in UTF-8, not in {0}")]
     Utf8(&'static str),
 }

@@ -1,4 +1,4 @@
-//! Actions that a feature asks an account's actor (its *home*) to perform.
+//! Actions that a feature asks an account's actor to perform, such as sending a stanza.
 
 use rookery_delivery::SessionCloseReason;
 use rookery_stanza::{ClientId, Jid, Stanza, StanzaError, StoredMessageId};
@@ -7,7 +7,7 @@ use rookery_xml::Element;
 
 use crate::account::FeatureStateUpdate;
 
-/// An action that a feature asks an account's actor (its *home*) to perform.
+/// An action that a feature asks an account's actor to perform, such as sending a stanza.
 #[derive(Clone, Debug)]
 pub enum FeatureAction {
     /// Update the feature's state for the account.

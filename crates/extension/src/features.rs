@@ -322,8 +322,8 @@ impl InstalledFeatures {
         self.dispatch_session_event(|events| events.on_send_to_remote(stanza, account))
     }
 
-    /// Passes a presence probe to each feature until one recognises its payload, and returns the
-    /// actions that this feature requests.
+    /// Offers a presence probe to the features in turn. Returns the actions of the first feature
+    /// that recognises the probe's payload.
     pub fn on_probe(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<FeatureAction>> {
         let mut events = self.inner.events.iter();
         events.find_map(|events| {
@@ -399,8 +399,8 @@ impl InstalledFeatures {
         self.dispatch_to_waiting_handlers(|waiting| waiting.on_iq_reply(from, id, answer, account))
     }
 
-    /// Calls each [`UndeliveredMessageHandler`] (such as push notifications) and collects the actions. Skips any that
-    /// panics.
+    /// Calls `ask` on each handler of undelivered messages, such as the push notifier, and collects
+    /// the actions. Skips a handler that panics.
     fn dispatch_to_waiting_handlers(
         &self,
         ask: impl Fn(&dyn UndeliveredMessageHandler) -> Vec<FeatureAction>,

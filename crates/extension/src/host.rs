@@ -204,8 +204,9 @@ impl VirtualHosts {
         }
     }
 
-    /// Whether this normalised domain is served by an external component or a gateway. Despite the
-    /// name, with federation on this is true of every domain that is not a virtual host.
+    /// Whether stanzas for this normalised domain go to an external component, a gateway or,
+    /// despite the name, another server. With federation on, that is every domain except the
+    /// virtual hosts.
     pub fn is_component(&self, domain: &str) -> bool {
         if self.federation_enabled {
             return !self.by_name.contains_key(domain);

@@ -93,8 +93,8 @@ pub enum IqAnswer {
 
 /// Builds an IQ answer from an account's offline messages, which are passed in order.
 ///
-/// The account's actor supplies the list. The store's list could still include messages that were
-/// just delivered, because deliveries are recorded there with a short delay.
+/// The list comes from the account's actor, not from the store. The store records deliveries with a
+/// short delay, so it may still list messages that were just delivered.
 pub type OfflineMessagesCallback = Box<dyn FnOnce(Vec<MessageRowHeader>) -> IqAnswer + Send>;
 
 /// The payload of a request that a handler understands.

@@ -1,10 +1,11 @@
 //! The extension points for protocol features, and the metadata that a feature declares.
 //!
-//! A [`Feature`] declares its standards and service discovery entries in its [`FeatureSpec`], and registers its handlers
-//! only in `install`. A protocol built into another crate is a feature that has only a [`FeatureSpec`]. The binary lists all
-//! features once, in order, and [`FeatureRegistry::freeze`] builds the [`InstalledFeatures`] that account homes call. Service
-//! discovery, the protocol support table and the DOAP file are generated from the specs, so only installed features
-//! are advertised.
+//! A [`Feature`] declares its standards and service discovery entries in its [`FeatureSpec`], and
+//! registers its handlers only in `install`. A protocol built into another crate is a feature that
+//! has only a [`FeatureSpec`]. The binary lists all features once, in order, and
+//! [`FeatureRegistry::freeze`] builds the [`InstalledFeatures`] that each account's actor calls.
+//! Service discovery, the protocol support table and the DOAP file are generated from the specs, so
+//! only installed features are advertised.
 //!
 //! The extension points are a closed set: [`IqHandler`] (requests to a host or account), [`StanzaFilter`] (inbound
 //! and outbound stanzas), [`SessionEventHandler`] (presence of sessions), [`HostStanzaHandler`] (messages to a host),

@@ -44,7 +44,8 @@ pub trait ResultMessageSink: Send {
 // === impl ResultMessageStream ===
 
 impl ResultMessageStream {
-    /// Wraps a function that sends the results and returns the answer.
+    /// Creates the stream from a function that sends a query's result messages and then returns the
+    /// IQ reply.
     pub fn new<F>(answering: impl FnOnce(Box<dyn ResultMessageSink>) -> F + Send + 'static) -> Self
     where
         F: Future<Output = IqResult> + Send + 'static,
@@ -75,7 +76,7 @@ impl ResultMessageStream {
         }
     }
 
-    /// Sends the results and returns the answer.
+    /// Sends the query's result messages to the requesting session, then returns the IQ reply.
     pub fn answer(self, asker: Box<dyn ResultMessageSink>) -> BoxFuture<'static, IqResult> {
         (self.producer)(asker)
     }

@@ -29,8 +29,8 @@ pub trait SessionEventHandler: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Called when a client of a subscriber on another server sends the account an IQ result, or available or
-    /// unavailable presence.
+    /// Called when a remote contact's client sends the account an IQ result, or available or
+    /// unavailable presence. Applies only to contacts who are subscribed to the account's presence.
     fn on_remote_contact_stanza(
         &self,
         _stanza: &Stanza,

@@ -1,8 +1,8 @@
 //! XEP-0402: PEP Native Bookmarks, kept in sync with legacy XEP-0048 bookmarks.
 //!
-//! Bookmarks are stored in the account's PEP node. A client that uses private XML storage (XEP-0049) reads and
-//! changes the same bookmarks; other children of its element stay in private storage. Existing legacy bookmarks are
-//! imported on the first request to the node.
+//! Bookmarks are stored in the account's PEP node. A client that uses private XML storage
+//! (XEP-0049) reads and changes the same bookmarks. Anything else in its `<storage/>` element stays
+//! in private storage. Existing legacy bookmarks are imported on the first request to the PEP node.
 
 use rookery_pubsub::{
     PubsubItem, PubsubNodeChange, PubsubNodeMap, PubsubRequestProcessor, all_items,

@@ -1,7 +1,8 @@
 //! XEP-0280: Message Carbons.
 //!
-//! A client requests copies of the messages that the account's other clients send and receive. Its session is then
-//! subscribed to the push topic [`ns::CARBONS`], and the account's home makes the copies (§7, §8).
+//! A client requests copies of the messages that the account's other clients send and receive. This
+//! module only subscribes the client's session to the topic [`ns::CARBONS`]. The account's actor
+//! makes the copies (§7, §8).
 
 use futures_util::FutureExt;
 use futures_util::future::ready;

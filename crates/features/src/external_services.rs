@@ -210,8 +210,8 @@ impl ExternalServicesFeature {
 ///
 /// The JID itself is unsuitable: TURN sends usernames in clear text, and coturn refuses backslashes and quotes.
 fn pseudonym(secret: &str, account: &BareJid) -> Option<String> {
-    // Use SHA-256 here. TURN passwords are HMAC-SHA1 values under the same secret, so a SHA-1
-    // pseudonym, which is sent in clear text, could be a valid password.
+    // Use SHA-256, not SHA-1. TURN passwords are HMAC-SHA1 values under the same secret. The
+    // pseudonym is sent in clear text, so it must never be a valid password.
     let mut hash = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).ok()?;
     hash.update(account.as_str().as_bytes());
     Some(HEXLOWER.encode(hash.finalize().into_bytes().get(..16)?))

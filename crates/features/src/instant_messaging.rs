@@ -1,6 +1,6 @@
 //! RFC 6121: Instant Messaging and Presence. This module only announces the stream features.
 //!
-//! Account homes implement rosters, presence and delivery, in `crates/accounts`.
+//! Rosters, presence and delivery are implemented in `crates/accounts`.
 
 use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, InstalledFeatures, StreamFeature, StreamFeatureStage,

@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::FeatureDependencies;
 
-/// Maximum number of non-contacts that are remembered per account after it has written to them, so
-/// that their replies are accepted.
+/// An account remembers up to this many non-contacts that it has written to, so that their replies
+/// are accepted.
 const MAX_CORRESPONDENTS: usize = 500;
 
 /// `[features.strangers]`: messages from strangers. A stranger is a user of another server who is not in the

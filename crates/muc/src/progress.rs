@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use rookery_delivery::InFlightCounter;
 
-/// Maximum number of time periods for which a room keeps separate counts of undelivered stanzas. At
-/// the limit, the current period is extended instead of starting a new one.
+/// A room counts its undelivered stanzas per time period; this is the maximum number of periods. At
+/// the limit, the room extends the current period instead of starting a new one.
 const MAX_PERIODS: usize = 8;
 
 /// Tracks which of the stanzas that a room has sent to its occupants have been delivered.

@@ -269,8 +269,8 @@ impl ServiceStateMachine for LoadedPubsubDomain {
         output.is_stale = true;
     }
 
-    /// Runs the store operation for a batch of pubsub requests. A batch has at most one such
-    /// operation, because it is closed at the first request that needs the store.
+    /// Runs the store operation for a batch of pubsub requests. There is at most one, because a
+    /// batch ends at the first request that needs the store.
     fn write(&mut self, steps: Vec<&mut PubsubDomainAction>) -> StoreFuture<PubsubStoreResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps

@@ -1,5 +1,5 @@
-//! The standalone pubsub service (XEP-0060). One actor in the cluster, the domain's *home*, handles all requests to a
-//! pubsub domain in order.
+//! The standalone pubsub service (XEP-0060). Each pubsub domain has one actor in the cluster, which
+//! handles all requests to that domain in order.
 
 mod domain;
 

@@ -1,7 +1,7 @@
 //! XEP-0313: Message Archive Management.
 //!
-//! The account's home appends to the message log; this module queries it. [`rookery_archive`] interprets the
-//! queries.
+//! The account's actor appends messages to the account's message log; this module queries that log.
+//! [`rookery_archive`] interprets the queries.
 //!
 //! * `query`: client queries (§4) and archive metadata (§5);
 //! * `preferences`: which conversations are archived (XEP-0441);
@@ -27,7 +27,8 @@ use preferences::{ArchivePreferences, ArchivePreferencesHandler, ArchivePreferen
 use query::{ArchiveMetadataHandler, ArchiveQueryHandler};
 use rookery_storage::records::QuotaLimitedRecordStore;
 
-/// Disco feature for the fields and paging of §4.1.3 and §4.3.4, and the metadata of §5.
+/// Disco feature for extended MAM queries: extra fields and paging (XEP-0313 §4.1.3, §4.3.4), and
+/// archive metadata (§5).
 const EXTENDED: &str = "urn:xmpp:mam:2#extended";
 
 /// Disco feature for the `include-groupchat` field (§7).

@@ -27,12 +27,11 @@ const ROWS_PER_STEP: usize = 500;
 /// per second.
 const STEP_PAUSE: Duration = Duration::from_millis(20);
 
-/// The most history that one pass of the retention task deletes from an account: three days' worth
-/// of expired messages, in milliseconds. If passes are slow, this rises to [`CATCH_UP_FACTOR`]
-/// times the duration of a pass.
+/// One retention pass deletes at most three days' worth of an account's expired messages. If passes
+/// are slow, the limit rises to [`CATCH_UP_FACTOR`] times the duration of a pass.
 ///
-/// Much history expires at once after long downtime, after retention was shortened, or when the
-/// clock is wrong. Deleting it gradually gives operators time to notice.
+/// Many messages expire at once after long downtime, after retention was shortened, or when the
+/// clock is wrong. Deleting them gradually gives operators time to notice.
 const MIN_SPAN_MS: u64 = 3 * 24 * 60 * 60 * 1000;
 
 /// Speed at which a backlog of expired messages is deleted: this many hours of history per hour of real time.
@@ -63,8 +62,8 @@ pub(super) struct MessageLogTrimmer {
     clock: Clock,
     metrics: RetentionMetrics,
     delivery_metrics: rookery_delivery::DeliveryMetrics,
-    /// The most history that one pass deletes from an account: the time from the oldest to the
-    /// newest deleted message, in milliseconds.
+    /// Limits how much one retention pass deletes from an account: the oldest and the newest
+    /// deleted message are at most this many milliseconds apart.
     max_span_ms: u64,
 }
 
@@ -228,7 +227,7 @@ impl MessageLogTrimmer {
         }
     }
 
-    /// Removes the expired messages from one account's message log, in small steps.
+    /// Removes the expired messages from one account's message log, in small batches.
     async fn trim_account(
         &self,
         account: &BareJid,
@@ -282,9 +281,9 @@ impl MessageLogTrimmer {
         }
     }
 
-    /// Returns the latest time that may be used as "now" when expiring an account's messages:
-    /// `max_span_ms` after its oldest message expires. This keeps a clock jump from deleting all
-    /// messages at once.
+    /// Returns an upper limit for the current time that is used to expire an account's messages, so
+    /// that a clock jump cannot delete them all at once. The limit is `max_span_ms` after the
+    /// oldest message expires.
     async fn capped_now(
         &self,
         account: &BareJid,

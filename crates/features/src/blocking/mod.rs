@@ -1,7 +1,8 @@
 //! XEP-0191: Blocking Command.
 //!
-//! The account's home keeps the list in memory, and `filter.rs` checks every stanza against it. The handlers here
-//! update the store first, then the list in memory, and then send notifications.
+//! The account's actor keeps the block list in memory, and `filter.rs` checks every stanza against
+//! the list. The handlers here update the store first, then the list in memory, and then send
+//! notifications.
 
 pub(crate) mod filter;
 mod list;

@@ -130,7 +130,7 @@ impl CapsBySession {
         self.list.iter().map(|known| &**known)
     }
 
-    /// Returns `None` if there are no entries.
+    /// Returns `self`, or `None` if no session has announced capabilities.
     pub(super) fn or_none(self) -> Option<Self> {
         (!self.list.is_empty()).then_some(self)
     }

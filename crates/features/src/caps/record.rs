@@ -56,8 +56,8 @@ impl VersionedRecord for CapsBySession {
 impl SessionData for CapsBySession {}
 
 impl CapsBySession {
-    /// Replaces each session's deserialised capabilities with the cache's `Arc` if they are equal,
-    /// to save memory.
+    /// Saves memory after deserialisation: if the cache already holds a session's capabilities, the
+    /// session shares the cached `Arc` instead of keeping its own copy.
     pub(super) fn shared_with(self, cache: &CapsCache) -> Self {
         let known = self.iter().map(|known| {
             let cached = known.announcement.key().and_then(|key| cache.get(&key));

@@ -17,8 +17,8 @@ const FORM_TYPE: &str = "FORM_TYPE";
 const CLIENT: &str = "client";
 
 /// `FORM_TYPE` of the software information form (XEP-0232), the only form that clients put in
-/// disco#info. No disco feature has this name, so the caps hash input cannot confuse the form with
-/// a feature.
+/// disco#info. No disco feature has this name, so it cannot be mistaken for one in the string that
+/// is hashed for XEP-0115.
 const SOFTWARE_INFO: &str = "urn:xmpp:dataforms:softwareinfo";
 
 /// Maximum total number of identities, features and forms in a reply.
@@ -54,7 +54,8 @@ pub(super) struct SortedDiscoInfo<'a> {
     /// Category, type, language and name of each identity.
     identities: Vec<[&'a str; 4]>,
     features: Vec<&'a str>,
-    /// The forms that have a `FORM_TYPE`, hidden or not, sorted by its first value.
+    /// The data forms that have a `FORM_TYPE` field, hidden or not, sorted by that field's first
+    /// value.
     forms: Vec<(Cow<'static, str>, DataForm)>,
 }
 

@@ -42,7 +42,8 @@ struct OfflineDiscoNode;
 /// The action that turns off automatic delivery of offline messages until the requesting session
 /// ends (XEP-0013 §2.2, §2.6). Every retrieval request performs it first.
 ///
-/// No pushes are involved: the push subscription only serves as a per-session flag.
+/// The action is called `SubscribeToPushes`, but here it only sets a flag on the session; nothing
+/// is pushed.
 const SUSPEND_DELIVERY: FeatureAction = FeatureAction::SubscribeToPushes(ns::FLEXIBLE_OFFLINE);
 
 // === impl FlexibleOfflineFeature ===

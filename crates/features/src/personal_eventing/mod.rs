@@ -236,9 +236,9 @@ impl PepFeature {
         self.with_service(context.account, |service| service.may_read(node, &asker))
     }
 
-    /// Whether the sender may read a PEP node's data in its legacy format, such as a vCard4 as
-    /// vcard-temp. If the node's items are not permanent, only the owner may, because the legacy
-    /// copy does not expire with them.
+    /// Whether the sender may read the legacy copy of a PEP node's data, such as the vcard-temp
+    /// copy of a vCard4. A legacy copy never expires, so only the owner may read it if the node's
+    /// items are not permanent.
     pub(crate) fn may_read_legacy_copy(&self, node: &str, context: &IqContext<'_>) -> bool {
         nodes(context.account).get(node).is_none_or(|it| {
             context.is_own() || (it.configuration.is_permanent() && self.may_read(node, context))

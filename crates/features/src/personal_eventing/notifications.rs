@@ -78,8 +78,8 @@ impl SessionEventHandler for PepLastItemSender {
         let ask = probe.child("last", LAST_ITEMS_NAMESPACE).ok()??;
         let from = probe.from.as_ref()?;
         if caps::knows_contact(account, from) {
-            // Ignore the probe: this remote client's presence has already triggered the last PEP
-            // items, so it would get them twice.
+            // Ignore the probe. This remote client was already sent the last PEP items when its
+            // presence arrived, and would get them twice.
             return Some(Vec::new());
         }
         Some(self.last_items(ask.children().map(Element::text), from, account))

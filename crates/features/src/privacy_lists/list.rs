@@ -56,8 +56,8 @@ pub(super) enum PrivacyTrafficKind {
     PresenceIn,
     /// Outbound presence, except subscription management.
     PresenceOut,
-    /// All other stanzas. Only an `<item/>` that names no stanza kinds, and so applies to all,
-    /// matches them.
+    /// All other stanzas. They match only a privacy list `<item/>` that applies to all kinds of
+    /// traffic.
     Other,
 }
 
@@ -229,8 +229,8 @@ impl PrivacyListItem {
         self.action == PrivacyAction::Deny && self.traffic.is_empty()
     }
 
-    /// Whether a later item that denies all traffic with the JID `denied` can be moved ahead of
-    /// this item without changing what the privacy list allows.
+    /// Whether a later "deny everything" item for the JID `denied` may be moved in front of this
+    /// item. It may if the privacy list then still allows the same traffic.
     fn allows_reordering(&self, denied: &Jid) -> bool {
         self.action == PrivacyAction::Deny
             || matches!(&self.matcher, PrivacyItemMatcher::Jid(jid) if !covers(jid, denied) && !covers(denied, jid))

@@ -1,8 +1,8 @@
 //! XEP-0016: Privacy Lists.
 //!
-//! The account's home keeps the lists in memory, and `filter.rs` checks every stanza against them. `rules.rs`
-//! combines them with the block list (XEP-0191). The handler here updates the store first, then the rules in
-//! memory, and then sends notifications.
+//! The account's actor keeps the lists in memory, and `filter.rs` checks every stanza against them.
+//! `rules.rs` combines them with the block list (XEP-0191). The handler here updates the store
+//! first, then the rules in memory, and then sends notifications.
 
 mod filter;
 mod list;
@@ -294,8 +294,9 @@ pub(crate) fn changed_push(name: String) -> FeatureAction {
     FeatureAction::PushToAll(Element::new("query", NAMESPACE).with_child(list))
 }
 
-/// Returns the name of the privacy list to announce in a push when the block list changes to
-/// `blocked`. That is the default list, because it includes the block list (XEP-0191 §5).
+/// Returns the name of the default privacy list, for the push that follows a block list change. The
+/// default list includes the block list, so it changes too (XEP-0191 §5). `blocked` is the new
+/// block list.
 pub(crate) fn default_list(context: &IqContext<'_>, blocked: &UserBlockList) -> Option<String> {
     if !context.host.privacy_lists {
         return None;

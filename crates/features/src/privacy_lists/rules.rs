@@ -206,8 +206,8 @@ impl PrivacyRules {
         }
     }
 
-    /// Whether the privacy lists and the block list allow presence, in the direction given by
-    /// `presence`, between `contact` and a session whose active list is `active`.
+    /// Whether the privacy lists and the block list allow presence between a session and `contact`.
+    /// `presence` is the direction, and `active` names the session's active list.
     pub(super) fn passes(
         &self,
         presence: PrivacyTrafficKind,

@@ -139,7 +139,8 @@ impl AccountData for PushServices {
 // === impl PushDevice ===
 
 impl PushDevice {
-    /// Whether `session` has the same resource as the session from which this device enabled push.
+    /// Whether `session` belongs to this device, that is, has the resource that the device used
+    /// when it enabled push.
     pub(super) fn has_session(&self, session: &Jid) -> bool {
         session.resource() == Some(&self.resource)
     }

@@ -22,8 +22,9 @@ use crate::invitations::{NAMESPACE, PREAUTH, RegistrationInvitation};
 /// The stream feature that advertises registration with an invitation token (§3).
 const STREAM_FEATURE: &str = "urn:xmpp:ibr-token:0";
 
-/// How long a connection may register after presenting an invitation token. It equals the longest
-/// life of an unauthenticated connection: ten registration requests, three minutes apart.
+/// How long after presenting an invitation token a connection may still register. No
+/// unauthenticated connection lives longer: it may send ten registration requests, at most three
+/// minutes apart.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Accepts invitation tokens before login.

@@ -23,7 +23,7 @@ use crate::FeatureDependencies;
 /// The stream feature that advertises in-band registration (§8).
 const STREAM_FEATURE: &str = "http://jabber.org/features/iq-register";
 
-/// An IP address may try this many usernames per account that it is allowed to register.
+/// An IP address's limit on username attempts is this many times its limit on registered accounts.
 const NAME_ATTEMPTS_PER_ACCOUNT: u32 = 10;
 
 /// Error text when an IP address exceeds its limit of username attempts.
@@ -237,9 +237,9 @@ impl SignupState {
         )
     }
 
-    /// Counts an attempt against the rate limit of the peer's IP address, which is `times` times
-    /// the `accounts_per_address` setting. Over the limit, fails with `otherwise` as the error
-    /// text.
+    /// Counts an attempt against the rate limit of the peer's IP address. The limit is
+    /// `accounts_per_address` multiplied by `times`. `otherwise` is the error text for a peer that
+    /// exceeds it.
     fn check_rate_limit(
         &self,
         limiter: &Mutex<IpRateLimiter>,

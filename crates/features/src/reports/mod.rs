@@ -194,8 +194,9 @@ impl AbuseReportsFeature {
 impl HostStanzaHandler for AbuseReportsFeature {
     /// Handles another server's report about an account of this host (§5).
     fn receive(&self, message: &Stanza, host: &Arc<VirtualHost>) -> Option<Vec<Stanza>> {
-        // Accept reports only from server JIDs. A report is forwarded with our host as the sender,
-        // so a remote user could otherwise use one to reach an operator who has blocked them.
+        // Accept reports only from servers, not from their users. Our host forwards a report under
+        // its own JID, so a remote user could use a report to reach an operator who has blocked
+        // that user.
         let reporter = message
             .from
             .as_ref()

@@ -1,11 +1,10 @@
-//! The I/O-free part of the actor that owns a room (the room's *home*). It timestamps the room's
-//! stanzas, and records how far their delivery has progressed.
+//! The I/O-free part of a room's actor. It timestamps the room's stanzas, and records how far their
+//! delivery has progressed.
 //!
-//! Each input to the room yields a *step* (`RoomWritesAndActions`): store writes, and the stanzas
-//! to send once those writes are durable.
+//! Handling a stanza or another event yields a `RoomWritesAndActions`, called `step` in the code:
+//! store writes, and the stanzas to send once those writes are durable.
 //!
-//! *Room time* is the timestamp that the room gives each stanza: unix milliseconds, made strictly
-//! increasing.
+//! The timestamps (`room_time`) are unix milliseconds, made strictly increasing.
 
 use rookery_delivery::InFlightCounter;
 use rookery_homes::HomeWritesAndActions as _;
@@ -38,27 +37,29 @@ pub(crate) struct LoadedRoom {
     room_time: u64,
     /// Archive id up to which all of the room's messages have been sent to the occupants.
     newest_sent: Option<StoredMessageId>,
-    /// Archive id of the newest message that the room's most recent store write contained.
+    /// Archive id of the newest message in the room's last store write.
     newest_written: Option<StoredMessageId>,
-    /// Id of this server process. It is stored with the room, so that other cluster nodes can see
-    /// which node hosts the room.
+    /// Id of this cluster node, which changes on restart. It is stored with the room, so that other
+    /// nodes can see which node hosts the room.
     holder: u64,
     progress: RoomDeliveryProgress,
     /// Number of messages archived since the room last stored its delivery progress.
     messages_since_checkpoint: usize,
 }
 
-/// The store writes that one input to a room causes, and the actions to perform once they are durable.
+/// The store writes that a room must make for one stanza or other event, and the actions to perform
+/// once the writes are durable.
 #[derive(Debug, Default)]
 pub(crate) struct RoomWritesAndActions {
     write: RoomStoreWrite,
-    /// Timestamp of the incoming stanza that caused these actions. Once their stanzas are
-    /// delivered, the room can record delivery as complete up to this time.
+    /// Timestamp of the incoming stanza that caused these actions. Once the resulting replies and
+    /// broadcasts are delivered, the room can record delivery as complete up to this time.
     time: Option<u64>,
     /// Whether these writes include a groupchat message to which the store has yet to assign an archive id.
     awaits_row: bool,
     row: Option<StoredMessageId>,
-    /// Whether the room handles no further input until these writes are stored.
+    /// Whether the room must wait for these writes to be stored before it handles the next stanza
+    /// or event.
     ends_batch: bool,
     pub(crate) destroys_room: bool,
     effects: Vec<RoomEffect>,
@@ -123,7 +124,8 @@ impl RoomWritesAndActions {
         }
     }
 
-    /// Extracts the stanzas to send from a value that [`Self::reply`] created.
+    /// Returns the stanzas that these actions send to a single recipient, and discards everything
+    /// else. Meant for a value that [`Self::reply`] created.
     pub(crate) fn into_replies(self) -> impl Iterator<Item = Stanza> {
         self.effects.into_iter().filter_map(|effect| match effect {
             RoomEffect::Send(stanza) => Some(stanza),
@@ -153,7 +155,7 @@ impl rookery_homes::HomeWritesAndActions for RoomWritesAndActions {
 // === impl LoadedRoom ===
 
 impl LoadedRoom {
-    /// Creates the actor's state for a room. `holder` is the non-zero id of this server process; it
+    /// Creates the actor's state for a room. `holder` is the non-zero id of this cluster node; it
     /// is stored with the room to show which node hosts it.
     pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {
         Self {
@@ -215,8 +217,7 @@ impl LoadedRoom {
         self.holds_checkpoint() && self.room.checkpoint.settled_until != self.progress.sent_until()
     }
 
-    /// Whether the room has occupants, and its delivery progress record names this node as the one
-    /// that hosts it.
+    /// Whether the room has occupants and is recorded as hosted by this cluster node.
     pub(crate) fn holds_checkpoint(&self) -> bool {
         self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
     }
@@ -297,8 +298,8 @@ impl LoadedRoom {
         self.room_time
     }
 
-    /// Converts the outcome of one input to the room into store writes and actions. Adds a write of
-    /// the room's delivery progress if one is due.
+    /// Converts the room state machine's result into store writes and actions. Also saves the
+    /// room's delivery progress if that is due.
     pub(crate) fn wrap_step(&mut self, decided: RoomInputOutcome) -> RoomWritesAndActions {
         let message = decided.append.map(|append| PendingArchiveMessage {
             append,
@@ -334,7 +335,7 @@ impl LoadedRoom {
         step
     }
 
-    /// Merges the store writes of several inputs to the room into one write.
+    /// Merges the room's pending writes in `steps` into a single store write.
     pub(crate) fn write(&mut self, steps: Vec<&mut RoomWritesAndActions>) -> RoomStoreWrite {
         let mut all = RoomStoreWrite {
             creates: std::mem::take(&mut self.is_new),
@@ -357,8 +358,8 @@ impl LoadedRoom {
         steps: Vec<&mut RoomWritesAndActions>,
         rows: &[StoredMessageId],
     ) {
-        // Mark the messages of the previous store write as sent: a write starts only after the
-        // previous write's messages have been broadcast.
+        // A store write starts only after the messages of the previous one were broadcast, so those
+        // messages now count as sent.
         self.newest_sent = self.newest_sent.max(self.newest_written);
         self.newest_written = rows.iter().max().copied();
         for (step, row) in steps.into_iter().filter(|step| step.awaits_row).zip(rows) {
@@ -415,9 +416,9 @@ impl LoadedRoom {
                 mut is_history,
             } => {
                 if let Some(row) = row.filter(|row| Some(*row) <= self.newest_sent) {
-                    // This message is a duplicate that the sender's node resent after a crash; the
-                    // occupants already got it when the room was reloaded. Reflect it only to the
-                    // sender, whose node resends it until the reflection arrives.
+                    // This message is a duplicate, resent by the sender's cluster node after a
+                    // crash. The occupants already got it when the room was reloaded. Reflect it
+                    // only to the sender, so that the sender's node stops resending it.
                     (to, is_history) = (
                         self.room.senders_awaiting_reflection(&stanza, row.time()),
                         false,

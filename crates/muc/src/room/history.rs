@@ -114,12 +114,12 @@ impl Room {
         step
     }
 
-    /// Returns the sender's clients that may still be waiting for the room to reflect `message`,
-    /// which was resent after a crash.
+    /// Picks the sender's clients that should get the reflection of `message`, a duplicate that was
+    /// resent after a crash.
     ///
-    /// A reloaded room rebroadcasts recent messages, but not to clients that joined after
-    /// `received`, so those are included. So are all sessions of this server: the rebroadcast may
-    /// have missed them, and they drop duplicates.
+    /// The reloaded room has already rebroadcast the message, but not to clients that joined after
+    /// `received`, so those are picked. Clients connected to this server are always picked: the
+    /// rebroadcast may have missed them, and their sessions drop duplicates.
     pub(crate) fn senders_awaiting_reflection(&self, message: &Stanza, received: u64) -> Vec<Jid> {
         let nick = message.from.as_ref().and_then(Jid::resource);
         let clients = self.occupants.clients();

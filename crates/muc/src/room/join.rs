@@ -55,8 +55,9 @@ impl Room {
             }
             // §7.2.2: an occupant that joins again has forgotten the room's state, so send it the full join sequence.
             if let Some(x) = x {
-                // If this join is a duplicate that was resent after a crash, end the history at the
-                // original join: the client has already received the later messages live.
+                // This join may be a duplicate that was resent after a crash. If so, send history
+                // only up to the time of the original join, because the client has already received
+                // the later messages.
                 let history = HistoryLimits {
                     until: self.take_replayed_join(incoming),
                     ..HistoryLimits::of(&x, now)

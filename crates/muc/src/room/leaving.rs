@@ -47,9 +47,9 @@ impl Room {
                 let probe = Stanza::message(MessageType::Groupchat).with_from(self.jid.to_jid());
                 step.send(probe.with_to(from.clone()));
             }
-            // An earlier session with the same full JID has just left, and the bounce may be for
-            // that one. Remove the client only if a lookup shows that its current session has
-            // ended.
+            // The bounce may be meant for an earlier session with the same full JID, which has just
+            // left. So look up the client's current session, and remove the client only if that
+            // session has ended too.
             Some(Condition::ServiceUnavailable) if self.has_late_departure(from, now) => {
                 step.effects.push(RoomEffect::CheckSession(from.clone()));
             }

@@ -104,8 +104,8 @@ pub struct Room {
     hats: hats::RoomHats,
     /// Whether the room has just been created and nobody has joined it yet.
     is_new: bool,
-    /// When a join created the room, in unix milliseconds; 0 if unknown. Distinguishes the room from an earlier one of
-    /// the same name.
+    /// The time at which a user created the room by joining it, in unix milliseconds; 0 if unknown.
+    /// Distinguishes the room from an earlier one of the same name.
     pub(crate) created: u64,
     /// Deleted accounts whose affiliations and hats are still to be removed.
     deleted_accounts: Vec<BareJid>,

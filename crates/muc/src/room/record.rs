@@ -93,8 +93,8 @@ pub(crate) struct RoomDeliveryProgressRecord {
     /// Timestamp up to which all of the room's stanzas were delivered. 0 if written by a version without this field.
     #[prost(uint64, tag = "2")]
     pub(crate) settled_until: u64,
-    /// Id of the server process that hosts the room, or did until it crashed; 0 if the room was
-    /// unloaded cleanly.
+    /// Id of the cluster node that hosts the room, or did until it crashed; 0 if the room was
+    /// unloaded cleanly. A restarted node gets a new id.
     #[prost(uint64, tag = "3")]
     pub(crate) holder: u64,
 }

@@ -44,8 +44,8 @@ impl Room {
         }
     }
 
-    /// Records that the session that sent this presence replaces another one, if a different
-    /// session had joined with the same full JID.
+    /// If this presence comes from a new session of a full JID that is already in the room,
+    /// remembers the old session as replaced.
     pub(super) fn remember_replaced_session(&mut self, presence: IncomingRoomStanza<'_>) {
         let IncomingRoomStanza { from, now, .. } = presence;
         let Some(session) = self.other_session(from, presence.session) else {
@@ -96,9 +96,8 @@ impl Room {
         departures.any(|it| it.jid == *client && now < it.since + RESENT_JOIN_WINDOW_MS)
     }
 
-    /// Switches the room's entry for `jid` back to `session`, which another session had replaced,
-    /// and schedules a check that `session` still exists. Returns false if the JID is not in the
-    /// room.
+    /// Undoes a session replacement: `jid` is in the room through its earlier `session` again. Also
+    /// schedules a check that this session still exists. Returns false if `jid` is not in the room.
     fn restore_session(&mut self, jid: &Jid, session: u64, step: &mut RoomInputOutcome) -> bool {
         let Some((occupant, client)) = self.occupants.of(jid).zip(self.client(jid)) else {
             return false;
@@ -113,8 +112,8 @@ impl Room {
         true
     }
 
-    /// The id of the session with which `client` joined the room, if it differs from `session`.
-    /// `None` also if either id is unknown (0).
+    /// Returns the id of the session with which `client` joined the room. Returns `None` if that id
+    /// equals `session`, or if either id is unknown (0).
     fn other_session(&self, client: &Jid, session: u64) -> Option<u64> {
         let current = self.client(client)?.session;
         (session > 0 && current > 0 && current != session).then_some(current)

@@ -1,4 +1,5 @@
-//! The result of one input to a room: store writes, and the actions to perform after them.
+//! A room's response to one stanza or other event: store writes, and the actions to perform after
+//! them.
 
 use rookery_stanza::{Jid, Stanza, StoredMessageId};
 use rookery_storage::record::VersionedRecord;
@@ -6,7 +7,8 @@ use rookery_storage::{AccountRecordWrite, SearchTerm};
 
 use super::history::HistoryLimits;
 
-/// The result of one input to a room. The actions in `effects` are performed only after the writes are durable.
+/// A room's response to one stanza or other event: store writes, and the actions (`effects`) to
+/// perform once the writes are durable.
 #[derive(Debug, Default)]
 pub struct RoomInputOutcome {
     /// Changes to the room's records.
@@ -76,7 +78,7 @@ pub struct MessageRetraction {
     pub tombstone: rookery_xml::Element,
 }
 
-/// The request and notice of a retraction by a moderator.
+/// A moderator's request to retract a message, and the announcement to send to the occupants.
 #[derive(Debug)]
 pub struct ModerationRequest {
     /// The moderator's IQ request, if it still needs a response.

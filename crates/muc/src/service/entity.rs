@@ -1,6 +1,6 @@
-//! Implements [`ServiceStateMachine`] for a room, so that the generic service actor can run it.
-//! That actor, which pubsub also uses, queues the room's inputs, stores its writes and sends its
-//! stanzas.
+//! Implements [`ServiceStateMachine`] for a room, so that the actor that MUC and pubsub share can
+//! run it. That actor queues incoming stanzas, writes the room's changes to the store, and sends
+//! the room's stanzas.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use crate::metrics::RoomMetricsGuard;
 use crate::ns;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
 
-/// How long after a broadcast a room records in the store which stanzas were delivered. After a
-/// crash, the room resends the stanzas of roughly this last interval.
+/// Delay between a room's broadcast and the store write that records its delivery. After a crash,
+/// the room resends roughly the stanzas of the last such interval.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a room that is being unloaded waits for its stanzas to be delivered. It must be shorter than
@@ -82,8 +82,8 @@ impl RoomActorState {
         Ok(Box::new(LoadedRoom::new(room, true, self.context.holder())))
     }
 
-    /// Starts one of the actions that follow a room's store write. Returns the stanzas to send, or
-    /// spawns a task if the action needs the archive.
+    /// Performs one action that was waiting for the room's store write. Returns the stanzas to
+    /// send, or spawns a task if the action needs the archive.
     fn start(
         &self,
         out: RoomActionAfterWrite,
@@ -144,7 +144,7 @@ impl ServiceStateMachine for RoomActorState {
 
     const KIND: rookery_storage::StoredEntityKind = rookery_storage::StoredEntityKind::Room;
     const RECORDS: &'static [&'static str] = record::KINDS;
-    /// Maximum number of stanzas queued for a room. Each sender's limit of in-flight stanzas also bounds the queue.
+    /// Maximum number of stanzas queued for a room. Per-sender flow control limits the queue too.
     const MAX_QUEUED: usize = 65_536;
 
     fn await_former_home(context: &Arc<RoomContext>, room: &BareJid) -> StoreFuture<()> {

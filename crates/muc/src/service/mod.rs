@@ -164,8 +164,8 @@ impl MucSharedState {
 // === impl RoomContext ===
 
 impl RoomContext {
-    /// The id of this server process. Each occupied room stores it, to show which node hosts the
-    /// room.
+    /// The id of this cluster node, which changes on restart. Each occupied room stores it, to show
+    /// which node hosts the room.
     fn holder(&self) -> u64 {
         self.nodes
             .as_ref()

@@ -38,8 +38,7 @@ pub(super) struct RoomStore {
 // === impl RoomStore ===
 
 impl RoomStore {
-    /// Reads the id of the server process that the store names as the room's host; 0 if there is
-    /// none.
+    /// Reads from the store the id of the cluster node that hosts the room; 0 if there is none.
     pub(super) async fn holder(&self, room: &BareJid) -> Result<u64, StoreError> {
         let found = self
             .store
