@@ -105,9 +105,8 @@ impl AccountManager {
     /// §3.4). Each record's name is the JID of the approved contact.
     pub const PRE_APPROVAL_KIND: &'static str = "approved_contact";
 
-    /// Builds the store write that records that an account has pre-approved a subscription from
-    /// `contact`. If `contact` is deleted later, a search for these records finds the pre-approvals
-    /// to cancel.
+    /// Builds the store write for an account's pre-approval of a subscription from `contact`. If
+    /// `contact` is deleted later, these records are searched to find the pre-approvals to cancel.
     pub fn pre_approval_record(contact: &BareJid) -> AccountRecordWrite {
         AccountRecordWrite::Put {
             kind: Self::PRE_APPROVAL_KIND,

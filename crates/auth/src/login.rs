@@ -32,13 +32,14 @@ struct SaslLoginState {
     exchange: Option<SaslExchange>,
     /// The client's SASL2 options (XEP-0388).
     sasl2_options: Option<Box<Sasl2Options>>,
-    /// The salt of the account's SCRAM keys, and which keys are outdated. Filled in once the keys have been read.
+    /// The account's password salt, and which of its SCRAM keys need an upgrade. Filled in once the
+    /// keys have been read from the store.
     stored_key_info: StoredScramKeyInfo,
     /// The SCRAM key upgrades (XEP-0480) that the client must complete after the SASL exchange.
     tasks: Option<PendingScramUpgrades>,
 }
 
-/// The salt and the outdated hashes of an account's SCRAM keys, as read during the login.
+/// An account's password salt, and which of its SCRAM keys need an upgrade, as read at login.
 #[derive(Debug, Default)]
 pub(crate) struct StoredScramKeyInfo {
     /// The salt of the account's password when the login read its keys. A different salt later reveals a new password.
@@ -151,7 +152,7 @@ impl SaslLogin {
         self.0.sasl2_options = wishes;
     }
 
-    /// The salt and the outdated hashes of the account's stored SCRAM keys.
+    /// The account's password salt, and which of its stored SCRAM keys need an upgrade.
     pub(crate) fn stored_key_info(&self) -> &StoredScramKeyInfo {
         &self.0.stored_key_info
     }

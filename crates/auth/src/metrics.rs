@@ -81,10 +81,10 @@ pub struct MechanismLabel(pub Option<SaslMechanism>);
 #[derive(Debug)]
 #[must_use]
 pub struct LoginMetricGuard {
-    /// The counter to increment on drop: that of `unbound` logins, until `record_success` is
-    /// called.
+    /// The counter to increment on drop. At first it is the counter of logins that bound no
+    /// resource; `record_success` replaces it with the counter of successful logins.
     counter_on_drop: Counter,
-    /// The counter of successful logins, which `record_success` puts in place of `counter_on_drop`.
+    /// The counter of successful logins. It is incremented on drop if `record_success` was called.
     success_counter: Counter,
 }
 

@@ -42,8 +42,8 @@ type Connection = Box<dyn AsyncByteStream>;
 /// State shared by all connections. They all run on one thread, to minimise the CPU cost.
 struct Relay {
     tls: Option<TlsAcceptor>,
-    /// The write half of each new connection, until the other connection of its pair takes it. The
-    /// key is that other connection's number.
+    /// Write halves of the connections that wait to be paired. The key is the number of the partner
+    /// connection, which will take the write half.
     waiting: RefCell<HashMap<u32, WriteHalf<Connection>>>,
     arrived: Notify,
     /// One shared read buffer, so that an idle connection needs none.

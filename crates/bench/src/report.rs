@@ -29,8 +29,8 @@ pub struct BenchReport {
     pub per_second: f64,
     /// The latency of one operation, in milliseconds.
     pub latency_ms: Option<LatencyPercentiles>,
-    /// Percentiles of the longest time that each room took to deliver a message, in milliseconds. A
-    /// room that pauses, for example to move to another node, shows here.
+    /// Percentiles, across rooms, of each room's slowest message delivery, in milliseconds. They
+    /// show how long rooms pause, for example while moving to another node.
     pub pauses_ms: Option<LatencyPercentiles>,
     /// How far the load generator fell behind its sending schedule with `--rate`, in milliseconds.
     pub generator_late_ms: Option<LatencyPercentiles>,

@@ -38,7 +38,7 @@ impl BenchSaslProfile {
         offered.is_some_and(|offered| offered.contains(&wanted))
     }
 
-    /// The element that starts an exchange.
+    /// Builds the `<auth/>` or `<authenticate/>` element that starts a SASL exchange.
     pub(crate) fn begin(self, mechanism: &str, message: &str) -> String {
         let message = STANDARD.encode(message);
         let namespace = self.namespace();

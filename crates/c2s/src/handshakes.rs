@@ -49,14 +49,14 @@ pub(crate) type WaitForHandshakeCpu = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
 struct HandshakeCpuAllowance {
-    /// A queue for TLS key exchanges, so that only one at a time competes for the CPU allowance.
-    /// Cheaper reads skip this queue, and so overtake the key exchanges in it.
+    /// Lets only one TLS key exchange at a time wait for CPU time; the others queue here. Cheaper
+    /// socket reads skip this queue, and so are served first.
     key_exchange_queue: Semaphore,
     /// The unused part of the CPU allowance. One permit is the cost of processing a small socket
     /// read.
     remaining: Semaphore,
-    /// The part of the CPU allowance that was used since the last refill, in the units of
-    /// `remaining`.
+    /// CPU time that unauthenticated connections have used since their allowance was last refilled.
+    /// One unit is the cost of processing a small socket read.
     used: AtomicUsize,
     /// Signals that unauthenticated connections have used up their CPU time for this event loop pass.
     exhausted: Notify,

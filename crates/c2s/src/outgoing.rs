@@ -24,7 +24,7 @@ pub(crate) struct ClientOutputQueue {
     queued_bytes: usize,
     // Bytes passed to the transport that the socket may not have accepted yet.
     passed_bytes: usize,
-    // Stanzas that were passed to the transport and that the socket may not have accepted yet.
+    // Stanzas in the transport's write buffer. They may not have reached the socket yet.
     in_transport: Vec<SessionDelivery>,
     // Stanzas that will not be sent because the connection is closing. They are handed back to the session.
     withheld: Vec<SessionDelivery>,

@@ -8,8 +8,8 @@ use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Size of the buffer for testing whether a pipe from the HTTP listener is readable. The only way
-/// to test that is to read from it.
+/// Size of the read-ahead buffer for an in-memory pipe from the HTTP listener. Unlike a socket, a
+/// pipe can be tested for pending input only by reading from it.
 const READ_AHEAD_BYTES: usize = 4096;
 
 /// A client's socket that is registered with a worker thread's event loop.
@@ -21,7 +21,7 @@ pub(crate) enum ClientSocket {
 
 #[derive(Debug)]
 pub(crate) struct InMemoryHttpClientSocket {
-    /// Bytes that were read ahead to test readability.
+    /// Bytes that were read early, to test whether the pipe has input, and are not yet consumed.
     read_ahead: Vec<u8>,
     /// This connection's end of the in-memory pipe to the HTTP listener.
     stream: DuplexStream,

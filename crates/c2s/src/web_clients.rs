@@ -56,7 +56,8 @@ impl WebClientAcceptor {
         self.context.admission.is_short_of_memory()
     }
 
-    /// Admits a client. The caller must ensure that it uses HTTPS or connects from this machine.
+    /// Admits a WebSocket or BOSH client if the connection limits allow it. The caller must ensure
+    /// that the client uses HTTPS or connects from this machine.
     ///
     /// # Errors
     /// Returns the reason for rejecting the client.

@@ -202,8 +202,8 @@ fn from_activity(activity: &str) -> Option<Availability> {
     }
 }
 
-/// Converts a PIDF tuple id to an XMPP resource. An id that [`tuple_id`] made is decoded; any other
-/// id is used as it is.
+/// Converts a PIDF tuple id to an XMPP resource. An id in this gateway's own format (`ID-` and an
+/// escaped resource) is decoded; any other id is used as it is.
 fn resource(id: &str) -> Result<Option<String>, SipMappingError> {
     let encoded = id
         .strip_prefix(ID_PREFIX)

@@ -28,8 +28,8 @@ pub fn unwrap_secured(stanza: &Stanza) -> Result<Option<MimeEntity>, SipMappingE
     };
     let text = wrapper.text();
     let text = text.trim_start().trim_end_matches([' ', '\t']);
-    // Restore the CRLF line ends that the XML parser has turned into LF. If the text still has a
-    // CR, the sender has escaped them, and the line ends are already exact.
+    // Restore the CRLF line ends that the XML parser has turned into LF. Skip this if the text
+    // contains a CR: the sender then escaped its CRs, so the parser kept them.
     let text = if text.contains('\r') {
         text.to_owned()
     } else {

@@ -136,8 +136,9 @@ impl Socks5Relay {
         match greeted.map_err(io::Error::from).flatten() {
             Ok(stream) => {
                 sleep(ACTIVATION_TIMEOUT).await;
-                // The activation timeout has passed. Close the stream's connections if they are still waiting; those
-                // of an activated stream are no longer in this map.
+                // The activation timeout has passed, so close the stream's connections. This does
+                // nothing if the stream was activated, because activation removes them from the
+                // map.
                 self.shared.waiting.lock().remove(&stream);
             }
             Err(error) => tracing::debug!(%peer, %error, "SOCKS5 handshake failed or was refused"),
@@ -203,7 +204,8 @@ impl Socks5Relay {
             .map_err(|_| StreamActivationError)
     }
 
-    /// Copies bytes between two connections, within the relay's rate limit: see [`transfer::copy`].
+    /// Copies bytes in both directions between two connections, within the relay's rate limit.
+    /// After one direction has ended, the other may continue for `linger`.
     pub(crate) async fn copy(&self, sockets: [TcpStream; 2], linger: Duration) {
         let rate = self.shared.config.get().bytes_per_second;
         self.shared.streams.add(1);

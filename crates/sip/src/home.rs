@@ -20,7 +20,7 @@ use crate::presence::{
     PresenceActions, PresenceGateway, PresenceLimits, RECORD_KIND, SipAndXmppUserPair,
 };
 
-/// An event for a SIP domain's actor. Stanzas reach the actor separately.
+/// An input other than a stanza for the actor that manages a SIP domain's presence subscriptions.
 #[derive(Debug)]
 pub(crate) enum SipDomainActorInput {
     /// The periodic timer tick. The first tick on a node also loads the domain's subscriptions.
@@ -37,7 +37,7 @@ pub(crate) enum SipDomainActorInput {
         request: SipRequest,
         response: SipResponse,
     },
-    /// The result of a session check: for each subscription, whether its XMPP user is logged in.
+    /// For each subscription that was checked, whether its XMPP user is still logged in.
     SessionsChecked(Vec<(SipAndXmppUserPair, bool)>),
 }
 
@@ -263,8 +263,9 @@ impl ServiceStateMachine for SipDomainState {
         self.update_gauge(self.presence.counts());
     }
 
-    /// Handles a stanza while the store is failing. Bounces a subscription request. Returns any
-    /// other presence to be kept until the store recovers, because its sender would not resend it.
+    /// Handles a presence stanza while the store is failing. A subscription request is bounced.
+    /// Other presence is returned, to be kept until the store recovers: its sender would not resend
+    /// it.
     fn refuse(
         _: &SipGatewayContext,
         arrived: ServiceStanza,

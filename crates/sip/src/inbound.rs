@@ -159,8 +159,9 @@ pub(crate) async fn answer_here(
     };
     if request.method() == SipMethod::Message {
         let response = deliver_message(context, request, from, to, order).await;
-        // If the SIP domain has moved to another node meanwhile, any bounce went there, so this
-        // response may be wrong. Return `None` to make the caller retry.
+        // If another node has taken over the SIP domain meanwhile, a stanza error for this message
+        // would have gone to that node. The response may then be wrong, so return `None` to make
+        // the caller retry.
         return context.other_home(domain).is_none().then_some(response);
     }
     let (reply, response) = oneshot::channel();
@@ -219,8 +220,8 @@ async fn deliver_message(
         xmpp_user: to,
         id: message.id.clone().unwrap_or_default(),
     });
-    // Attach a flow-control permit only to learn when the message has been stored, delivered or
-    // bounced. A bounce holds on to the permit, so its error is recorded before `completed` fires.
+    // The flow-control permit limits nothing here. It only makes `completed` fire once the message
+    // is stored, delivered or bounced. A bounce keeps the permit until its error is recorded.
     let (completed, no_load) = (HandledStanzaNotifier::new(), StanzaAndByteCount::default());
     let permit = SenderCredit::new(no_load).take(no_load, context.clock.now().into_std());
     let permit = permit.report_when_settled(&completed, 0..1);

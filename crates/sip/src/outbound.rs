@@ -34,7 +34,7 @@ struct SipSendQueuesState {
 
 #[derive(Debug, Default)]
 struct RecipientQueue {
-    /// The message whose request is in progress.
+    /// The message that is being sent as a SIP MESSAGE request and awaits the response.
     sent: Option<ServiceStanza>,
     waiting: VecDeque<ServiceStanza>,
 }

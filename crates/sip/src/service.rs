@@ -240,8 +240,8 @@ impl DomainService for SipGateway {
             .map(|(domain, _)| domain.clone());
         Box::pin(async move {
             let request = SipRequest::decode(request).ok()?;
-            // Use a guard that does not wait: the node that forwarded this request already keeps
-            // the messages in order.
+            // Do not wait for earlier messages: the node that forwarded this request already keeps
+            // them in order.
             let mut order = MessageSequenceGuard::default();
             let response = inbound::answer_here(&context?, &domain?, &request, &mut order).await?;
             Some(response.encode_to_vec().into())

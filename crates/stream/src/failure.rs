@@ -9,7 +9,7 @@ use crate::limit::StreamLimitKind;
 /// The namespace of general-purpose application-specific error conditions (XEP-0182).
 const ERRORS: &str = "urn:xmpp:errors";
 
-/// The stream error that the server ends a stream with, and the exceeded limit if that was the cause.
+/// A stream error to send to the client. If the client exceeded a limit, also says which one.
 #[derive(Debug)]
 pub(crate) struct StreamFailure {
     pub(crate) error: StreamError,

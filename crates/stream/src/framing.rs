@@ -19,7 +19,7 @@ pub enum StreamFrame {
     End,
 }
 
-/// The result of [`StreamFramer::next_or_skip`].
+/// The next item of an XML stream: a frame, or an element that was skipped for exceeding a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FrameOrSkipped {
     /// A frame within the limits.

@@ -78,7 +78,7 @@ pub(crate) type SaslInitialResponse = Result<Option<Vec<u8>>, SaslCondition>;
 // === impl SaslClientElement ===
 
 impl SaslClientElement {
-    /// Reads an element of the SASL namespace; `None` if clients send no such element.
+    /// Parses a SASL element from the client; `None` if it is not one that a client may send.
     pub(crate) fn read(element: &Element) -> Option<Result<Self, SaslCondition>> {
         match element.name() {
             "auth" => Some(Ok(Self::Auth {

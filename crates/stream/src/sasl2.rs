@@ -60,7 +60,7 @@ pub(crate) struct Bind2Request {
 // === impl Sasl2ClientElement ===
 
 impl Sasl2ClientElement {
-    /// Reads an element of the namespace of XEP-0388; `None` if clients send no such element.
+    /// Parses a SASL2 element from the client; `None` if it is not one that a client may send.
     pub(crate) fn read(
         element: &Element,
         from: Option<&BareJid>,

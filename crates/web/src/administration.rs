@@ -158,7 +158,7 @@ impl AdminApi {
     }
 }
 
-/// Records the peer's user id if the connection is on the local socket.
+/// Records the caller's Unix user id, if the connection is on the administration Unix socket.
 pub(crate) fn record_local_user(connection: &dyn Any, owner: u32, data: &mut Extensions) {
     if let Some(stream) = connection.downcast_ref::<UnixStream>() {
         let id = stream.peer_cred().map(|peer| peer.uid()).ok();

@@ -70,8 +70,8 @@ pub struct NodeHealth {
     inner: Arc<NodeHealthInner>,
 }
 
-// The node's health is kept only in these gauges. The probes read them too, so they always agree
-// with the metrics.
+// The health state is stored directly in metric gauges, so that the health probes and the metrics
+// always agree.
 #[derive(Debug)]
 struct NodeHealthInner {
     state: GaugeFamily<NodeLifecycleState>,
@@ -133,7 +133,7 @@ impl NodeHealth {
         }
     }
 
-    /// Records whether a readiness condition is met. The gate is "open" if it is.
+    /// Records whether the readiness condition `gate` is met (`open` is true) or not.
     pub fn set(&self, gate: ReadinessGate, open: bool) {
         self.inner.gates.of(gate).set(i64::from(open));
     }

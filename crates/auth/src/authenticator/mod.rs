@@ -70,7 +70,7 @@ pub struct AuthenticatorDependencies {
     pub secret: [u8; 32],
 }
 
-/// Result of a login step: completed or pending.
+/// The result of processing one SASL request: the reply, or a future that yields it.
 #[must_use]
 pub enum LoginStepResult {
     /// The step completed synchronously.
@@ -371,8 +371,8 @@ impl Authenticator {
             Ok(SaslStepOutcome::Failure(failure)) => {
                 LoginFailure::new(failure, LoginResult::AuthFailed)
             }
-            // A bug if reached: the caller has already done any key lookup, token lookup or
-            // password check that the SASL exchange asked for.
+            // Unreachable unless there is a bug: the caller handles key lookups, token lookups and
+            // password checks before it calls this function.
             Ok(
                 SaslStepOutcome::FindKeys(_)
                 | SaslStepOutcome::FindTokens(_)

@@ -65,8 +65,8 @@ pub(crate) struct ClientRecordWriteGuard<'a> {
     pub(crate) tokens: [FastTokenCandidate; 2],
 }
 
-/// A FAST token to check a login against: a real one, or a fake that hides that the client has
-/// none.
+/// A FAST token to check a login against. If the client has no token, this is a fake, so that
+/// timing does not reveal its absence.
 pub(crate) struct FastTokenCandidate {
     /// The real or decoy token value.
     pub(crate) secret: FastTokenSecret,

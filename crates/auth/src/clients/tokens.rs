@@ -83,8 +83,8 @@ pub(crate) fn validate_and_use(
         client.current_token = client.unused_token.take();
     }
     if used.invalidate {
-        // The client is logging out. Delete both FAST tokens: the client may never have received the newer one, and so
-        // could not invalidate that one itself.
+        // The client asked to invalidate its FAST token. Delete the newly issued token too: the
+        // client may never have received it, and so cannot invalidate it.
         client.current_token = None;
         client.unused_token = None;
     }

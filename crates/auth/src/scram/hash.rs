@@ -58,8 +58,8 @@ fn mac<M: Mac + KeyInit>(key: &[u8], text: &[u8]) -> Vec<u8> {
     mac.finalize().into_bytes().to_vec()
 }
 
-/// No-op version of the tests' counter of hash operations. The tests use it to check that a login
-/// to an unknown account hashes as often as a login to an existing one.
+/// Does nothing outside tests. In tests, this module counts hash operations, to check that a login
+/// takes the same work whether or not the account exists.
 #[cfg(not(test))]
 mod work {
     pub(super) fn count() {}

@@ -99,7 +99,7 @@ pub(super) async fn run(
     Ok(report.with_latency(&latency).with_delivery_counts(balance))
 }
 
-/// Sums the delivery counts of all pairs of an account and one of its contacts.
+/// Sums the delivery counts and latencies of the status updates that all accounts received.
 fn sum_results(
     harness: &BenchHarness,
     all: &[PresenceClientResult],

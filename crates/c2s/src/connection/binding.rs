@@ -24,7 +24,8 @@ use crate::security::SessionGaugeGuard;
 #[derive(Debug)]
 pub(super) struct AttachedSession {
     pub(super) session: Addr<SessionActor>,
-    /// This connection's id within the session, which gets a new connection at each resumption.
+    /// The id by which the session tells this connection from its earlier and later ones. Each
+    /// stream resumption attaches a new connection to the same session.
     pub(super) connection_id: ConnectionId,
     pub(super) budget: Arc<SessionQueueByteLimit>,
     pub(super) credit: Arc<SenderCredit>,
@@ -45,8 +46,7 @@ pub(super) struct AttachedSession {
 // === impl AttachedSession ===
 
 impl AttachedSession {
-    /// Creates the state of a session that is newly attached to this connection. No stanzas from
-    /// the client are being processed yet.
+    /// Creates the connection's state for a newly attached session, with no stanzas in flight.
     fn new(
         session: Addr<SessionActor>,
         link: ConnectionId,
@@ -171,8 +171,8 @@ impl C2sConnection {
                 );
                 self.mark_session_bound(jid);
                 if self.context.drain.is_draining() {
-                    // A draining node tells its sessions to close, but may have done so before this
-                    // session existed. So close it here.
+                    // The node may have told its sessions to close for the drain before this
+                    // session existed, so close this one here.
                     self.shut_down(SessionCloseReason::SystemShutdown, ctx);
                 }
             }

@@ -11,7 +11,7 @@ use rookery_tls::TlsHandshakeResult;
 use super::{C2sConnection, ConnectionActorContext, ConnectionPhase};
 use crate::metrics::ConnectionCloseReason;
 
-/// Stanzas and other elements for the session, in stream order.
+/// A batch of stanzas and other elements from the client, to pass to its session in stream order.
 #[derive(Default)]
 struct SessionInputBatch {
     stanzas: Vec<Stanza>,
@@ -19,7 +19,7 @@ struct SessionInputBatch {
 }
 
 impl SessionInputBatch {
-    /// Adds a stanza. `expected` estimates the size of the batch.
+    /// Adds a stanza to the batch. The first call reserves room for `expected` stanzas.
     fn push_stanza(&mut self, stanza: Stanza, expected: usize) {
         if self.stanzas.is_empty() {
             self.stanzas.reserve_exact(expected);
@@ -44,7 +44,8 @@ impl C2sConnection {
         ctx: &mut ConnectionActorContext,
     ) {
         let mut batch = SessionInputBatch::default();
-        // Estimate the number of stanzas, for preallocation: most effects are one stanza each.
+        // Estimate the number of stanzas, for preallocation: most of `effects` are received
+        // stanzas.
         let stanzas = effects.len();
         for effect in effects {
             match effect {
@@ -132,8 +133,8 @@ impl C2sConnection {
             permit: permit.traced(span),
         };
         if attached.session.try_send(from_client).is_err() {
-            // The session has panicked, so the client must reconnect. Its mailbox cannot have been
-            // full, because a client may have far fewer stanzas in flight than the mailbox holds.
+            // The session actor has panicked, so the client must reconnect. A full mailbox cannot
+            // be the cause: the limit on a client's stanzas in flight is far below its capacity.
             tracing::error!(peer = %self.info.peer, "client disconnected: its session stopped unexpectedly");
             self.mark_closing(ConnectionCloseReason::Internal);
             let error = StreamError::new(StreamCondition::InternalServerError);

@@ -383,9 +383,9 @@ impl C2sConnection {
         true
     }
 
-    /// Called once all pending output is written to the socket. Releases those bytes from the
-    /// session's output limit, and tells the session which stored messages were written, so that it
-    /// marks them as delivered.
+    /// Called once all pending output is written to the socket. Stops counting those bytes against
+    /// the session's output limit, and tells the session to mark the stored messages among them as
+    /// delivered.
     fn confirm(&mut self) {
         let flushed = self.outgoing.flushed();
         let Some(attached) = &self.attached else {

@@ -170,7 +170,8 @@ impl ClientConnectionInfo {
 // === impl C2sConnection ===
 
 impl C2sConnection {
-    /// Passes an input to the stream negotiation and executes the actions that it requests.
+    /// Passes an event, such as a SASL reply or a timer tick, to the stream's state machine, and
+    /// executes the resulting actions.
     fn handle_input(&mut self, input: StreamInput, ctx: &mut ConnectionActorContext) {
         let mut effects = Vec::new();
         let now = self.context.clock.now();
@@ -258,8 +259,8 @@ impl C2sConnection {
         }
         self.mark_closing(reason);
         if close == SessionCloseReason::NotAuthorized {
-            // This close may be the result of the client deleting its own account (XEP-0077). Send
-            // the queued IQ result before the stream error.
+            // The client may just have deleted its own account (XEP-0077). Send it the queued IQ
+            // result before the stream error.
             self.send_chunk();
         }
         if close != SessionCloseReason::SystemShutdown {

@@ -229,8 +229,8 @@ impl ProxyAcceptSocketState {
                 StanzaError::new(Condition::ServiceUnavailable).with_type(StanzaErrorType::Wait);
             error.with_text("no more ports are available; try again later")
         };
-        // Hand out only half of the port range. Each incoming connection needs a second port, to
-        // which the port's owner connects.
+        // Let users open at most half of the TCP port range. The other half is needed because, for
+        // each incoming connection, the user connects to a second port.
         let has_room = ports.len() < self.port_numbers().len() / 2;
         let bound = has_room.then(|| self.bind(|number| !ports.contains_key(&number)));
         let (number, listener) = bound.flatten().ok_or_else(none_left)?;

@@ -33,7 +33,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct ProxyAcceptSocketPort {
     number: u16,
     pub(super) owner: Jid,
-    /// The XMPP domain of the service to which the owner sent the request to open this port.
+    /// The service's XMPP domain at which the user requested this TCP port.
     pub(super) domain: BareJid,
     is_oneshot: bool,
     closed: CancellationToken,
@@ -65,13 +65,13 @@ impl ProxyAcceptSocketPort {
         self.closed.cancel();
     }
 
-    /// Like [`close`](Self::close), and notifies the owner.
+    /// Stops listening on this TCP port, and notifies the user who opened it.
     pub(super) fn expire_now(&self) {
         self.expired.notify_one();
     }
 
-    /// If `response` is the owner's reply to the pending IQ about an incoming connection, passes
-    /// the answer to the task that waits for it.
+    /// Handles an IQ response in which the port's owner accepts or refuses an incoming TCP
+    /// connection. Ignores a response that does not match the pending request.
     pub(super) fn handle_response(&self, response: &Stanza) {
         let is_answer = |(id, _): &mut (String, _)| {
             response.id.as_deref() == Some(id) && response.from.as_ref() == Some(&self.owner)
@@ -144,8 +144,8 @@ pub(super) async fn serve(
     }
 }
 
-/// Waits for an incoming TCP connection that the port's owner accepts. Returns that connection and
-/// the one that the owner has opened for it.
+/// Waits until the user who opened the port accepts an incoming TCP connection. Returns the two
+/// connections to relay between: the incoming one and the user's.
 async fn next_pair(
     state: &ProxyAcceptSocketState,
     port: &ProxyAcceptSocketPort,

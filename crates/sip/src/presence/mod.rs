@@ -22,7 +22,7 @@ use subscription::SipContactSubscription;
 use table::SubscriptionTable;
 use watchers::Watchers;
 
-/// The kind of the records that a SIP domain stores.
+/// The `kind` of the store records that hold a SIP domain's presence subscriptions.
 pub(crate) const RECORD_KIND: &str = "sip.subscription";
 
 /// How long a subscription waits for the result of a SIP request, in milliseconds. The transport
@@ -57,7 +57,7 @@ pub(crate) struct PresenceActions {
     pub(crate) requests: Vec<(SipAndXmppUserPair, SipRequest)>,
     /// Subscriptions for which the caller must find out whether the XMPP user has a session.
     pub(crate) session_checks: Vec<SipAndXmppUserPair>,
-    /// Whether a limit has refused a subscription.
+    /// Whether a subscription was refused because a subscription limit was reached.
     pub(crate) is_over_limit: bool,
 }
 
@@ -244,8 +244,8 @@ impl PresenceGateway {
                 .get(users)
                 .is_some_and(SipContactSubscription::shows_online)
         {
-            // The SIP user has unsubscribed, so report them as unavailable (RFC 8048 §5.3.3). This
-            // is skipped while their own NOTIFY requests show them as online.
+            // The SIP user has unsubscribed, so show them as unavailable to the XMPP user (RFC 8048
+            // §5.3.3), unless the XMPP user's own subscription shows them as online.
             actions
                 .stanzas
                 .push(users.presence(PresenceType::Unavailable));
@@ -272,7 +272,7 @@ impl PresenceGateway {
         }
     }
 
-    /// Handles the answer to one of [`PresenceActions::session_checks`].
+    /// Continues an XMPP user's subscription after a check of whether that user is still logged in.
     pub(crate) fn handle_session_check(
         &mut self,
         users: &SipAndXmppUserPair,

@@ -50,7 +50,7 @@ pub(super) struct SipContactSubscription {
     /// Whether the XMPP user waits for an answer to a subscription request.
     is_pending: bool,
     dialog: Option<Dialog>,
-    /// The SIP user's devices that the XMPP user was told are available.
+    /// The SIP user's devices that the XMPP user currently sees as available.
     shown: Vec<PresenceTuple>,
     /// Whether `shown` holds the SIP user's full, current presence. False after a restart, because
     /// only the resource names are stored.
@@ -216,7 +216,8 @@ impl SipContactSubscription {
                     .extend(is_forbidden.then(|| error(Condition::Forbidden)));
                 self.cancel(users, actions);
             }
-            // Many proxies also answer 404 for a user who is merely offline, so report it once and keep trying.
+            // Many SIP proxies answer 404 even for a user who is only offline. Send the XMPP user
+            // one error, and keep retrying.
             404 if self.is_pending && self.failures == 0 => {
                 actions.stanzas.push(error(Condition::ItemNotFound));
                 self.retry_later(users, None, actions);
@@ -304,7 +305,8 @@ impl SipContactSubscription {
             actions
                 .stanzas
                 .push(presence.with_payload(wrap_secured(entity)?));
-            // Record the bare JID as available, so that unavailable presence is sent for it later.
+            // Remember that the SIP user's bare JID is now shown as available, so that the XMPP
+            // user later gets unavailable presence from it.
             self.shown.retain(|it| it.resource.is_some());
             self.shown
                 .push(PresenceTuple::new(None, Availability::Available));

@@ -18,7 +18,8 @@ pub(super) trait SubscriptionState: Default {
     /// Whether the subscriber is the SIP user.
     const IS_INBOUND: bool;
 
-    /// When [`handle_timer`](Self::handle_timer) must run next; `None` if the subscription has ended.
+    /// The time at which this subscription's timer fires next; `None` if the subscription has
+    /// ended.
     fn next_timer(&self) -> Option<u64>;
 
     /// Handles the expiry of this subscription's timer.

@@ -179,8 +179,8 @@ impl Watchers {
     ) {
         let has_changed = match stanza.kind {
             StanzaType::Presence(PresenceType::Subscribed) if !self.is_approved => {
-                // Probe for the XMPP user's presence: if the user is offline, none follows the
-                // approval.
+                // The XMPP user has approved the subscription. Probe for their presence, because an
+                // offline user sends none after approving.
                 actions.stanzas.push(users.presence(PresenceType::Probe));
                 self.is_approved = true;
                 true
@@ -304,8 +304,8 @@ impl Watchers {
             .collect();
         for mut watcher in expired {
             let body = if watcher.is_fetch {
-                // No approval check is needed: the XMPP user's account answers a probe with
-                // presence only if this SIP user may see it.
+                // A one-time presence fetch needs no approval check here: the XMPP server answers
+                // the presence probe only if this SIP user may see the presence.
                 self.body(users)
             } else {
                 // The final NOTIFY shows the XMPP user as offline, PIDF status `closed`
@@ -337,8 +337,8 @@ impl SubscriptionState for Watchers {
     fn handle_timer(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions) {
         self.terminate_expired(users, actions);
         if std::mem::take(&mut self.is_restored) && !self.watchers.is_empty() {
-            // After a restart, ask the XMPP user's account again. The reply also shows whether the
-            // user has approved or cancelled the subscription meanwhile.
+            // After a restart, resend the presence probe or subscription request to the XMPP user.
+            // The reply also shows whether the user has approved or cancelled meanwhile.
             let kind = if self.is_approved {
                 PresenceType::Probe
             } else {

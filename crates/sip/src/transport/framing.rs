@@ -102,8 +102,9 @@ fn parse(bytes: &[u8]) -> Option<ParsedMessage> {
     Some(ParsedMessage { message, refusal })
 }
 
-/// Parses a request whose method the library does not know, so that it can be refused (§21.5.2). The method is replaced
-/// in the request line only; the response names it in `CSeq`.
+/// Parses a request whose method `rsipstack` does not know, so that it can be refused with 501
+/// (RFC 3261 §21.5.2). The method is replaced with `INFO` in the request line. `CSeq` keeps the
+/// real method, for the response.
 fn parse_unknown_method(bytes: &[u8]) -> Option<ParsedMessage> {
     let (method, rest) = bytes.split_at_checked(memchr::memchr(b' ', bytes)?)?;
     let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"-.!%*_+`'~".contains(byte);

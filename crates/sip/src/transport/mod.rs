@@ -64,7 +64,7 @@ pub(crate) struct SipEndpoint {
     metrics: SipMetrics,
 }
 
-/// The bound sockets and the queues that [`serve`] reads.
+/// The gateway's listening sockets, and its queues of received SIP messages and new transactions.
 pub(crate) struct SipListeners {
     streams: Vec<(TcpListener, SipTransport)>,
     received: mpsc::Receiver<ReceivedMessage>,

@@ -27,7 +27,8 @@ use crate::metrics::{RequestDirection, ResponseClass};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for the final response to a SIP request. It is just below the 32 s timeout of
-/// `rsipstack` (RFC 3261 §17.1.2.2), which the library would report as if the proxy had responded.
+/// `rsipstack` (RFC 3261 §17.1.2.2), because that timeout would look like a response from the
+/// proxy.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(31_900);
 
 /// How long to wait before reconnecting after a failed attempt. Requests fail at once meanwhile.

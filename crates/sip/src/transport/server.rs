@@ -200,7 +200,7 @@ async fn admit(context: &SipGatewayContext, received: ReceivedMessage) -> Option
                 return None;
             }
         },
-        // A response that is too large has lost its body, which the gateway never reads.
+        // Accept a response even if its body was dropped as too large: the gateway never reads it.
         SipMessage::Response(_) => None,
     };
     let (library, source) = (&context.endpoint.transactions, source.into());

@@ -115,7 +115,7 @@ impl StreamNegotiation {
         matches!(self.state, StreamNegotiationState::Features) && is_for_host(request, host)
     }
 
-    /// Whether the host answers requests of this namespace on this stream.
+    /// Whether the stream's host answers IQ requests of this namespace before authentication.
     fn answers_before_login(&self, namespace: &str) -> bool {
         let (host, tls) = (self.host().unwrap_or_default(), self.tls());
         self.service.answers_before_login(host, namespace, tls)

@@ -71,7 +71,8 @@ pub struct StreamNegotiation {
     bind_attempts: u8,
     /// Host to redirect the client to, as soon as a redirect may be sent.
     redirect: Option<Box<str>>,
-    /// Whether frames may remain in the buffer because the last call stopped at `MAX_EFFECTS_PER_CALL`.
+    /// Whether unprocessed frames may remain in the buffer, because the last call of `receive`
+    /// reached its limit of actions (`MAX_EFFECTS_PER_CALL`).
     has_more: bool,
     /// The time from which the next timeout or keepalive is measured.
     ///
@@ -292,7 +293,8 @@ impl StreamNegotiation {
         }
     }
 
-    /// Processes buffered frames until the state pauses reading or `MAX_EFFECTS_PER_CALL` is reached.
+    /// Processes buffered frames. Stops when the negotiation must wait, for example for the
+    /// authenticator, or after producing `MAX_EFFECTS_PER_CALL` actions.
     fn read(&mut self, now: Instant, effects: &mut Vec<StreamEffect>) {
         let enough = effects.len().saturating_add(MAX_EFFECTS_PER_CALL);
         self.has_more = false;

@@ -94,7 +94,8 @@ impl StreamNegotiation {
         }
     }
 
-    /// Checks that a header after authentication names the same host and no other account (§4.9.3.9, §6.4.6).
+    /// Checks that the `to` and `from` of a stream header match the authenticated account (RFC 6120
+    /// §4.9.3.9, §6.4.6).
     ///
     /// Under TLS, a `from` in another domain than the host is refused even before authentication
     /// (XEP-0388 §"SASL mechanism negotiation").

@@ -70,7 +70,7 @@ impl ForwardingHeaders<'_> {
     /// Returns the proxy hops, ending with the one nearest to this server.
     ///
     /// Returns `None` if `Forwarded` and `X-Forwarded-*` disagree about that last hop. Most proxies
-    /// write only one of the two and pass the other on unchanged, so the client may have forged it.
+    /// write only one of these headers, so the other may have been forged by the client.
     fn hops(self) -> Option<Vec<ProxyHop>> {
         let older = self.x_forwarded_hops();
         if self.forwarded.trim().is_empty() {

@@ -48,7 +48,7 @@ impl WebSocketFraming {
         }
     }
 
-    /// Handles one frame. An error is the code to close the connection with.
+    /// Handles one WebSocket frame. On failure, returns the WebSocket close code to send.
     fn handle_frame(
         &mut self,
         frame: Frame,

@@ -113,8 +113,8 @@ pub(super) async fn handle_request(
     let is_unknown = answered == BoshTerminalCondition::ItemNotFound.body();
     let mut response = answer(answered);
     if is_unknown {
-        // Close the HTTP connection, because its `sid` is unknown. Presenting a `sid` has exempted
-        // it from the limits on unauthenticated connections.
+        // The BOSH session id is unknown, so close the HTTP connection. Otherwise any made-up id
+        // would keep a connection exempt from the limits on unauthenticated connections.
         let head = response.head_mut();
         head.set_connection_type(ConnectionType::Close);
     }
@@ -123,9 +123,9 @@ pub(super) async fn handle_request(
 
 /// Passes a request to its BOSH session and waits for the response. `None` if there is no session.
 ///
-/// Returns early if the client closes the connection, as a browser does on a page reload, because
-/// actix does not cancel the handler then. That drops the response channel, which tells the session
-/// to keep its stanzas for the next request.
+/// Returns early if the client closes the connection, for example on a page reload; actix would not
+/// cancel the handler. The session then sees its response channel close, and keeps its stanzas for
+/// the next request.
 async fn route(
     clients: &HttpHandlerContext,
     sid: &str,

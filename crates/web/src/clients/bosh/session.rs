@@ -73,7 +73,8 @@ pub(super) struct BoshSession {
     buffered_output: Vec<u8>,
     /// Attributes of the session creation response.
     creation_attributes: Vec<(String, &'static str, String)>,
-    /// The hash that the next request's `key` attribute must have, if the client uses a key sequence (XEP-0124 §15).
+    /// The expected hash of the next request's `key` attribute, if the client uses a key sequence
+    /// (XEP-0124 §15).
     key: Option<String>,
     /// Time of the last response, from which the inactivity timeout runs.
     idle_since: Instant,
