@@ -303,8 +303,8 @@ impl PeerStatuses {
         text
     }
 
-    /// Fails if the TLS handshake with any peer failed. Otherwise returns `Ok(None)`, meaning "no
-    /// cluster found", because this is called only when no peer has replied.
+    /// Handles the case in which no peer has replied. Returns `Ok(None)`, meaning "no cluster
+    /// found", unless a TLS handshake failed.
     ///
     /// # Errors
     /// When a peer failed the TLS handshake.

@@ -2,7 +2,7 @@
 //!
 //! * [`ClusterNode`]: founds or joins a cluster, and maintains the replicated routing table;
 //! * [`ProposalQueue`]: batches this node's changes to the table, in order;
-//! * [`PeerForwarder`]: forwards peer messages between homes on different nodes;
+//! * [`PeerForwarder`]: forwards messages to the accounts, rooms and sessions on other nodes;
 //! * `raft`: the replicated log; `autopilot`: voter selection; `leader_transfer`: leadership transfer; `reform`:
 //!   recovery from permanent quorum loss;
 //! * `lease`: leases and failure detection;
@@ -10,7 +10,8 @@
 //!   `directory`: peer discovery; `addresses`: address resolution; `transport`: connections and mutual TLS;
 //! * `admin`: status and operations for operators.
 //!
-//! This crate does not know sessions, homes or rooms: they read the table, propose changes, and write peer messages.
+//! This crate does not implement sessions, accounts or rooms. They use it to read the table,
+//! propose changes, and send messages to other nodes.
 
 mod addresses;
 mod admin;

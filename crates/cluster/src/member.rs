@@ -243,9 +243,9 @@ impl RaftMember {
         }
         let applied = self.table.applied();
         let members = self.table.members();
-        // A member's id is the index of the Raft entry that admitted it. So if this node has
-        // applied that entry and its routing table lacks the member, the member was removed. The
-        // exception is an empty table, which means that the cluster is not founded yet.
+        // The member `about` was removed if this node has applied its admission, yet the routing
+        // table lacks it. (A member's id is the Raft index of its admission.) An empty table only
+        // means that the cluster is not founded yet.
         let admitted = (1..=applied).contains(&about) && !members.is_empty();
         let removed = admitted && members.get(MemberId(about)).is_none();
         let metrics = self.raft.metrics().borrow().clone();

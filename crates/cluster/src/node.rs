@@ -75,7 +75,7 @@ pub struct ClusterNodeSettings {
     pub heartbeat: Duration,
     /// Time limit for becoming able to serve clients, counted from registration with the cluster. Start-up then fails.
     pub join_timeout: Duration,
-    /// Where start-up reports the step that it is waiting for.
+    /// Publishes what start-up is currently waiting for, such as the store or a quorum.
     pub wait: StartStopProgressReporter,
 }
 
@@ -320,7 +320,8 @@ impl ClusterNode {
         Arc::new(self.member.peers.for_run(self.run_id.0))
     }
 
-    /// Creates the cluster view for this node's homes and sessions. Peer messages are forwarded on tasks of `scope`.
+    /// Creates the router through which this node's accounts, rooms and sessions reach other nodes.
+    /// Its forwarding tasks run in `scope`.
     ///
     /// # Errors
     /// When the node is being stopped.
@@ -449,9 +450,9 @@ impl ClusterNode {
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = &metrics.membership_config;
         let votes = group.membership().voter_ids().any(|id| id == member.0);
-        // The leader's configuration changes before the change is committed, so on the leader,
-        // count the member as a voter until the commit. A follower needs no such check, because it
-        // learns of the change from the leader.
+        // The leader sees a membership change before it is committed, so the leader counts the
+        // member as a voter until the commit. A follower needs no such check, because it learns of
+        // the change from the leader.
         let is_agreed = metrics.last_applied >= *group.log_id();
         votes || (metrics.state == ServerState::Leader && !is_agreed)
     }

@@ -4,8 +4,8 @@
 //! in the store and founds a new cluster. Every node of the old cluster finds the record, whichever peers it can
 //! reach. It then stops ([`until_replaced`]), and joins the new cluster as a new member after a restart.
 //!
-//! The two clusters never both write for an account: the homes of the new cluster have higher epochs, and the store
-//! rejects writes with older ones.
+//! The two clusters never both write for an account: the new cluster has higher fencing tokens
+//! (epochs), and the store rejects writes with older ones.
 
 use std::fs::{self, File};
 use std::io;
@@ -129,8 +129,8 @@ pub(crate) async fn leave_if_replaced(
             cluster,
             leader,
             address,
-            "`rookery cluster reform` was run on this node, but the cluster still has a leader; the mark is removed and the node \
-             stays a member"
+            "`rookery cluster reform` was run on this node, but the cluster still has a leader; \
+             the request is discarded and the node stays a member"
         );
         fs::remove_file(directory.join(LOST_MARKER_FILE))
             .map_err(|source| io_error(directory, source))?;

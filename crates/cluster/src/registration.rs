@@ -1,6 +1,8 @@
-//! Registers a starting node process in the Raft log, waits until it has caught up, and obtains its first lease.
+//! Registers a starting node in the Raft log, waits until the node has caught up with the log, and
+//! obtains its first lease.
 //!
-//! The process can be declared dead at any of these steps. It has not served yet, so it registers again with a new id.
+//! The node can be declared dead at any point. It has served no clients yet, so it then registers
+//! again with a new process id.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -102,7 +104,8 @@ impl NodeProcessRegistration<'_> {
         }
     }
 
-    /// Registers a new process id for this member, which ends the member's previous one.
+    /// Registers this node's start in the Raft log. The node gets a new process id, and its
+    /// previous id becomes invalid.
     async fn register(&self) -> Result<RegisteredNodeProcess, ClusterError> {
         let register = RoutingCommand::Register {
             member: MemberId(self.member.identity.member),

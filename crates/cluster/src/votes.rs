@@ -66,8 +66,8 @@ impl ClusterNode {
         }
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = &metrics.membership_config;
-        // The latest change of voters must be committed. Raft on this node uses the new voters as
-        // soon as the change is in its log, when the other nodes may not have received it yet.
+        // Require the latest change of voters to be committed. This node sees the new voters as
+        // soon as the change is in its own log, possibly before the other nodes do.
         let is_committed = *group.log_id() <= metrics.last_applied;
         let mut sets = group.membership().get_joint_config().iter();
         is_committed && sets.all(|voters| others.tolerance(voters).is_some())

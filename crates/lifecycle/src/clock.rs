@@ -18,8 +18,8 @@ pub struct Clock {
     inner: Arc<ClockState>,
 }
 
-/// A function that computes the Unix time at which the `Clock` was created: the current system time
-/// minus the time elapsed since. Its result changes only when the system clock jumps.
+/// A function that returns the `Clock`'s creation time as Unix time: the system time minus the
+/// `Clock`'s age. The result changes only when the system clock jumps.
 type WallTimeSource = Box<dyn Fn() -> Duration + Send + Sync>;
 
 struct ClockState {

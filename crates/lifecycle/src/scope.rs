@@ -66,8 +66,8 @@ impl TaskScope {
         task: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), TaskSpawnError> {
-        // Box the future to keep the task's memory small. Unboxed, its size would be added once or
-        // twice to each future that wraps it.
+        // Box the future to save memory. Otherwise each wrapper future would hold one or two inline
+        // copies of it.
         let task = self.track(task, Box::pin(future))?;
         drop(self.tasks.spawn_on(task, &self.runtime));
         Ok(())

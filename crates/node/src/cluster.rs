@@ -53,8 +53,8 @@ pub(crate) struct ClusterMembership {
 /// Applied Raft entries that concern this node, in log order.
 pub(crate) type AppliedRaftEntryReceiver = mpsc::Receiver<AppliedRaftEntry>;
 
-/// Starts the cluster node. Events from replaying its Raft log are discarded: they concern earlier processes of this
-/// node, and this process has no sessions yet.
+/// Starts the cluster node. Events from replaying its Raft log are discarded: they date from before
+/// this start, and the node has no sessions yet.
 async fn start(
     settings: ClusterNodeSettings,
     listener: TcpListener,
@@ -84,8 +84,8 @@ impl ClusterMembership {
         stores: &OpenedStores,
         certificates: &CertificateStore,
     ) -> Result<Option<(Self, AppliedRaftEntryReceiver)>, NodeError> {
-        // A store that nodes cannot share has no cluster bootstrap interface (`claims`). This node
-        // is then standalone: configuration validation rejects a cluster on such a store.
+        // Run standalone if the store cannot be shared between nodes. Configuration validation has
+        // already rejected a cluster on such a store.
         let Some(claims) = stores.claims() else {
             return Ok(None);
         };
@@ -228,8 +228,8 @@ impl ClusterMembership {
 
     /// Announces to the other nodes that this process stops, and shuts down Raft on this node.
     pub(crate) async fn leave(&self) {
-        // Give up the Raft leadership and vote again, although the drain has done so already. Since
-        // then, another node may have left, or may have made this node the leader.
+        // Step down as Raft leader and voter, even though the drain already did. Since then,
+        // another node may have left, or may have made this node the leader.
         if self.node.has_leader() {
             self.node.step_down().await;
         }

@@ -85,8 +85,8 @@ impl NodeDrainCoordinator {
             self.health.enter(NodeLifecycleState::Draining);
             self.listening.set_draining(true);
             self.drain_sessions().await;
-            // Move rooms and other services away only after the sessions, so that they learn which
-            // sessions have ended before they move.
+            // Move rooms and other services only after the sessions, so that a room learns which
+            // sessions have ended before it moves.
             self.services.set_draining(true);
             let serves = || self.peer_sessions.until_draining(false);
             while timeout(RECHECK_INTERVAL, serves()).await.is_err() {

@@ -167,8 +167,8 @@ fn memory_cgroup(line: &str, mounts: &str) -> Option<(PathBuf, PathBuf)> {
             "cgroup" => !is_second_version && kind.nth(1)?.split(',').any(|it| it == "memory"),
             _ => false,
         };
-        // In a container, the mount's root may be the process's own cgroup, under its path on the
-        // host. Strip that prefix from the cgroup's path.
+        // In a container, the mount may show only the container's own cgroup (`top`), not the
+        // host's whole hierarchy. Make the cgroup path relative to `top`.
         let group = Path::new(group);
         let group = group.strip_prefix(top).unwrap_or(group);
         let relative = |path: &Path| path.strip_prefix("/").unwrap_or(path).to_owned();

@@ -131,8 +131,8 @@ impl<'a> RouteBatchApplier<'a> {
             session,
             to: destination,
         });
-        // If a new session waits for this resource, ask the moved session again to close. The first
-        // request may have reached its old node after it had left.
+        // If a new session is waiting for this resource, repeat the request to close the moved
+        // session. The first request may have gone to the node that it has just left.
         if let (Some(owner), Some(by)) = (owner, waiting) {
             self.events.push(RoutingEvent::Displaced {
                 account,
@@ -159,9 +159,10 @@ impl<'a> RouteBatchApplier<'a> {
         })
     }
 
-    /// Changes an account's session entries, and emits an event if that moves its home to another node.
+    /// Changes an account's session entries, and emits an event if the account moves to another
+    /// node as a result.
     ///
-    /// The home is on the node of the account's oldest session.
+    /// An account is handled by the node of its oldest session.
     fn routes<T>(
         &mut self,
         account: &BareJid,
@@ -288,7 +289,8 @@ impl<'a> RouteBatchApplier<'a> {
         SessionRef { run, session }
     }
 
-    /// Returns a predicate that finds the routing table entry of a session that the proposing node has bound or hosts.
+    /// Returns a predicate that matches the routing table entry of the session `named`. It matches
+    /// only if the proposing node bound that session or hosts it now.
     fn route_matcher(&self, named: &RoutedSessionKey) -> impl Fn(&SessionRoute) -> bool + use<> {
         let (by, session, resource) = (self.by, named.session, named.resource.clone());
         move |route| {

@@ -29,7 +29,8 @@ pub enum RoutingCommand {
         /// The protocol versions that the new node supports.
         versions: ProtocolVersionRange,
     },
-    /// Registers a new process of a node, which ends its previous one. A retry with the same `nonce` gets the same id.
+    /// Records that a node has started, and gives it a new process id that replaces its previous
+    /// one. A retry with the same `nonce` gets the same id.
     Register {
         /// The member id of the node that has started.
         member: MemberId,
@@ -152,7 +153,7 @@ pub enum RoutingCommandRefusal {
     /// The node was never a member, or was removed.
     #[error("the node does not belong to this cluster")]
     NoMember,
-    /// The node process has ended: the node registered a newer one, or it was declared dead.
+    /// The node's process id is no longer valid: the node has restarted, or was declared dead.
     #[error("the cluster has declared this node process dead")]
     NoRun,
     /// The node does not support the cluster's version.

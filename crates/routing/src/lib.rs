@@ -7,7 +7,7 @@
 //! * [`sessions`]: full JID → node process, session and priority. Each partition is one byte buffer, so a session
 //!   takes less than a hundred bytes and a snapshot copies only pointers;
 //! * [`claims`]: room → owner, standby and fencing token; and the streams of components;
-//! * [`rendezvous`]: chooses a node, by hashing, for homes that no session pins to one.
+//! * [`rendezvous`]: chooses a node, by hashing, for an account that has no session.
 //!
 //! Only [`ClusterRoutingTable::apply`] changes it, and deterministically. Each entry names its node process, so ending
 //! a process invalidates all its entries in one step. [`ClusterRoutingTable::sweep`] frees the memory later,
@@ -16,7 +16,7 @@
 //!
 //! [`entry`] and [`snapshot`] define the versioned protobuf formats of commands and tables, on the wire and on disk.
 //!
-//! This crate does not know how the log is replicated, nor what a home or a session does.
+//! This crate does not know how the log is replicated, nor what accounts and sessions do.
 
 mod answer;
 mod batch;

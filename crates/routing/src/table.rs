@@ -38,7 +38,7 @@ impl Default for ClusterRoutingTable {
     }
 }
 
-// === impl ClusterRoutingTable: reading ===
+// === impl ClusterRoutingTable: lookups ===
 
 impl ClusterRoutingTable {
     /// Creates an empty routing table.
@@ -83,8 +83,8 @@ impl ClusterRoutingTable {
         self.first(account, |found| found == resource)
     }
 
-    /// An account's home: the node of its oldest bound session, or else the serving node that its JID hashes to.
-    /// `None` when no node is alive.
+    /// The node that handles an account: the node of its oldest bound session, or else the serving
+    /// node that its JID hashes to. `None` when no node is alive.
     pub fn home(&self, account: &BareJid) -> Option<MemberId> {
         match self.first(account, |_| true) {
             Some((_, acting)) => self.members.read().owner(acting),
@@ -92,7 +92,8 @@ impl ClusterRoutingTable {
         }
     }
 
-    /// The serving node that an account's JID hashes to. This is its home while it has no session.
+    /// The serving node that an account's JID hashes to. That node handles the account while the
+    /// account has no session.
     pub fn hashed_home(&self, account: &BareJid) -> Option<MemberId> {
         rendezvous::place(account.as_str(), self.members.read().hosting())
     }
@@ -129,7 +130,8 @@ impl ClusterRoutingTable {
             .unwrap_or_default()
     }
 
-    /// The number of sessions of each node process, including dead ones. This scans every session.
+    /// The number of sessions on each node, by process id, including nodes that have died. This
+    /// scans every session.
     pub fn session_counts(&self) -> BTreeMap<NodeProcessId, u64> {
         let sessions = Arc::clone(&self.sessions.read());
         sessions.count()
@@ -164,11 +166,11 @@ impl ClusterRoutingTable {
     }
 }
 
-// === impl ClusterRoutingTable: changing ===
+// === impl ClusterRoutingTable: applying Raft log entries and removing dead nodes' entries ===
 
 impl ClusterRoutingTable {
-    /// Whether a change to an account's sessions has moved the account to another node, and this
-    /// node must be told: it handled the account before, or hosts sessions of it.
+    /// Whether an account has just moved to another node, and this node must be notified. It must
+    /// if it handled the account before, or hosts one of the account's sessions.
     ///
     /// `before` is the node process that hosted the account's oldest session before the change.
     pub(crate) fn home_move_affects_this_node(

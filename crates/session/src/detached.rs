@@ -106,8 +106,8 @@ impl SessionActor {
         true
     }
 
-    /// Requeues stanzas that a closed connection had been given before stream management was
-    /// enabled, and never sent.
+    /// Requeues the unsent stanzas that a closed connection has handed back. They date from before
+    /// stream management was enabled.
     ///
     /// They are the oldest, so they go to the front of the queue (RFC 6120 §10.1). If the client
     /// has already resumed, they go to the back instead, because it may have counted the newer
@@ -132,7 +132,7 @@ impl SessionActor {
         }
     }
 
-    /// Ends the session `displaced`, if there is one. Its account has too many sessions waiting for
+    /// Ends the given session, if any, because its account has too many sessions waiting for
     /// resumption.
     pub(crate) fn evict(displaced: Option<Addr<Self>>) {
         if displaced.is_some_and(|displaced| displaced.try_send(EvictDetachedSession).is_err()) {
@@ -180,9 +180,8 @@ impl SessionActor {
     }
 
     fn report_messages(&mut self, messages: Vec<SessionDelivery>, ctx: &mut SessionActixContext) {
-        // Check whether the session is moving to another node or about to be resumed. If it is
-        // moving, the account's actor would take a "connection lost" report to mean that the move
-        // was cancelled.
+        // Do not report the lost connection if the session is moving to another node or about to be
+        // resumed. During a move, the account's actor would treat the report as a cancellation.
         let returns = self.is_moving()
             || self
                 .managed
@@ -190,9 +189,9 @@ impl SessionActor {
                 .is_some_and(|managed| managed.takeover.is_some());
         let is_detached = matches!(self.attachment, SessionConnectionState::Detached);
         let (Some(key), true, false) = (self.session.key(), is_detached, returns) else {
-            // No report is sent now, and an earlier one may have failed on a full mailbox. So mark
-            // the lost connection as unreported. This node, or the one that the session moves to,
-            // reports it later.
+            // Mark the lost connection as not yet reported to the account's actor, because an
+            // earlier report may have hit a full mailbox. Whichever node ends up with the session
+            // reports it.
             if let Some(detached) = self.managed.as_mut().and_then(|it| it.detached.as_mut()) {
                 detached.is_reported_to_home = false;
             }

@@ -63,8 +63,8 @@ impl SessionActor {
 
     /// Whether this node is stopping and will save the session for later resumption.
     ///
-    /// A stopping node notifies its sessions once. A session that arrives from another node after
-    /// that has to ask.
+    /// This check is for sessions that arrive from another node too late for the shutdown
+    /// notification, which is sent only once.
     fn will_be_saved(&self) -> bool {
         let asked = self
             .shared
@@ -82,7 +82,7 @@ impl SessionActor {
         }
     }
 
-    /// Ends the session, and hands all stanzas that the client did not get back to the account's actor for rerouting.
+    /// Ends the session, and returns all undelivered stanzas to the account's actor for rerouting.
     ///
     /// That includes stanzas still in the session's mailbox. They are rerouted ahead of newer ones (RFC 6120 §10.1).
     pub(crate) fn finish(&mut self, returned: Vec<SessionDelivery>, ctx: &mut SessionActixContext) {
@@ -99,9 +99,8 @@ impl SessionActor {
         ctx.notify(SessionMailboxDrained);
     }
 
-    /// Pauses the session until its closed connection has returned the stanzas that were still
-    /// queued for it. If the resource were unbound first, they would be rerouted after newer
-    /// stanzas.
+    /// Pauses the session until its closed connection has handed back all unsent stanzas. Unbinding
+    /// the resource any earlier would let newer stanzas overtake them.
     ///
     /// A session with stream management keeps its own copies, and need not wait.
     pub(crate) fn await_late_returns(&self, ctx: &mut SessionActixContext) {

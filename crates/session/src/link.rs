@@ -78,8 +78,8 @@ pub struct ResumedSession {
     pub reply: Element,
 }
 
-/// Handle to a resumed session that its new connection has yet to attach. If the handle is dropped unused, the session
-/// is notified that the connection was lost.
+/// A new connection's handle to the session that it is resuming. Dropping the handle unused tells
+/// the session that the connection was lost.
 #[derive(Debug)]
 pub struct ResumedSessionGuard {
     /// The session's address; `None` once the connection has attached it.
@@ -116,7 +116,7 @@ pub struct ClientInputBatch {
 /// A nonza or rejected stanza, with its position in the batch.
 #[derive(Debug)]
 pub struct IndexedNonzaOrRejectedStanza {
-    /// Number of stanzas in the batch that precede this input.
+    /// Number of valid stanzas in the batch that precede this nonza or rejected stanza.
     pub stanzas_before: usize,
     /// The nonza or rejected stanza.
     pub input: NonzaOrRejectedStanza,

@@ -24,9 +24,9 @@ impl LastDeliveredMessageIds {
     ) -> bool {
         match delivery.recovery {
             StanzaRecoveryMode::RepeatedCopy(row) if self.account >= Some(row) => true,
-            // Record the id, but never drop these. An old id proves a duplicate only for a carbon
-            // that was resent after a crash. Other messages can just be late: rerouted from another
-            // session, or overtaken by offline messages.
+            // Record the message id, but never drop the message, even if the id is old. It may just
+            // be late: rerouted from another session, or overtaken by offline messages. An old id
+            // proves a duplicate only for a carbon that was resent after a crash.
             StanzaRecoveryMode::Log(row)
             | StanzaRecoveryMode::Copy(Some(row))
             | StanzaRecoveryMode::RepeatedCopy(row) => {

@@ -14,9 +14,9 @@ const MAX_REQUESTS: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentIqRequests {
     latest: VecDeque<RecentIqRequest>,
-    /// Number of unanswered IQ requests that were evicted from the full list. That many responses
-    /// skip the duplicate check, because a response to an evicted request looks like a duplicate if
-    /// the client has reused its id.
+    /// Number of unanswered IQ requests that were evicted because the list was full. For each, one
+    /// unexpected response is let through: it may answer an evicted request whose id the client has
+    /// reused.
     forgotten: u32,
 }
 

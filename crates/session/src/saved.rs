@@ -25,8 +25,8 @@ pub struct SavedSession {
     pub inactive: Option<Vec<SessionDelivery>>,
     /// Whether the account's actor has been told that the session lost its connection.
     pub is_away: bool,
-    /// Whether the new node must end the session at once, because it was told to close while it was
-    /// moving there.
+    /// Whether the session was told to close during its move, so that the new node must end it at
+    /// once.
     pub ends_on_arrival: bool,
     /// The serialised state that the account's actor kept for this session. Empty if saved by an older version.
     ///

@@ -26,8 +26,8 @@ const SUSPEND_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct OutgoingSessionMove {
     to: NodeId,
     stage: SessionMoveStage,
-    /// The reason, if the session was told to end during the move. It still continues on the new
-    /// node if the reason is this node's shutdown.
+    /// Why the session was told to end during the move, if it was. The session then ends on its new
+    /// node, unless the reason is this node's shutdown.
     end: Option<DetachedSessionEndReason>,
     answers: Vec<oneshot::Sender<Result<(), SessionMoveError>>>,
 }
@@ -254,10 +254,11 @@ impl SessionActor {
         })
     }
 
-    /// Ends a session now if it would end on arrival and still waits for its client's stanzas to be processed.
+    /// Cancels the move, and ends the session now, if its new node would end it anyway. Applies
+    /// only while the client's last stanzas are still being processed.
     ///
-    /// Such a session gets no more deliveries. If it waited, it would count a bounced message as handled, although its
-    /// client never gets the error.
+    /// Such a session gets no more deliveries. If it kept waiting, it would count a bounced message
+    /// as handled, although its client never gets the error.
     pub(crate) fn cancel_pointless_transfer(&mut self, ctx: &mut SessionActixContext) {
         let leaving = self.transfer_mut();
         if leaving.is_some_and(|it| it.stage == SessionMoveStage::Settling && it.ends_on_arrival())

@@ -157,8 +157,8 @@ async fn remove_replaced_member(
     }
 }
 
-/// Whether member `former` is still running: it has replicated Raft entries that were written after
-/// member `successor` joined.
+/// Whether the old member `former` is still running. It is if it has replicated a Raft entry that
+/// was written after the new member `successor` joined.
 ///
 /// The check can compare a log index with a member id, because a member's id is the index of the
 /// Raft entry that admitted it.

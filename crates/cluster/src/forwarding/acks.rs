@@ -17,10 +17,12 @@ use super::pace::SendPacer;
 use super::progress::{CompletedSequenceRanges, merge_ranges};
 use super::receiving::{PeerInbox, caller_dead_status};
 
-/// Tracks which messages from one process of another node were received and handled. It survives reconnects.
+/// Tracks which messages from another node were received and handled. The state survives a
+/// reconnect, but not a restart of that node.
 #[derive(Debug)]
 pub(super) struct PeerReceiveState {
-    /// The id of this node's process. The first acknowledgement includes it, so that the peer can detect a restart.
+    /// The id that this node got when it last started. It is sent in the first acknowledgement, so
+    /// that the peer can detect a restart.
     run: u32,
     /// Sequence number of the last message from the peer that was dispatched on this node.
     received: AtomicU64,
@@ -92,8 +94,8 @@ impl PeerReceiveState {
         if has_greeted && settled.is_pending() {
             return Poll::Pending;
         }
-        // A message counts as handled once it is dropped, but shutdown also drops unprocessed
-        // messages. Check the shutdown flag after polling, so that those are never acknowledged.
+        // Acknowledge nothing during shutdown. Dropping a message marks it as handled, and shutdown
+        // drops messages unprocessed. Check the flag after the poll, whose result may include them.
         if self.stopped_acknowledging.load(Ordering::SeqCst) {
             return Poll::Ready(None);
         }

@@ -50,9 +50,8 @@ impl PeerForwarder {
         }
     }
 
-    /// Handles the `Flush` message with which node `from` asks whether it can exit. This node first
-    /// waits until `from` has acknowledged all messages queued for it. It then acknowledges the
-    /// `Flush`, which lets `from` exit.
+    /// Handles a `Flush` message, with which node `from` asks whether it can exit. The `Flush` is
+    /// acknowledged only after `from` has acknowledged every message queued for it.
     pub(super) fn answer_flush(&self, from: NodeId, permit: FlowControlPermit) {
         let Some(queue) = self.queue(from) else {
             return;
@@ -63,7 +62,7 @@ impl PeerForwarder {
             drop(permit);
         };
         if let Err(closed) = self.shared.scope.spawn("flush of another node", task) {
-            tracing::debug!(%closed, "a stopping peer is told not to wait for this node's stanzas, because this node is stopping too");
+            tracing::debug!(%closed, "letting another node exit without waiting for the stanzas queued for it: this node is stopping too");
         }
     }
 }

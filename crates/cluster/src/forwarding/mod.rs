@@ -67,7 +67,7 @@ pub trait RoutingTableView: Send + Sync + fmt::Debug {
     /// Waits until this node's routing table has applied the Raft log entry at `index`.
     fn until_applied(&self, index: u64) -> BoxFuture<'_, ()>;
 
-    /// The `host:port` of a node process; `None` if that process has ended.
+    /// The `host:port` of a node; `None` if it has stopped or restarted since it got this id.
     fn address(&self, node: NodeId) -> Option<Arc<str>>;
 }
 
@@ -82,7 +82,7 @@ struct PeerForwarderState {
     limits: PeerQueueLimits,
     table: Arc<dyn RoutingTableView>,
     peers: Arc<dyn PeerApi>,
-    /// The id of this node's process.
+    /// The id that this node got when it last started.
     run: NodeProcessId,
     metrics: ForwardingMetrics,
     scope: TaskScope,

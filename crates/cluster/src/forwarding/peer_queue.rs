@@ -14,7 +14,7 @@ use super::metrics::PeerForwardingMetrics;
 use super::send_window::{OutgoingPeerBatch, QueuedPeerMessage, SendWindow};
 use super::{PeerQueueLimits, RoutingTableView, load};
 
-/// The ordered queue of messages to one process of another node.
+/// The ordered queue of messages to another node. If that node restarts, it gets a new queue.
 ///
 /// A new message waits in `posted`, moves to `outstanding` for sending, and is removed once the peer acknowledges it.
 /// Callers that queue messages lock only `posted`, so they never wait for encoding. Lock order: `outstanding`, then
@@ -64,10 +64,10 @@ pub(super) struct PeerQueueDepth {
     pub(super) first: u64,
 }
 
-// === impl PeerQueue: posting ===
+// === impl PeerQueue: adding and removing messages ===
 
 impl PeerQueue {
-    /// Creates an empty queue to the node process `node` at `address`.
+    /// Creates an empty queue for messages to `node`, which is reached at `address`.
     pub(super) fn new(
         node: NodeId,
         address: Arc<str>,
@@ -194,13 +194,13 @@ impl PeerQueue {
         let bytes = entries.iter().map(|entry| entry.bytes).sum();
         posted.bytes = posted.bytes.saturating_sub(bytes);
         drop(posted);
-        // Dropping a message acknowledges it to its original sender, so drop the entries only after
-        // releasing the locks.
+        // Drop the messages only after releasing the locks, because dropping a message notifies its
+        // original sender that it was handled.
         drop(entries);
     }
 }
 
-// === impl PeerQueue: sending ===
+// === impl PeerQueue: sending batches to the peer ===
 
 impl PeerQueue {
     /// Waits until the queue is closed.
@@ -249,9 +249,9 @@ impl PeerQueue {
             return Poll::Pending;
         }
         drop(posted);
-        // Each batch carries a Raft log index that the receiver's routing table must reach first.
-        // Read that index after dequeuing, so that it is at least as new as the table that was used
-        // to route these messages.
+        // Send this node's applied Raft index with the batch; the receiver catches up to it before
+        // dispatching. Read the index after dequeuing, so that it is no older than the routing
+        // table that routed these messages.
         let filled = outstanding.batch(self.table.applied());
         drop(outstanding);
         self.metrics.sent.add(filled.stanzas);

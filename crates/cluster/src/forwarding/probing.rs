@@ -58,8 +58,8 @@ impl PeerForwarder {
             return;
         };
         let begun = Instant::now();
-        // Detect the peer's acknowledgement through a drop guard: the queue drops `permit` when the
-        // probe is acknowledged, which wakes the task that waits on `settlements`.
+        // Attach a drop guard (`permit`) to the probe. When the peer acknowledges the probe, the
+        // queue drops the guard, which wakes this task.
         let settlements = HandledStanzaNotifier::new();
         let permit = SenderCredit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
         let permit = Some(permit.report_when_settled(&settlements, 0..1));

@@ -23,22 +23,23 @@ use crate::peer_api::PeerAckStream;
 /// Maximum number of queued batches per peer. Further batches are not read from the stream.
 const MAX_QUEUED_BATCHES: usize = 8;
 
-/// Consecutive messages from a peer are given the same read timestamp, and share one flow-control
-/// guard, if their own timestamps differ by less than this.
+/// Consecutive messages from a peer share one timestamp and one flow-control guard if their ages
+/// differ by less than this.
 const AGE_TOLERANCE: Duration = Duration::from_millis(10);
 
 /// The gRPC service that receives messages from other nodes. It refuses calls until `open` is called at start-up.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ForwardingService(Arc<SetOnce<PeerForwarder>>);
 
-/// The queue of batches received from one process of another node.
+/// The queue of message batches received from another node. If that node restarts, it gets a new
+/// queue.
 #[derive(Clone, Debug)]
 pub(super) struct PeerInbox {
     pub(super) batches: mpsc::Sender<wire::Batch>,
     pub(super) receive_state: Arc<PeerReceiveState>,
 }
 
-/// The task that passes the messages from one process of another node to this node's accounts and rooms.
+/// The task that passes another node's messages to this node's accounts and rooms.
 struct PeerMessageDispatcher {
     from: NodeId,
     receive_state: Arc<PeerReceiveState>,

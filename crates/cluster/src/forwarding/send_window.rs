@@ -22,8 +22,8 @@ pub(super) struct QueuedPeerMessage {
     pub(super) envelope: PeerEnvelope,
     /// Estimated memory use of the message, in bytes.
     pub(super) bytes: usize,
-    /// Positions, in the original message, of the stanzas or recipients that the peer has handed
-    /// back unprocessed. They are no longer part of this message.
+    /// Indexes of the stanzas or recipients that were removed from this message because the peer
+    /// declined to process them. They refer to the message as it was first sent.
     pub(super) taken: Vec<u32>,
 }
 

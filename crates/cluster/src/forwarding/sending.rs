@@ -31,7 +31,8 @@ struct OutgoingBatchStream {
     pace: SendPacer,
 }
 
-/// Samples of a queue's newest sequence number and their times, used to estimate the age of its oldest message.
+/// Periodic samples of a queue's newest sequence number, each with its time. They are used to
+/// estimate how long the oldest message has been queued.
 #[derive(Default)]
 struct QueueAgeSamples(VecDeque<(u64, Instant)>);
 

@@ -20,8 +20,8 @@ use crate::rpc_metrics::RpcMethod;
 /// After asking the voters whether a node is dead, the leader has this long to act on their
 /// answers.
 ///
-/// A voter that restarts forgets its answer and might renew that node's lease again. So this is
-/// shorter than a voter's restart can take.
+/// It must be shorter than the fastest restart of a voter. A restarted voter forgets its answer,
+/// and might renew that node's lease again.
 const INQUIRY_VALIDITY: Duration = Duration::from_secs(1);
 
 /// A partly partitioned node (one that only some peers can reach) is declared dead after this many
@@ -34,8 +34,7 @@ const REQUIRED_CONFIRMATIONS: u32 = 4;
 pub(crate) async fn run(member: Arc<RaftMember>) {
     let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The node to declare dead because only some peers can reach it, and the number of consecutive
-    // checks that picked it.
+    // The node suspected of being reachable by only some peers, and for how many checks in a row.
     let mut found = (None, 0);
     while !member.has_stopped() {
         ticks.tick().await;

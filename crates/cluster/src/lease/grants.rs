@@ -10,8 +10,8 @@ use super::LEASE_DURATION;
 /// A node that has not renewed its lease for this long is considered dead. By then its last lease has expired.
 const DEAD_AFTER: Duration = Duration::from_secs(15);
 
-/// If this voter refuses to renew a node's lease, it considers the node dead this long after the
-/// last renewal that it granted. Slightly longer than a lease lasts.
+/// Once this voter refuses a node's lease renewals, the node counts as dead this long after its
+/// last successful renewal. Slightly longer than a lease lasts.
 const DEAD_AFTER_REFUSAL: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(500));
 
 /// A node whose port refuses connections is considered dead once it has not renewed its lease for
@@ -133,8 +133,8 @@ impl LeaseRenewalTracker {
         self.last_request = now;
     }
 
-    /// Time since a node last renewed its lease, but at most the time since this voter started. The
-    /// voter does not remember renewals that it granted just before a restart.
+    /// Time since a node last renewed its lease. Capped at this voter's uptime, because a voter
+    /// forgets all renewals when it restarts.
     fn silence(&self, run: NodeProcessId, now: Duration) -> Duration {
         let first = || self.first_seen.get(&run).copied().unwrap_or(now);
         let last = self

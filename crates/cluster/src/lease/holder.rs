@@ -44,8 +44,8 @@ enum LeaseRenewalReply {
 struct LeaseRenewalReplies {
     /// For each voter, when the newest request that it granted was sent.
     granted: BTreeMap<u64, Duration>,
-    /// For each peer process, when this node sent the newest lease renewal request that the peer
-    /// answered. For a peer that has never answered, when the first request was sent.
+    /// For each peer, the send time of the last lease renewal request that it answered. If it has
+    /// never answered, the send time of the first request.
     last_answered: BTreeMap<NodeProcessId, Duration>,
     /// The last reply from each peer process.
     last: BTreeMap<NodeProcessId, LeaseRenewalReply>,
@@ -214,8 +214,8 @@ impl LeaseRenewalReplies {
         format!("{granted} of {} voters have granted it", all.len())
     }
 
-    /// Describes a connectivity problem that must delay start-up: a serving or draining peer is connected to this node
-    /// in one direction only, or has not been contacted yet.
+    /// Returns why this node must not serve clients yet: its connection with a serving or draining
+    /// peer works in only one direction, or has not been tried.
     ///
     /// A peer that is silent in both directions may be dead, and is not waited for.
     fn one_way_connection(&self, member: &RaftMember, own: NodeProcessId) -> Option<String> {

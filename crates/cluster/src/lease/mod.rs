@@ -1,7 +1,7 @@
 //! Leases and failure detection.
 //!
 //! * [`holder`]: renews this node's right to serve, the [`Lease`](rookery_lifecycle::Lease);
-//! * [`renewals`]: grants renewals to other nodes, and tracks how long each has been silent;
+//! * [`grants`]: grants renewals to other nodes, and tracks how long each has been silent;
 //! * [`failure`]: the leader declares failed node processes dead in the Raft log.
 //!
 //! No node takes over from one that may still be serving. A node process is declared dead only when a majority of the
@@ -31,7 +31,7 @@ use grants::LeaseRenewalTracker;
 /// Interval between renewals, and between the leader's failure checks.
 const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a lease lasts. It starts when the node sent the renewal requests that a majority then granted.
+/// How long a lease lasts, counted from when the node sent its renewal requests.
 const LEASE_DURATION: Duration = Duration::from_secs(10);
 
 /// Timeout of a lease RPC.
@@ -60,8 +60,8 @@ pub(crate) struct ClusterLeaseState {
     refused: Mutex<Option<NodeProcessId>>,
     /// The peer processes that do not answer this node's renewal requests.
     unreachable: Mutex<BTreeSet<NodeProcessId>>,
-    /// Signalled when a peer first asks this node to renew its lease. This node then calls the peer
-    /// back, because a starting peer serves clients only after connections work in both directions.
+    /// Signalled on a peer's first lease renewal request, so that this node calls the peer back. A
+    /// starting peer serves clients only once connections work in both directions.
     new_caller: Notify,
 }
 

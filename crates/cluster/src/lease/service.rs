@@ -121,7 +121,7 @@ impl RaftMember {
         matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
     }
 
-    /// Whether the node of this process responds to a status request.
+    /// Whether the node with the process id `run` responds to a status request.
     async fn responds_to_status(&self, run: NodeProcessId) -> bool {
         let Some((id, address)) = self.member_and_address(run) else {
             return false;

@@ -86,8 +86,8 @@ impl ClusterRouter {
         services: &DomainServices,
     ) {
         match event {
-            // Close the session that holds the resource only if the new session's client is still waiting for it.
-            // A login that was already refused must not close another session.
+            // Close the old session only if the new session's client is still waiting for the
+            // resource. A login that was already refused must not close another session.
             RoutingEvent::Displaced {
                 account,
                 session,
@@ -213,8 +213,8 @@ impl ClusterRouter {
         self.released(&session);
     }
 
-    /// Returns a reference to the session `key` if it holds a resource that another session is
-    /// waiting for, and so must be closed.
+    /// Returns a reference to the session `key` if it must be closed because a newer session is
+    /// waiting for its resource.
     pub(super) fn displaced_ref(&self, key: &SessionKey) -> Option<SessionRef> {
         let routes = self.table.routes(&key.jid.bare());
         let resource = key.jid.resource();

@@ -44,8 +44,7 @@ pub enum ResourceConflictPolicy {
 #[derive(Clone, Debug)]
 pub struct ClusterSessionBinder {
     view: Arc<ClusterRouter>,
-    /// This node's account actors. Each handles an account itself, or forwards to the node that
-    /// does.
+    /// Access to the accounts' actors. A call for an account on another node is forwarded there.
     shards: Arc<dyn AccountHomes>,
     conflict_policy: ResourceConflictPolicy,
     scope: TaskScope,
@@ -71,7 +70,7 @@ impl ClusterSessionBinder {
         }
     }
 
-    /// Claims the resource through the Raft log, then binds it at the account's home.
+    /// Claims the resource through the Raft log, then asks the account's actor to bind it.
     async fn claim_and_bind(&self, mut request: BindRequest) -> Result<BoundResource, StanzaError> {
         let key = self.claim_resource(&request).await?;
         let resource = key.jid.resource().unwrap_or_default();
@@ -208,8 +207,8 @@ impl AccountHomes for ClusterSessionBinder {
             if let Ok(Ok(bound)) = tokio::time::timeout(BIND_TIMEOUT, answered).await {
                 return bound;
             }
-            // The bind timed out, so cancel it. A cancelled bind does not close the session that
-            // holds the resource, and frees the resource if the cluster grants it later.
+            // The bind timed out, so cancel it. The old session then keeps the resource. If the
+            // cluster still grants it to the new session, it is released again.
             view.pending_binds.cancel(session);
             Err(busy())
         }

@@ -53,8 +53,8 @@ pub struct ClusterRouterDependencies {
     pub member: MemberId,
     /// The id under which this node process is registered in the cluster.
     pub run: NodeProcessId,
-    /// The base value of this cluster's epochs, the fencing tokens with which accounts and rooms
-    /// write to the store. It exceeds every epoch of an earlier cluster.
+    /// The starting value of this cluster's fencing tokens (epochs) for store writes. It exceeds
+    /// every token of an earlier cluster.
     pub first_epoch: u64,
     /// This node's copy of the routing table.
     pub table: Arc<ClusterRoutingTable>,

@@ -141,9 +141,8 @@ fn shares(own: u64, others: &BTreeMap<NodeProcessId, u64>) -> Vec<(NodeProcessId
     {
         return Vec::new();
     }
-    // Other nodes above the average may be moving sessions to the same targets. To avoid
-    // overfilling a target, this node sends only a fraction of what the target lacks: its own
-    // surplus divided by the surplus of all nodes.
+    // Other overloaded nodes may be moving sessions to the same targets. To avoid overfilling one,
+    // send it only `its deficit * this node's surplus / the total surplus` sessions.
     let surplus = |has: u64| has.saturating_sub(average);
     let surpluses: u64 = others.values().copied().map(surplus).sum::<u64>() + surplus(own);
     let share = |(run, has): (&NodeProcessId, &u64)| {

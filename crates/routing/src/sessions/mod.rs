@@ -125,8 +125,8 @@ impl SessionTable {
         let (mut live, mut dead): (AccountSessionRoutes, AccountSessionRoutes) =
             before.iter().cloned().partition(is_alive);
         let answer = change(&mut live);
-        // Keep the oldest session at the front of the list, even if its node is dead. The first
-        // entry determines which node handles the account, or handled it until it died.
+        // Keep the oldest session first in the list, even if its node is dead. The first entry
+        // shows which node handles the account, or last handled it.
         let after = if before.first().is_some_and(is_alive) {
             live.append(&mut dead);
             live

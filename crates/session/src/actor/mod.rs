@@ -66,8 +66,8 @@ pub struct SessionActor {
     /// Number of stanzas at the front of `undelivered` that the closed connection had queued but
     /// not sent. They are older than the rest.
     pub(crate) returned_count: usize,
-    /// Number of `confirm` calls (the client has received these stored messages) that await a
-    /// retry, because the mailbox of the account's actor was full.
+    /// Number of delivery confirmations for stored messages that wait to be retried, because the
+    /// mailbox of the account's actor was full.
     pub(crate) retried_confirmations: u32,
     /// The client's stanzas that the server was still processing when the connection closed.
     pub(crate) in_flight: Option<Box<InFlightStanzas>>,
@@ -218,8 +218,8 @@ impl SessionActor {
             }
             Err(SendError::Closed(message)) => message,
         };
-        // The connection has stopped. Keep these stanzas for now. Its `ConnectionClosed` message
-        // will return the older unsent stanzas, which must come before them.
+        // The connection has stopped, so hold these stanzas. The connection will hand back its own
+        // unsent stanzas in `ConnectionClosed`; those are older and must go first.
         if let SessionToConnectionMessage::Deliver(batch) = refused {
             self.undelivered.extend(batch);
         }

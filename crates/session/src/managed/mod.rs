@@ -245,9 +245,8 @@ impl SessionActor {
         }
     }
 
-    /// Gives the client's next `count` stanzas their XEP-0198 sequence numbers, and attaches the
-    /// numbers to `permit`, the stanzas' flow control guard. They count as handled once it is
-    /// dropped.
+    /// Assigns XEP-0198 sequence numbers to the client's next `count` stanzas. The stanzas count as
+    /// handled once the returned flow control guard is dropped.
     pub(crate) fn number_stanzas(
         &mut self,
         count: usize,

@@ -12,8 +12,8 @@ pub struct InboundStanzaCounter {
     pub(super) received: u64,
     /// The handled count: all stanzas up to this number have been delivered, stored or bounced.
     pub(super) settled: u64,
-    /// One flag per stanza after the first `settled` ones: whether the server has finished
-    /// processing it. The first flag is always false, or `settled` would have advanced.
+    /// For each stanza that the handled count does not cover yet, whether the server has finished
+    /// processing it. The first flag is always false, or the count would have advanced.
     ahead: VecDeque<bool>,
     /// Number of stanzas that had been received when the client last sent `<r/>`.
     pub(super) asked: u64,
@@ -30,7 +30,7 @@ pub(super) struct SavedInboundCounts {
     pub(super) answered: u64,
 }
 
-/// In a saved session, how many stanzas a handled one may be ahead of the oldest unhandled one. A
+/// Maximum gap in a saved session between the oldest unhandled stanza and a later, handled one. A
 /// larger gap means that the record is corrupt.
 const MAX_UNSETTLED: u64 = 1 << 20;
 

@@ -253,9 +253,8 @@ impl StreamManagement {
         }
     }
 
-    /// Moves the last `count` unacknowledged stanzas to the front of the queue. For stanzas that
-    /// were queued late although they predate `<enable/>`, so that a resuming client gets them
-    /// first.
+    /// Moves the last `count` unacknowledged stanzas to the front of the queue, so that a resuming
+    /// client gets them first. Use it for stanzas that predate `<enable/>` but were queued late.
     pub fn put_first(&mut self, count: usize) {
         if let Some(managed) = &mut self.managed {
             managed.outbound.put_first(count);
@@ -374,8 +373,9 @@ impl StreamManagement {
 
     /// The number of handled client stanzas, modulo 2^32, as `<failed/>` reports it for an ended stream (§5).
     ///
-    /// `None` if the client may have missed the error for a message that the server could not store. The count includes
-    /// that message, so the client would take it for delivered.
+    /// `None` if the server could not store one of the client's messages, and the client may have
+    /// missed the error. The count includes that message, so the client would assume it was
+    /// delivered.
     pub fn final_count(&self) -> Option<u32> {
         let managed = self.managed.as_ref()?;
         let mut unacknowledged = managed.outbound.unacknowledged();

@@ -208,8 +208,8 @@ impl UnacknowledgedQueue {
         true
     }
 
-    /// Whether the server needs an `<a/>` from the client: either a stored message can be marked as
-    /// delivered only after it, or the queue is filling up.
+    /// Whether the server needs an `<a/>` from the client, either to mark a stored message as
+    /// delivered or because the queue is filling up.
     fn is_ack_needed(&self, limits: &StreamManagementLimits) -> bool {
         self.awaited > 0 || self.bytes >= limits.request_ack_after_bytes.min(limits.bytes / 2)
     }

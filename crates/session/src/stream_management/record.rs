@@ -55,8 +55,8 @@ pub(crate) struct UnackedStanzaProto {
     /// The stanza as it is written to a client.
     #[prost(bytes = "vec", tag = "1")]
     xml: Vec<u8>,
-    /// The `order` field of the message's id in the store, which `salt` completes. `None` if the
-    /// stanza is not stored.
+    /// The first part of the stored message's id; `salt` is the second. `None` if the stanza is not
+    /// stored.
     #[prost(uint64, optional, tag = "2")]
     order: Option<u64>,
     #[prost(uint64, tag = "3")]

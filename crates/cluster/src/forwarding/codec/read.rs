@@ -38,10 +38,10 @@ const NO_LIMITS: XmlLimits = XmlLimits {
 pub struct DecodedPeerMessage {
     /// The message from the other node.
     pub message: PeerMessage,
-    /// Whether a session on the sending node waits until this message is delivered, stored or
-    /// bounced before it acknowledges the stanzas to its client.
+    /// Whether the sending node is holding back a client's XEP-0198 acknowledgement until this
+    /// message is delivered, stored or bounced.
     pub is_awaited: bool,
-    /// When the sending node read the stanza, or other input, that caused this message.
+    /// When the sending node began the work that led to this message, usually by reading a stanza.
     pub since: Instant,
 }
 

@@ -182,7 +182,8 @@ impl RaftLogStorage<RaftTypeConfig> for RaftLog {
         Ok(self.contents.lock().vote)
     }
 
-    /// Saves the commit index without a sync: a node that loses it learns it again from the next leader.
+    /// Saves the commit index without an fsync. If the write is lost, the next leader supplies the
+    /// index again.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let records = committed
             .map(RaftLogRecord::Committed)
