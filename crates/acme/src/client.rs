@@ -54,7 +54,7 @@ impl AcmeClient {
     /// Creates a client that keeps its ACME account in `account_file`.
     ///
     /// # Errors
-    /// When `acme.ca` or the system's authorities cannot be read.
+    /// Fails if the CA certificates in `acme.ca`, or in the system's trust store, cannot be read.
     pub(crate) fn new(
         config: &AcmeConfig,
         account_file: PathBuf,
@@ -122,9 +122,9 @@ impl AcmeClient {
     ) -> Result<Order, AcmeError> {
         let account = self.account().await?;
         let identifiers: Vec<_> = names.iter().cloned().map(Identifier::Dns).collect();
-        // Tell the CA which certificate this order replaces, which can exempt it from rate limits
-        // (RFC 9773 §5). If the CA does not support that, or already knows another replacement,
-        // fall back to a plain order.
+        // Tell the CA which certificate this order replaces, which can exempt the order from rate
+        // limits (RFC 9773 §5). If the CA does not support that, or considers the certificate
+        // already replaced, order again without naming it.
         if let Some(id) = replaces.and_then(|issued| issued.id.clone()) {
             match account
                 .new_order(&NewOrder::new(&identifiers).replaces(id))
@@ -133,7 +133,7 @@ impl AcmeClient {
                 Ok(order) => return Ok(order),
                 Err(error) if self.retry_after().is_some() => return Err(error.into()),
                 Err(error) => {
-                    tracing::debug!(%error, "the ACME CA refused an order that names the certificate it replaces; retrying without that");
+                    tracing::debug!(%error, "the ACME CA refused the order as a replacement of the current certificate; retrying as a new order");
                 }
             }
         }

@@ -155,11 +155,11 @@ impl CertificateRenewalTask {
     async fn order(&self, client: &AcmeClient) -> Result<IssuedCertificate, AcmeError> {
         // Save the renewal time before ordering, for two reasons.
         //
-        // If the directory is unwritable, this fails before an order counts against the CA's rate
-        // limit.
+        // An unwritable directory is detected before an order counts against the CA's rate limit.
         //
-        // After a switch to another CA, the order overwrites the old CA's account file. If the
-        // order then fails, only the saved time shows that the certificate must still be replaced.
+        // After a switch to another CA, the old account file is the only sign that the certificate
+        // must be replaced, and ordering overwrites that file. With the time saved, the replacement
+        // stays due even if the order fails.
         self.store_due_time()?;
         let current = self.current();
         let pem = client.order(&self.names, current.as_ref(), &self.challenges);

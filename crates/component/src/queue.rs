@@ -112,10 +112,10 @@ impl ComponentQueue {
         kinds
     }
 
-    /// Removes and returns the waiting stanzas that entered the server earlier than `before`.
+    /// Removes and returns the queued stanzas that entered the server earlier than `before`.
     ///
-    /// Equally old stanzas in the write buffer are still sent, but no longer count towards their
-    /// sender's limit of unprocessed stanzas.
+    /// Overdue stanzas that are already in the write buffer are still sent, but stop counting
+    /// towards their sender's flow-control limit.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
         let handed = self.buffered.iter_mut().map(|(_, outward)| outward);
         let overdue = ServiceStanza::take_overdue(&mut self.waiting, handed, before);

@@ -87,8 +87,8 @@ impl BidiStreams {
         }
     }
 
-    /// Waits until the bidirectional stream `id` is available for sending. Without `id`, waits until any stream from
-    /// `remote` newly becomes available.
+    /// Waits until a bidirectional stream from the domain `remote` can send our stanzas. If `id` is
+    /// given, waits for the stream with that resumption id; otherwise waits for a newly added one.
     pub(crate) async fn free(&self, remote: &str, id: Option<&str>) {
         let mut counts = id.is_some();
         loop {

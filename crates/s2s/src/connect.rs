@@ -57,8 +57,8 @@ struct OutboundStreamRequest<'a> {
 /// Callback that receives progress messages.
 pub(crate) type ProgressCallback<'a> = &'a (dyn Fn(String) + Sync);
 
-/// The result of running an outbound stream negotiation until the caller must act: start TLS, use
-/// the finished stream, or handle the result of a dialback verification.
+/// What the caller must do next when an outbound stream negotiation pauses: start TLS, use the
+/// finished stream, or handle the result of a dialback verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutboundNegotiationStep {
     Tls,
@@ -150,9 +150,9 @@ pub(crate) async fn close_stream(mut socket: TlsStream<TcpStream>) {
 /// Connects to the server of `pair.remote` and negotiates until stanzas may be sent or a dialback
 /// key is verified.
 ///
-/// If the peer answers `host-unknown` to an internationalised domain in Unicode, this retries in
-/// punycode: see [`wire_spelling`](crate::header::wire_spelling). Retrying needs no stored state
-/// about the peer, so it works on every node.
+/// An internationalised domain is first sent in Unicode. If the peer answers `host-unknown`, this
+/// retries in punycode (see [`wire_spelling`](crate::header::wire_spelling)). So no cluster node
+/// has to remember which spelling a peer needs.
 pub(crate) async fn connect_and_negotiate(
     connector: &S2sConnector,
     pair: &DomainPair,

@@ -1,9 +1,11 @@
 //! Detects duplicate messages across s2s streams.
 //!
-//! When a remote node crashes or a stream is not resumed, the peer resends its unacknowledged stanzas, some of which
-//! had arrived. A message is a duplicate if an earlier stream delivered the same addresses, `id` and payload. If that
-//! stream went to another cluster node, the actor of the recipient's account or room detects the duplicate instead
-//! (see [`StanzaDedupId`]).
+//! If a stream breaks and is not resumed, for example after a crash, the peer resends its
+//! unacknowledged stanzas, although some of them had arrived. A message is a duplicate if an
+//! earlier stream delivered the same addresses, `id` and payload.
+//!
+//! This filter sees only the streams of this cluster node. If the first copy arrived at another
+//! node, the recipient's account or room detects the duplicate by its [`StanzaDedupId`].
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,8 +59,9 @@ struct SeenMessage {
 
 /// The result of removing duplicates from a batch of received stanzas.
 ///
-/// The first list holds the new stanzas to route. The second tracks the originals of the dropped
-/// duplicates: the batch is acknowledged only once those are delivered, stored or bounced.
+/// The first list holds the new stanzas to route. The second has a handle to the first copy of each
+/// dropped duplicate. The batch is acknowledged only after those first copies are delivered, stored
+/// or bounced.
 pub(crate) type DeduplicatedStanzas = (
     Vec<(Stanza, Option<StanzaDedupId>)>,
     Vec<WeakInFlightCounter>,

@@ -76,7 +76,8 @@ pub(crate) fn error_in_place_of(response: &Stanza, condition: Condition) -> Stan
     stanza
 }
 
-/// Parses a JID from a remote server. Returns `None` if it is invalid by any server's rules.
+/// Parses a JID that a remote server sent. Returns `None` if its domain is invalid or one of its
+/// parts is empty.
 ///
 /// Returns `Some(Err(domain))` if only the localpart or resourcepart breaks our rules. The remote
 /// server may allow more characters than we do, for example in a nickname.

@@ -24,11 +24,11 @@ use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzaCounts, settled};
 use crate::stream::S2sStream;
 
-/// How many more bytes a bidirectional stream may read and buffer once too many of its stanzas are
-/// being processed.
+/// How many bytes a bidirectional stream may still read and buffer after it has reached its limit
+/// of in-flight stanzas.
 ///
-/// Reading must continue for a while, because the peer's acks for our own stanzas arrive on the
-/// same connection, behind its stanzas.
+/// Reading cannot stop at once: the peer's acks for our own stanzas arrive on the same connection,
+/// and may be stuck behind the peer's stanzas.
 const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
 
 /// Number of received stanzas that are routed as one batch. `federation.in_flight_stanzas` is
@@ -110,8 +110,8 @@ impl StreamReceiveHalf {
         }
     }
 
-    /// Completes when there are buffered stanzas and they may be routed, because the stream is
-    /// below its limit of stanzas in processing. Never completes if the buffer is empty.
+    /// Waits until buffered stanzas may be routed, which is when the stream is below its limit of
+    /// in-flight stanzas. Never completes if the buffer is empty.
     pub(crate) fn may_dispatch(&self) -> impl Future<Output = ()> + use<> {
         let held = (!self.buffered.is_empty()).then(|| Arc::clone(&self.credit));
         async move {
@@ -315,7 +315,8 @@ impl StreamReceiveHalf {
         Arc::clone(&self.received)
     }
 
-    /// Takes over the counts of the stream being resumed (XEP-0198 §5). Returns the number of stanzas received on it.
+    /// Continues the stanza counts of an earlier stream that this connection resumes (XEP-0198 §5).
+    /// Returns the number of stanzas received on the earlier stream.
     pub(crate) fn take_over(&mut self, earlier: &Mutex<ReceivedStanzaCounts>) -> u32 {
         let mut received = earlier.lock().take_over();
         let count = received.settled();

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 /// Every server accepts stanzas of this size (RFC 6120 §13.12, rule 4).
 pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
 
-/// The stanza size that most servers accept. After a stanza above this size is sent, any even
-/// larger stanza is held back until the peer has accepted the first.
+/// Most servers accept stanzas up to this size. Once a stanza above this size is sent, still larger
+/// ones wait until the peer has accepted that stanza.
 const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
 
 /// Minimum time to keep a copy of a large stanza after writing it, in case the peer rejects it as
@@ -34,8 +34,8 @@ const REFUSAL_TTL: Duration = Duration::from_secs(600);
 pub(crate) struct PeerStanzaSizeLimitEstimate {
     /// Size of the largest stanza that was written without the peer refusing it.
     accepted: usize,
-    /// Size of the largest stanza that was sent so recently that the peer may still reject it as
-    /// too large; 0 if there is none.
+    /// Size of the largest recently sent stanza, while the peer may still reject it as too large.
+    /// Otherwise 0.
     held: usize,
     held_until: Option<Instant>,
     /// The smallest stanza size that the peer has refused as too large, and when this knowledge expires.
@@ -66,8 +66,9 @@ impl PeerStanzaSizeLimitEstimate {
         }
     }
 
-    /// Whether to keep copies of the sent stanzas, because the peer may still reject one as too
-    /// large. The first call after a large stanza was sent starts the timer for keeping them.
+    /// Whether copies of the sent stanzas must still be kept, because the peer may yet reject one
+    /// as too large. The time for keeping them counts from the first call after a large stanza was
+    /// sent.
     pub(crate) fn is_holding(&mut self, now: Instant) -> bool {
         let hold = BASE_HOLD + HOLD_PER_BYTE * u32::try_from(self.held).unwrap_or(u32::MAX);
         let holds = self.held > 0 && now < *self.held_until.get_or_insert(now + hold);

@@ -318,8 +318,8 @@ impl StreamSendHalf {
         } else {
             return;
         }
-        // Removing the offending stanza counts as progress, so that the end of this stream does not
-        // use up one of the queue's reconnect attempts.
+        // Report progress, because the stanza that caused the stream error has been bounced. The
+        // queue then does not count this stream as a failed connection attempt.
         self.end = OutboundStreamOutcome::Progress;
     }
 
@@ -364,7 +364,8 @@ impl StreamSendHalf {
         self.link(|link| !link.has_unacknowledged()).unwrap_or(true)
     }
 
-    /// Whether this stream should stop sending for its outbound queue. Never true while a stanza is unacknowledged.
+    /// Whether this stream should stop sending the stanzas of its outbound queue, because the queue
+    /// is closing or needs a different stream. Never true while a stanza is unacknowledged.
     pub(crate) fn should_release_route(&self, stream: &S2sStream) -> bool {
         let is_over = self.link(|link| {
             let has_to_go = link.needs_own_stream && !stream.is_outbound();

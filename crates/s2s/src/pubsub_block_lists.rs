@@ -189,7 +189,7 @@ fn apply_items(list: &mut BlockList, items: &[Element]) {
         if !is_known {
             tracing::debug!(
                 id,
-                "block list update ignored: the entry is malformed or absent, or the list is full"
+                "block list entry not added (malformed, or list full) or not removed (not listed)"
             );
         }
     }
@@ -284,8 +284,9 @@ pub(crate) async fn refresh_loop(context: Arc<S2sContext>) {
 
 /// Builds the IQ requests that subscribe to a block list and fetch its items.
 ///
-/// Returns `None` if another cluster node is responsible for the stream to the pubsub service,
-/// unless this node has waited in vain for the list (`is_missing`).
+/// Returns `None` if another cluster node has the s2s stream to the pubsub service, because that
+/// node makes the requests. `is_missing` overrides this: it means that the list did not arrive in
+/// time.
 fn build_requests(context: &S2sContext, list: &str, is_missing: bool) -> Option<[Stanza; 2]> {
     let (service, node) = list.split_once('/')?;
     let service = Jid::parse(service).ok()?;

@@ -32,8 +32,8 @@ pub(crate) struct ReceivedStanzaCounts {
     /// Number of received stanzas that can be acknowledged: they and all earlier ones are
     /// delivered, stored or bounced.
     settled: u32,
-    /// Batches of received stanzas that cannot be acknowledged yet. Each entry holds the value of
-    /// `count` after that batch, and counters of the batch's unfinished deliveries.
+    /// Batches of received stanzas that cannot be acknowledged yet. Each entry holds the stanza
+    /// count to acknowledge, and handles that show whether the batch is still being delivered.
     pending: VecDeque<(u32, Vec<WeakInFlightCounter>)>,
     /// For each unanswered ack request (`<r/>`), the number of stanzas received before it.
     ack_requests: VecDeque<u32>,
@@ -71,8 +71,9 @@ impl ReceivedStanzaCounts {
         self.is_resumed_elsewhere
     }
 
-    /// Counts a batch of stanzas that was passed on for routing. The batch may be acknowledged once all deliveries
-    /// that `settling` tracks have finished. Returns false if another connection has resumed the stream.
+    /// Counts a batch of received stanzas that is about to be routed. `settling` tracks their
+    /// deliveries, which must finish before the batch is acknowledged. Returns false if another
+    /// connection has resumed the stream.
     pub(crate) fn record_batch(
         &mut self,
         stanzas: usize,

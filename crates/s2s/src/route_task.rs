@@ -260,8 +260,8 @@ impl FederationState {
         bidi_streams: &BidiStreams,
     ) -> bool {
         let over = Instant::now() + BACK_OFF;
-        // Check that the queue is still this task's. During the wait it may be evicted, and
-        // replaced by a new queue with its own task.
+        // Check that the queue still belongs to this task. During the wait, the queue may be
+        // evicted and replaced by a new one, which has its own task.
         let is_own = |link: &mut RemoteServerQueue| Arc::ptr_eq(&link.wake, wake);
         while self.with(route, |link| is_own(link) && link.backoff_reason.is_some()) == Some(true) {
             let woken = async {

@@ -205,8 +205,9 @@ impl DomainService for FederationService {
                 let suspended = &context.connector.policy.suspended;
                 suspended.suspend(name.as_str(), context.clock.now());
             }
-            // Apply a block list page that another cluster node forwarded. Drop the request for the
-            // next page, because the other node sends it.
+            // Apply a page of a block list that another cluster node forwarded. Discard the
+            // returned request for the next page, because the other node already sends that
+            // request.
             FederationBlockUpdate::BlockList(stanza) => {
                 drop(pubsub_block_lists::apply_stanza(context, stanza));
             }

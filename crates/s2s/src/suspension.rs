@@ -14,8 +14,8 @@ use crate::context::S2sContext;
 const MINUTE: Duration = Duration::from_secs(60);
 const SUSPENSION_DURATION: Duration = Duration::from_secs(600);
 
-/// All users of a remote server together may write to this many times more nonexistent accounts
-/// than a single remote user.
+/// A remote server's limit on nonexistent recipients, for all its users together, is this many
+/// times the limit for one user.
 const SERVER_LIMIT_FACTOR: usize = 10;
 
 /// Maximum number of remote users and servers whose messages to nonexistent accounts are counted.

@@ -12,11 +12,11 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::resolver::{ConnectTarget, ServerLookupError};
 
-/// Once an address is known, how long to delay connecting while the DNS lookup of a higher-priority
-/// SRV target is still running.
+/// How long to wait for the DNS lookup of a higher-priority SRV target before connecting to an
+/// address that is already known.
 pub(crate) const PREFERRED_LOOKUP_WAIT: Duration = Duration::from_secs(1);
-/// Once an address is known, how long to delay connecting while DNS lookups of equal or lower
-/// priority are still running.
+/// How long to wait for the DNS lookups of SRV targets of equal or lower priority before connecting
+/// to an address that is already known.
 const SPARE_LOOKUP_WAIT: Duration = Duration::from_millis(100);
 
 /// Maximum number of addresses that are tried for one remote domain.
@@ -41,7 +41,8 @@ pub(crate) struct ConnectTargetQueue<'a> {
 }
 
 impl<'a> ConnectTargetQueue<'a> {
-    /// Adds a lookup. It must yield at least one address, or fail.
+    /// Adds a DNS lookup of a server's addresses. The lookup must return an error rather than an
+    /// empty list.
     pub(crate) fn add(
         &mut self,
         rank: AddressLookupRank,

@@ -15,10 +15,11 @@ pub struct StanzaDedupId {
 /// Bit of `StanzaDedupId::count` that marks a deduplication id as derived from the message's content, not from a session.
 const CONTENT_FLAG: u64 = 1 << 63;
 
-/// Bit of `StanzaDedupId::count` that marks a redelivery, if `CONTENT_FLAG` is not set.
+/// Bit of `StanzaDedupId::count` that marks a message as routed again for a session that has not
+/// received it. The bit has this meaning only if `CONTENT_FLAG` is clear.
 const REDELIVERY_FLAG: u64 = 1 << 62;
 
-/// A message from another server counts as a duplicate only within this many milliseconds of an identical one.
+/// An id derived from a message's content identifies a duplicate for only this many milliseconds.
 const DUPLICATE_WINDOW_MS: u64 = 60_000;
 
 // === impl StanzaDedupId ===
@@ -34,21 +35,24 @@ impl StanzaDedupId {
         }
     }
 
-    /// Creates the id of a message that is routed again because one of its recipient sessions, `session`, has not
-    /// received it yet. `nonce` is a random number.
+    /// Creates the id for a message that is routed again because the recipient's session `session`
+    /// has not received it yet. `nonce` is a random number.
     ///
-    /// A node of the previous version treats it as an ordinary id, and picks the recipients anew.
+    /// During a rolling upgrade, a node of the previous version treats this as an ordinary id, and
+    /// chooses the receiving sessions again.
     pub fn of_redelivery(session: u64, nonce: u64) -> Self {
         let count = nonce & !CONTENT_FLAG | REDELIVERY_FLAG;
         Self { session, count }
     }
 
-    /// The session that the message is for, if the id was made by [`of_redelivery`](Self::of_redelivery).
+    /// If the message is being routed again for one session that has not received it, returns that
+    /// session's id.
     pub fn redelivery_session(self) -> Option<u64> {
         (self.count & (CONTENT_FLAG | REDELIVERY_FLAG) == REDELIVERY_FLAG).then_some(self.session)
     }
 
-    /// Whether the id was made by [`of_content`](Self::of_content).
+    /// Whether the id is a hash of the message's content, as for messages from other servers,
+    /// rather than a sequence number within a session.
     pub fn is_of_content(self) -> bool {
         self.count & CONTENT_FLAG != 0
     }

@@ -24,7 +24,7 @@ pub const SASL_UPGRADE: &str = "urn:xmpp:sasl:upgrade:0";
 pub const SCRAM_UPGRADE: &str = "urn:xmpp:scram-upgrade:0";
 /// Resource binding (RFC 6120 §7).
 pub const BIND: &str = "urn:ietf:params:xml:ns:xmpp-bind";
-/// The session request of RFC 3921 §3, today a request that does nothing.
+/// Legacy session establishment (RFC 3921 §3). The request no longer has any effect.
 pub const SESSION: &str = "urn:ietf:params:xml:ns:xmpp-session";
 /// Stream error conditions (RFC 6120 §4.9.3).
 pub const STREAM_ERRORS: &str = "urn:ietf:params:xml:ns:xmpp-streams";
@@ -42,7 +42,7 @@ pub const DATA_FORMS: &str = "jabber:x:data";
 pub const DISCO_INFO: &str = "http://jabber.org/protocol/disco#info";
 /// XEP-0030: Service Discovery, `disco#items`.
 pub const DISCO_ITEMS: &str = "http://jabber.org/protocol/disco#items";
-/// XEP-0157: Contact Addresses for XMPP Services, the form's type.
+/// XEP-0157: the `FORM_TYPE` of the data form that lists a server's contact addresses.
 pub const SERVER_INFO: &str = "http://jabber.org/network/serverinfo";
 /// XEP-0115: Entity Capabilities.
 pub const CAPS: &str = "http://jabber.org/protocol/caps";

@@ -153,8 +153,8 @@ impl<M: MetricHandle, L: MetricLabelSet> MetricWithBoundedLabelValues<M, L> {
         }
     }
 
-    /// The metric handles for the label value `name`. A name that has no series of its own gets
-    /// those of the value `other`.
+    /// The metric handles for the label value `name`. If `name` has no series of its own, returns
+    /// the handles of the catch-all label value `other`.
     pub fn of(&self, name: &str) -> &LabeledMetric<M, L> {
         self.families.get(name).unwrap_or(&self.other)
     }

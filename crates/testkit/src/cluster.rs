@@ -52,8 +52,8 @@ pub struct Cluster {
     pub network: Option<Network>,
 }
 
-/// The other nodes, Redis and load balancers of a cluster that a test uses as if it were a single
-/// server.
+/// Keeps the rest of a cluster running (the other nodes, Redis and the load balancers) while a test
+/// uses the cluster as if it were a single server.
 #[derive(Debug)]
 pub(crate) struct BackgroundClusterNodes {
     pub(crate) nodes: Vec<Server>,

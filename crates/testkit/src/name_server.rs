@@ -50,7 +50,8 @@ impl NameServer {
         })
     }
 
-    /// The value of [`ServerOptions::under`](crate::ServerOptions::under) that makes a server use this name server.
+    /// A wrapper command that makes a server process use this DNS server. Pass it as
+    /// [`ServerOptions::under`](crate::ServerOptions::under).
     pub fn under(&self) -> Vec<String> {
         let file = self.directory.path().join("resolv.conf");
         let script = format!(

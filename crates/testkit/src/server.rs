@@ -427,8 +427,8 @@ fn spawn(directory: &Path, options: &ServerOptions) -> io::Result<Child> {
         .arg("serve")
         .arg("--config")
         .arg(directory.join("rookery.toml"))
-        // Skip the shutdown grace period. Polling `/readyz` would enable it, but tests have no load
-        // balancer that needs it.
+        // Turn off the shutdown grace period, which exists for load balancers that poll `/readyz`.
+        // Tests poll `/readyz` too, and would otherwise trigger it.
         .env("ROOKERY_SHUTDOWN_GRACE_SECONDS", "0")
         .envs(
             options
@@ -460,8 +460,8 @@ fn toml_string(path: &Path) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// The next port to try. It only advances, because a port that was handed out earlier may not be
-/// bound yet.
+/// Counter for the next TCP port to try. Ports are not reused at once, because a server that was
+/// given one may not have bound it yet.
 static NEXT_PORT: LazyLock<AtomicU64> =
     LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0)));
 

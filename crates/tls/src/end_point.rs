@@ -49,7 +49,7 @@ impl SignatureHashAlgorithm {
     }
 }
 
-/// The hash function that a signature algorithm stands for (RFC 8017 A.2.4, RFC 5758 §3, RFC 4055 §3.1).
+/// The hash function that a signature algorithm uses (RFC 8017 A.2.4, RFC 5758 §3, RFC 4055 §3.1).
 fn hash_of_signature(algorithm: &AlgorithmIdentifier<'_>) -> Option<SignatureHashAlgorithm> {
     match algorithm.algorithm.to_id_string().as_str() {
         // RSA (PKCS #1 version 1.5) with MD5, SHA-1 and SHA-256; ECDSA with SHA-1 and SHA-256

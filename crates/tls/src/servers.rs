@@ -242,8 +242,9 @@ impl fmt::Debug for S2sTls {
 // === impl PeerCertificateChain ===
 
 impl PeerCertificateChain {
-    /// Checks that the certificate is currently valid for this domain (RFC 9525 §6). A server certificate is accepted
-    /// in both directions, because few CAs issue client certificates.
+    /// Checks that the peer's certificate is currently valid for this domain (RFC 9525 §6). Even if
+    /// the peer is the TLS client, it is checked as a server certificate, because few CAs issue
+    /// client certificates.
     ///
     /// # Errors
     /// Why the certificate is not valid for the domain.

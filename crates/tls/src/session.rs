@@ -145,8 +145,9 @@ impl TlsSession {
         self.connection.is_handshaking()
     }
 
-    /// Whether the next input may trigger the CPU-intensive part of the handshake: key exchange and
-    /// signing. In TLS 1.3 only a `ClientHello` does, including a retried one (RFC 8446 §4.1.4).
+    /// Whether the next bytes from the client may trigger the CPU-intensive part of the handshake:
+    /// key exchange and signing. In TLS 1.3 only a `ClientHello` triggers it, including a retried
+    /// one (RFC 8446 §4.1.4).
     pub fn awaits_key_exchange(&self) -> bool {
         use HandshakeKind::{Full, Resumed};
         let is_through = self.version() == "1.3"

@@ -158,10 +158,10 @@ fn name_mismatch(host: &str, facts: &CertificateFields) -> String {
 
 /// Returns a warning if the chain file lacks the certificate of the leaf's issuer.
 ///
-/// That is harmless if the issuer is a root CA that clients trust, which the server cannot know. So
-/// `is_certain` is set in only two cases: the file holds some other CA instead, or the leaf has a
-/// URL for its issuer. Such a URL indicates a public CA, and those always issue through an
-/// intermediate certificate.
+/// This is harmless if the issuer is a root CA that clients trust, but the server cannot know that.
+/// The warning has `is_certain` set only if the file holds some other CA instead, or if the leaf
+/// has a download URL for its issuer. Such a URL indicates a public CA, and public CAs always sign
+/// with an intermediate certificate.
 fn missing_issuer_warning(
     path: &Path,
     pair: &CertificateChainAndKey,

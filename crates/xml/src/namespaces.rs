@@ -27,8 +27,8 @@ pub(crate) struct NamespaceScope<'a> {
     bindings: SmallVec<[NamespaceBinding<'a>; 4]>,
     /// The prefixes that the stanza has used so far and that are declared in the stream header, not in the stanza.
     pub(crate) borrowed: SmallVec<[&'a str; 2]>,
-    /// Whether an element inside the stanza uses a default namespace that is declared on the
-    /// stanza's own tag or in the stream header.
+    /// Whether any element inside the stanza inherits its default namespace from the stanza's start
+    /// tag or from the stream header.
     pub(crate) inherits_default: bool,
 }
 
@@ -83,7 +83,7 @@ impl StreamNamespaces {
     }
 }
 
-/// A namespace name may always be this many bytes long, even if `max_name_bytes` is lower.
+/// A namespace URI of up to this many bytes is accepted even if `max_name_bytes` is lower.
 const NAMESPACE_BYTES: usize = 256;
 
 // === impl NamespaceScope ===

@@ -32,7 +32,8 @@ pub(crate) struct StrictXmlReader<'a> {
     complete: bool,
     /// The last start tag was that of an empty element, so the next token is its end.
     is_self_closing: bool,
-    /// The input so far has unusual syntax: see [`write_normalised`](crate::write_normalised).
+    /// Whether the XML read so far has legal but rare syntax, such as CDATA, that some clients
+    /// reject. [`write_normalised`](crate::write_normalised) removes such syntax.
     pub(crate) is_unusual: bool,
     pub(crate) scope: NamespaceScope<'a>,
 }

@@ -1,9 +1,11 @@
-//! Finds where the stream header, each stanza and the end of the stream end, without parsing them.
+//! Splits an XML stream into frames (the stream header, each stanza, the closing tag) without
+//! parsing them.
 //!
-//! The scanner reads each byte once, however the network splits the stream. It follows just enough of the grammar
-//! (tags, quotes, CDATA) to find the boundaries of well-formed XML. If it disagrees with the strict readers, the
-//! XML is not well-formed and they reject the frame. Constructs that are forbidden everywhere (comments, processing
-//! instructions, document types) and input that would grow without bound are rejected here, as they arrive.
+//! The scanner reads each byte once, however the network splits the stream. It follows just enough
+//! of the grammar (tags, quotes, CDATA) to find the boundaries in well-formed XML. In malformed XML
+//! a boundary may be wrong, but the parser then rejects the frame. Comments, processing
+//! instructions, document types and input that would grow without bound are rejected here, as they
+//! arrive.
 
 use memchr::{memchr, memchr2, memchr3};
 use smallvec::SmallVec;
@@ -107,7 +109,8 @@ impl FrameScanner {
         }
     }
 
-    /// Expects a new header, as after STARTTLS and SASL (RFC 6120 §4.3.3).
+    /// Resets the scanner to expect a new stream header, as after STARTTLS and SASL (RFC 6120
+    /// §4.3.3).
     pub fn restart(&mut self) {
         *self = Self::new(&self.limits);
     }

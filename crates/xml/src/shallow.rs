@@ -31,12 +31,12 @@ pub struct ShallowParsedStanza<'a> {
     pub has_text: bool,
     /// Prefixes that are used in names anywhere in the stanza and bound by the stream header.
     pub borrowed_prefixes: SmallVec<[&'a str; 2]>,
-    /// Whether the stanza's content can be forwarded byte for byte inside a newly written start
-    /// tag. That tag has no prefix, has `namespace` as its default namespace, and repeats the
-    /// prefixes in `declarations`.
+    /// Whether the stanza's content keeps its namespaces if it is copied byte for byte under a new
+    /// start tag. The new tag is assumed to be unprefixed, with `namespace` as its default
+    /// namespace and the prefixes from `declarations`.
     ///
-    /// False if unprefixed child elements would then end up in a different namespace. Prefixes from
-    /// the stream header (`borrowed_prefixes`) do not affect this flag.
+    /// False if unprefixed child elements would end up in a different namespace. Prefixes from the
+    /// stream header (`borrowed_prefixes`) do not affect this flag.
     pub is_self_contained: bool,
     /// Whether the stanza has rare syntax that some clients reject, and that
     /// [`write_normalised`](crate::write_normalised) normalises.

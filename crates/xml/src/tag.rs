@@ -27,7 +27,8 @@ pub(crate) struct XmlStartTag<'a> {
     pub(crate) namespace: Cow<'a, str>,
     pub(crate) attributes: SmallVec<[ResolvedAttribute<'a>; 5]>,
     pub(crate) declarations: SmallVec<[NamespaceDeclaration<'a>; 2]>,
-    /// The tag has unusual syntax: see [`write_normalised`](crate::write_normalised).
+    /// Whether the tag has legal but rare syntax, such as extra white space, that some clients
+    /// reject. [`write_normalised`](crate::write_normalised) removes such syntax.
     pub(crate) is_unusual: bool,
 }
 

@@ -174,7 +174,7 @@ fn check_edge(
         (CrateLayer::Development, _) => Ok(()),
         (CrateLayer::Level(_), CrateLayer::Development) if edge.development => Ok(()),
         (CrateLayer::Level(_), CrateLayer::Development) => Err(format!(
-            "depends on {name}, which is for development; make it a dev-dependency"
+            "depends on the development-only crate {name}; make it a dev-dependency"
         )),
         (CrateLayer::Level(upper), CrateLayer::Level(lower)) if upper > lower => Ok(()),
         (CrateLayer::Level(from), CrateLayer::Level(to)) => Err(format!(

@@ -171,10 +171,10 @@ fn check_evidence<'a>(
         match item.split_once(':') {
             Some(("scene", name)) if shown.scenes.contains(name) => scenes.push(name),
             Some(("scene", name)) => {
-                return Err(format!("there is no scene {}{name}{}", SCENES.0, SCENES.1));
+                return Err(format!("scene not found: {}{name}{}", SCENES.0, SCENES.1));
             }
             Some(("test", path)) => check_test(path, shown)?,
-            _ => return Err(format!("evidence {item:?} is not scene:, test: or none:")),
+            _ => return Err(format!("{item:?} must begin with scene:, test: or none:")),
         }
     }
     if evidence.is_empty() {

@@ -43,9 +43,9 @@ impl ActorFuture<ComponentConnection> for ComponentConnectionDriver {
             ctx.stop();
             return Poll::Ready(());
         }
-        // Close this connection if the component has opened a newer one. Check after reading, which
-        // may have completed the handshake. Check before writing, because the queued stanzas must
-        // go to the newer connection.
+        // Close this connection if the component has opened a newer one. This check comes before
+        // the write, because queued stanzas must go to the newer connection. It comes after the
+        // read, which may have just authenticated this connection.
         connection.close_if_replaced(cx);
         let wrote_first = connection.output.unwritten() >= MAX_UNWRITTEN_BYTES;
         let written = connection.poll_write(cx);

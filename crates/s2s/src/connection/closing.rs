@@ -28,8 +28,8 @@ impl S2sConnection {
         self.close_by = Some(self.context.clock.now() + FINAL_ACK_TIMEOUT);
     }
 
-    /// Closes the stream if its scheduled close is due. Also stops sending for the outbound queue
-    /// if that queue no longer needs this stream. Returns true if it did either.
+    /// Closes the stream if a scheduled close is due, or detaches the stream from an outbound queue
+    /// that no longer needs it. Returns true if either happened.
     pub(super) fn close_if_due(&mut self, effects: &mut Vec<S2sStreamEffect>) -> bool {
         if let Some(outbound) = self
             .outbound

@@ -36,7 +36,8 @@ pub(crate) struct S2sConnection {
     stream: S2sStream,
     inbound: StreamReceiveHalf,
     outbound: Option<StreamSendHalf>,
-    /// A signal that never fires. The I/O loop waits on it while the connection serves no outbound queue.
+    /// A placeholder signal that never fires. While the connection has no outbound queue, the I/O
+    /// loop waits on this instead of the queue's wake-up signal.
     idle_signal: Arc<Notify>,
     /// Counts an inbound connection against the connection limits; `None` for an outbound one.
     slot: Option<InboundConnectionGuard>,

@@ -83,10 +83,11 @@ pub(crate) struct RemoteServerQueue {
     last_used: Moment,
     /// The stream is to close once the queue is empty.
     pub(crate) close_when_empty: bool,
-    /// Number of stream errors from the peer that the first unacknowledged stanza may have caused.
+    /// How many stream errors the peer has sent that may be caused by the oldest unacknowledged
+    /// stanza.
     stream_error_count: u32,
-    /// Number of upcoming stanzas that each get their own ack request. After a stream error, this
-    /// is set to the number of resent stanzas, so that the acks reveal which one causes the error.
+    /// How many of the next stanzas are sent with an ack request each. This is done for the stanzas
+    /// resent after a stream error, so that the acks show which one causes the error.
     suspect_count: usize,
     /// Whether the current stream has stream management.
     pub(crate) has_stream_management: bool,
@@ -344,19 +345,20 @@ impl RemoteServerQueue {
         }
     }
 
-    /// Handles a stream error about size: removes the largest unacknowledged stanza, which must
-    /// have caused it. Returns `None` if the cause cannot be identified.
+    /// Handles a "stanza too large" stream error by removing the largest unacknowledged stanza.
+    /// Returns `None` if that stanza cannot have been the cause.
     ///
-    /// Returns that stanza, and the earlier ones, which the peer has processed. The later ones are
-    /// queued for resending.
+    /// Returns the removed stanza, and separately the stanzas sent before it, which the peer has
+    /// processed. The stanzas sent after it are queued for resending.
     pub(crate) fn take_too_large(
         &mut self,
         now: Moment,
     ) -> Option<(ServiceStanza, Vec<ServiceStanza>)> {
         let sizes = self.sent.iter().map(|outward| outward.stanza.size());
         let (at, size) = sizes.enumerate().rev().max_by_key(|(_, size)| *size)?;
-        // With stream management, an ack request precedes each large stanza, so the peer has acknowledged everything
-        // before the one that it refused. The refused stanza must therefore be the first unacknowledged one.
+        // Every server accepts a small stanza, so it cannot be the cause. With stream management,
+        // only the oldest unacknowledged stanza can be: we request an ack before each large stanza,
+        // so the peer has acknowledged all earlier ones.
         if size <= ALWAYS_ACCEPTED_BYTES || self.has_stream_management && at > 0 {
             return None;
         }
@@ -399,8 +401,9 @@ impl RemoteServerQueue {
     /// Removes all stanzas, so that they can be rerouted to the cluster node that now sends to this remote domain.
     /// Removes none if this node has already begun to send them.
     pub(crate) fn take_unstarted(&mut self) -> Vec<ServiceStanza> {
-        // Reroute only if every stanza still holds its flow-control permit. A permit is released
-        // when its stanza is written to a stream, after which the sender keeps no copy to resend.
+        // Reroute only if no stanza has been written yet. A queued stanza that has lost its
+        // flow-control permit was written to an earlier stream, and its sender no longer keeps a
+        // copy to resend.
         let is_unstarted = self.peer.is_none()
             && self.resumable.is_none()
             && self.sent.is_empty()
@@ -414,8 +417,8 @@ impl RemoteServerQueue {
 
     /// Removes and returns the unsent stanzas that entered the server earlier than `before`.
     ///
-    /// Equally old stanzas that only await an ack are kept, but no longer count towards their
-    /// sender's limit of unprocessed stanzas.
+    /// Overdue stanzas that were sent and await an ack are kept, but stop counting towards their
+    /// sender's flow-control limit.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
         let overdue = ServiceStanza::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
         self.subtract_bytes(&overdue);

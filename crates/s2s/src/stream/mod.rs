@@ -109,8 +109,8 @@ pub(crate) struct S2sStream {
     peer_error: Option<StreamError>,
     /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
     ascii_peer: Option<String>,
-    /// Whether the end of the connection needs no log line. That is so if a failure was already logged, or if the peer
-    /// connected only to verify a dialback key.
+    /// Whether to skip the log line when the connection ends. True if a failure was already logged,
+    /// or if the peer connected only to verify a dialback key.
     is_end_explained: bool,
 }
 

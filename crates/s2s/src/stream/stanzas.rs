@@ -93,8 +93,8 @@ impl S2sStream {
         effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
         let envelope = RejectedStanzaHeader::read(head).ok_or(StreamCondition::BadFormat)?;
-        // For an oversized stanza, `head` holds only the first bytes. If `from` or `to` is missing,
-        // it may merely lie beyond them, so do not treat that as a stream error.
+        // For an oversized stanza, `head` holds only the first bytes. A missing `from` or `to` may
+        // just have been cut off, so do not treat that as a stream error.
         let is_cut_off = head.len() >= self.framing.limits().max_stanza_bytes
             && (envelope.stanza.from.is_none() || envelope.stanza.to.is_none());
         if !is_cut_off {

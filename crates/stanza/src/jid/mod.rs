@@ -87,8 +87,8 @@ impl JidPart {
 /// keyed by JIDs can be queried with a normalised `&str`.
 #[derive(Clone)]
 pub struct Jid {
-    /// The JID as text. A bare JID may share the string of a full JID; only the part before `end`
-    /// then belongs to it.
+    /// The JID is `text[..end]`. The string may be longer, because a bare JID can share it with a
+    /// full JID.
     text: Arc<str>,
     /// Byte offset in `text` at which the domainpart begins; 0 if there is no localpart.
     domain: u16,

@@ -155,9 +155,9 @@ fn precis<Profile: PrecisFastInvocation>(text: &str) -> Option<String> {
     None
 }
 
-/// Applies PRECIS (RFC 7622) to the output of the stringprep fallback (RFC 6122). Without this,
-/// parsing the resulting JID a second time could change it. Returns the text unchanged if PRECIS
-/// rejects it.
+/// Normalises a JID part with PRECIS (RFC 7622) after the older stringprep rules (RFC 6122) have
+/// accepted it. Otherwise the JID could change when it is parsed a second time. Returns the text
+/// unchanged if PRECIS rejects it.
 fn reapply_precis<Profile: PrecisFastInvocation>(prepared: String) -> String {
     precis::<Profile>(&prepared).unwrap_or(prepared)
 }
@@ -174,7 +174,8 @@ fn nodeprep(text: &str) -> Option<String> {
 }
 
 /// Applies Resourceprep (RFC 6122 Appendix B), but also accepts characters that were added to
-/// Unicode after version 3.2, such as emoji in nicknames. RFC 3454 §7 allows that for "queries".
+/// Unicode after version 3.2, such as emoji in nicknames. RFC 3454 §7 allows such characters in
+/// strings that are only compared (its "queries").
 fn resourceprep(text: &str) -> Option<String> {
     let prepared: String = text
         .chars()

@@ -4,7 +4,7 @@ use crate::ns;
 use rookery_xml::Element;
 use std::ops::Range;
 
-/// The name of the element, in a request and in a result.
+/// The name of the `<set/>` element, which both the request and the reply use.
 const NAME: &str = "set";
 
 /// A request for one page of a result set (§2).

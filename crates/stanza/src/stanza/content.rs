@@ -16,8 +16,8 @@ pub(super) struct StanzaContent(Option<Arc<SharedStanzaContent>>);
 
 #[derive(Debug)]
 struct SharedStanzaContent {
-    /// The raw XML of the start tag's namespace declarations and of its attributes other than `to`,
-    /// `from`, `id`, `type` and `xml:lang`. Each is preceded by a space.
+    /// The rest of the stanza's start tag, as raw XML: its namespace declarations, and all
+    /// attributes except `to`, `from`, `id`, `type` and `xml:lang`. Each is preceded by a space.
     attributes: Bytes,
     /// The raw XML between the stanza's start and end tags. It relies on the default namespace
     /// `jabber:client` and on the prefixes that `attributes` declares.

@@ -72,8 +72,8 @@ impl Stanza {
         }
         let written = Element::parse(&frame, namespaces, limits)?.to_bytes(ns::CLIENT);
         if written.len() > limits.max_stanza_bytes {
-            // The stanza now exceeds the size limit, because rewriting it added the namespace
-            // declarations that it used from the stream header.
+            // Rewriting copied namespace declarations from the stream header into the stanza, which
+            // pushed it over the size limit.
             return Err(XmlError::TooLarge.into());
         }
         // Reparse without limits: the original passed them, and rewriting only added namespace declarations.
@@ -165,8 +165,9 @@ impl<'a> RawStanzaAttributes<'a> {
     }
 }
 
-/// Builds a `Stanza` from the shallow parse `top`, after normalising unusual XML syntax such as
-/// CDATA. The stanza must not use namespace prefixes declared in the stream header.
+/// Builds a `Stanza` from its bytes (`frame`) and its parsed top level (`top`), after normalising
+/// unusual XML syntax such as CDATA. The stanza must not use namespace prefixes declared in the
+/// stream header.
 fn read_normalised(
     frame: &Bytes,
     top: &ShallowParsedStanza<'_>,
@@ -179,8 +180,8 @@ fn read_normalised(
     read(&again, &read_outline(&again, namespaces, &NO_LIMITS)?)
 }
 
-/// Builds a `Stanza` from the shallow parse `top`. The stanza must not use namespace prefixes
-/// declared in the stream header.
+/// Builds a `Stanza` from its bytes (`frame`) and its parsed top level (`top`). The stanza must not
+/// use namespace prefixes declared in the stream header.
 fn read(frame: &Bytes, top: &ShallowParsedStanza<'_>) -> Result<Stanza, StanzaParseError> {
     let attributes = RawStanzaAttributes::of(top);
     let (kind, known_type) = kind(top, attributes.type_name)?;

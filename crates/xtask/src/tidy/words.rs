@@ -49,7 +49,7 @@ pub(super) fn check(path: &str, text: &str) -> Vec<CheckViolation> {
     findings
 }
 
-/// Whether a line holds a word with no letter, digit or `_` beside it.
+/// Whether `line` contains `word` as a whole word, with no letter, digit or `_` next to it.
 fn contains_whole_word(line: &str, word: &str) -> bool {
     let mut rest = line;
     let mut before = None;
@@ -64,7 +64,7 @@ fn contains_whole_word(line: &str, word: &str) -> bool {
     false
 }
 
-/// Whether a line holds a word, in any case, with no letter, digit or `_` before it.
+/// Whether `line` contains `word` at the start of a word, ignoring case.
 fn contains_at_word_start(line: &str, word: &str) -> bool {
     let line = line.to_ascii_lowercase();
     let starts_freely = |(at, _)| {

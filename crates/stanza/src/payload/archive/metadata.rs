@@ -43,7 +43,7 @@ pub enum ArchiveMetadataError {
 }
 
 impl ArchiveMetadata {
-    /// The name of the element, in a request and in a result.
+    /// The name of the `<metadata/>` element, which both the request and the reply use.
     pub const NAME: &'static str = "metadata";
 
     /// The `<metadata/>` element.

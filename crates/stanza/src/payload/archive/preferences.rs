@@ -60,7 +60,7 @@ impl ArchivePolicy {
 }
 
 impl MamPreferences {
-    /// The name of the element, in a request and in a result.
+    /// The name of the `<prefs/>` element, which both the request and the reply use.
     pub const NAME: &'static str = "prefs";
 
     /// Creates preferences with empty lists.

@@ -239,9 +239,9 @@ impl DataForm {
     /// # Errors
     /// The form has no known type (XEP-0004 §3.1) or is in the wrong namespace, or there are several.
     pub fn child_of(parent: &Element) -> Result<Option<Self>, MalformedForm> {
-        // An `<x/>` that has a `type` or fields but the wrong namespace also counts as a form, so
-        // that it is rejected instead of ignored. Unrelated `<x/>` elements, such as that of
-        // XEP-0066, have neither.
+        // Treat an `<x/>` in the wrong namespace as a form if it has a `type` or fields, so that it
+        // is rejected instead of ignored. Unrelated `<x/>` elements, such as that of XEP-0066, have
+        // no `type` and no fields.
         let is_form = |child: &&Element| {
             let has_fields = || child.children().any(|it| it.name() == "field");
             child.is("x", ns::DATA_FORMS)
