@@ -7,7 +7,7 @@
 //! * [`sessions`]: full JID → node process, session and priority. Each partition is one byte buffer, so a session
 //!   takes less than a hundred bytes and a snapshot copies only pointers;
 //! * [`claims`]: room → owner, standby and fencing token; and the streams of components;
-//! * [`rendezvous`]: chooses a node, by hashing, for a room, a domain or an account without sessions.
+//! * [`rendezvous`]: picks by hash the node for a room, a domain or an account without sessions.
 //!
 //! Only [`ClusterRoutingTable::apply`] changes it, and deterministically. Each entry names its node process, so ending
 //! a process invalidates all its entries in one step. [`ClusterRoutingTable::sweep`] frees the memory later,
