@@ -30,7 +30,7 @@ impl FederationBlockUpdate {
         stanza
     }
 
-    /// Decodes the result of [`Self::to_stanza`].
+    /// Decodes a notice that another node has encoded as a stanza with [`Self::to_stanza`].
     pub fn from_stanza(stanza: Stanza) -> Self {
         let is_suspension =
             stanza.kind == StanzaType::Iq(IqType::Set) && stanza.id.as_deref() == Some(SUSPEND_ID);

@@ -33,7 +33,8 @@ impl HandledStanzaNotifier {
         poll_fn(|context| self.poll(context)).await
     }
 
-    /// The poll form of [`next`](Self::next).
+    /// Polls for the sequence numbers of the stanzas that can now be acknowledged. This is the poll
+    /// form of [`next`](Self::next).
     pub fn poll(&self, context: &Context<'_>) -> Poll<Vec<Range<u64>>> {
         let take = || Some(mem::take(&mut *self.settled.lock())).filter(|it| !it.is_empty());
         // Register the waker only if nothing is ready, then check again so that no wake-up is lost.

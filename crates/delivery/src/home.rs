@@ -23,7 +23,7 @@ pub struct BindRequest {
     pub resource: Option<String>,
     /// The id of the session that requests the resource.
     pub session: SessionId,
-    /// The handle through which the home delivers stanzas to the session.
+    /// The handle through which the account's actor delivers stanzas to the session.
     pub port: Arc<dyn SessionDeliverySink>,
     /// Options of the bind request.
     pub params: BindParams,
@@ -58,13 +58,14 @@ pub struct BoundResource {
 #[error("cannot bind the resource: {0}")]
 pub struct BindRefused(pub StanzaError);
 
-/// Error: the mailbox of the account's home is full. Holds the rejected batch, so that the caller can retry.
+/// Error: the actor that runs the account has a full mailbox. Holds the rejected batch, so that the
+/// caller can retry.
 #[derive(Debug)]
 pub struct AccountMailboxFull<T>(pub T);
 
 /// The interface through which sessions bind resources and submit stanzas to the actors of their accounts.
 pub trait AccountHomes: Send + Sync + fmt::Debug {
-    /// The index of the worker thread that runs the home, sessions and connections of `account`.
+    /// The index of the worker thread that runs the actor, sessions and connections of `account`.
     fn arbiter(&self, account: &BareJid) -> usize;
 
     /// Whether `domain` is a MUC service of this server. Its rooms send their messages in the order
@@ -77,8 +78,8 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
     /// Binds a resource. Resolves once no other session holds it.
     fn bind(&self, request: BindRequest) -> BoxFuture<'static, Result<BoundResource, BindRefused>>;
 
-    /// Unbinds a resource. The home notifies contacts and reroutes `undelivered`, the ordered deliveries that the
-    /// client did not get.
+    /// Unbinds a resource. The account's actor notifies contacts and reroutes `undelivered`, the
+    /// ordered deliveries that the client did not get.
     ///
     /// If the call is refused, the session stays bound and retries later.
     fn unbind(
@@ -116,8 +117,9 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
 
     /// Stops deliveries to a session that is about to move to another node.
     ///
-    /// The home confirms with [`SessionDeliverySink::suspended`]. If the move is cancelled, the session restarts deliveries by
-    /// calling [`detached`](Self::detached) or [`connected`](Self::connected).
+    /// The account's actor confirms with [`SessionDeliverySink::suspended`]. If the move is
+    /// cancelled, the session restarts deliveries by calling [`detached`](Self::detached) or
+    /// [`connected`](Self::connected).
     fn suspend(&self, session: &SessionKey) -> Result<(), AccountMailboxFull<()>>;
 
     /// Reports that the client is connected, and whether it is active or inactive (XEP-0352). Called on resumption and

@@ -91,9 +91,9 @@ pub enum PeerMessage {
     ForService(Stanza, Option<StanzaDedupId>),
     /// A notice for the federation service of the receiving node.
     Notice(FederationBlockUpdate),
-    /// A message from a session on the sending node to the home of its account.
+    /// A message from a session on the sending node to the actor of its account.
     FromSession(SessionKey, SessionToHomeMessage),
-    /// A message from the home of an account to a session on the receiving node.
+    /// A message from the actor of an account to a session on the receiving node.
     ToSession(SessionKey, HomeToSessionMessage),
     /// Reports the sending node's sessions of an account to the node that has taken the account
     /// over.
@@ -101,8 +101,8 @@ pub enum PeerMessage {
     /// The sending node has taken over this account, and asks the receiving node which sessions of
     /// the account it has. Answered by `Register`.
     AskToRegister(BareJid),
-    /// Asks the node that used to handle an account, room or domain to hand back the requesting
-    /// node's unprocessed messages for it. Answered by [`ReturnedPeerMessages`].
+    /// An account, room or domain has moved, and the sender asks its former node to hand back the
+    /// sender's unprocessed messages. Answered by [`ReturnedPeerMessages`].
     Recall(BareJid),
     /// Messages that a node hands back unprocessed, because it does not handle their recipient.
     Returned(ReturnedPeerMessages),
@@ -133,7 +133,7 @@ pub struct UnprocessedPeerMessageRef {
     pub items: Vec<u32>,
 }
 
-/// The state of a session, which its node sends to a new home of the account.
+/// The state of a session, as sent to a node that takes over the session's account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionRegistration {
     /// The full JID and id of the session.
@@ -149,12 +149,13 @@ pub struct SessionRegistration {
     pub is_suspended: bool,
 }
 
-/// A client's stanza on its way to the home of its account.
+/// A client's stanza on its way to the node that owns the client's account.
 #[derive(Clone, Debug)]
 pub struct ClientStanza {
     /// The stanza that the client sent.
     pub stanza: Stanza,
-    /// The deduplication id, which identifies the message if it is resent to another home after a crash.
+    /// The deduplication id, which identifies the message if it is resent to another node after a
+    /// crash.
     pub ingress: Option<StanzaDedupId>,
 }
 
@@ -182,7 +183,7 @@ pub enum SessionToHomeMessage {
     Suspend,
 }
 
-/// A message from a home to a session on another node.
+/// A message from an account's actor to a session on another node.
 #[derive(Clone, Debug)]
 pub enum HomeToSessionMessage {
     /// The result of the session's bind request.
@@ -191,12 +192,13 @@ pub enum HomeToSessionMessage {
     Deliver(Vec<SessionDelivery>),
     /// Closes the session.
     Close(SessionCloseReason),
-    /// The home has unbound the session, so the session's node may free its resource ([`ClusterPeerRouting::released`]).
+    /// The account's actor has unbound the session, so the session's node may free its resource
+    /// ([`ClusterPeerRouting::released`]).
     Released,
     /// The serialised state that the account keeps for the session. The session's node caches it,
     /// and passes it on if another node takes over the account.
     State(Bytes),
-    /// The home has paused deliveries, so the session may move to another node.
+    /// The account's actor has paused deliveries, so the session may move to another node.
     Suspended,
 }
 
@@ -271,7 +273,7 @@ pub trait ClusterPeerRouting: Send + Sync + fmt::Debug {
     fn released(&self, session: &SessionKey);
 }
 
-/// Handles peer messages and cluster events for the homes of this node.
+/// Handles cluster events, and messages from other nodes, for this node's accounts and services.
 pub trait ClusterEventHandler: Send + Sync + fmt::Debug {
     /// Handles peer messages from a node, in order. Dropping a message's permit acknowledges it. The caller awaits the
     /// future before it passes more.
@@ -294,7 +296,8 @@ pub trait ClusterEventHandler: Send + Sync + fmt::Debug {
     /// a different node.
     fn nodes_changed(&self) -> BoxFuture<'_, ()>;
 
-    /// Sends unavailable presence, through the accounts' homes, for sessions that were lost when their node crashed.
+    /// Has the accounts send unavailable presence for sessions that were lost when their node
+    /// crashed.
     fn sessions_lost(&self, sessions: Vec<Jid>) -> BoxFuture<'_, ()>;
 }
 

@@ -4,7 +4,7 @@ use rookery_stanza::{Jid, Stanza, StanzaDedupId, StanzaType};
 
 use crate::credit::FlowControlPermit;
 
-/// A stanza on its way to the home of its recipient, with its sender's flow-control permit.
+/// A stanza on its way to the actor of its recipient, with its sender's flow-control permit.
 #[derive(Debug)]
 pub struct RoutedStanzas {
     /// The stanza and its recipients.
@@ -14,10 +14,11 @@ pub struct RoutedStanzas {
     pub permit: Option<FlowControlPermit>,
 }
 
-/// The payload of a [`RoutedStanzas`].
+/// The stanza and recipients that a [`RoutedStanzas`] carries.
 #[derive(Clone, Debug)]
 pub enum RoutedPayload {
-    /// A stanza for the account in its `to`. A message may have an id for deduplication, set by its sender's home.
+    /// A stanza for the account in its `to`. A message may have an id for deduplication, set by its
+    /// sender's account.
     One(Stanza, Option<StanzaDedupId>),
     /// One stanza to be sent to each of several accounts.
     Many(Stanza, Vec<Jid>),

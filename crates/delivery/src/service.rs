@@ -143,7 +143,7 @@ pub trait DomainService: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Handles a notice from the same service on another node.
+    /// Handles a notice from another node about remote servers or users to block.
     fn notify(&self, notice: &FederationBlockUpdate) {
         let _ = notice;
     }

@@ -19,7 +19,7 @@ pub struct SessionKey {
     pub id: SessionId,
 }
 
-/// A stanza on its way from a home to a client.
+/// A stanza on its way from an account's actor to one of the account's clients.
 #[derive(Clone, Debug)]
 pub struct SessionDelivery {
     /// The stanza for the client.
@@ -88,7 +88,7 @@ pub struct RejectedBatch {
     pub batch: Vec<SessionDelivery>,
 }
 
-/// A session, as the home of its account sees it.
+/// The interface through which an account's actor delivers stanzas to a session, or closes it.
 pub trait SessionDeliverySink: Send + Sync + fmt::Debug {
     /// Delivers a batch, in order. The session accepts all of it or none.
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch>;

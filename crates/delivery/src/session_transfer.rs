@@ -96,7 +96,7 @@ pub trait ClusterViewForSessionRestore: SessionTransfer {
     /// Waits until every other cluster member has been seen serving since this call, but at most 10 seconds.
     fn until_returned(&self) -> BoxFuture<'_, ()>;
 
-    /// Whether the home of an account is on this node.
+    /// Whether this node owns the account, and so runs its actor.
     fn is_home_here(&self, account: &BareJid) -> bool;
 
     /// Whether a session is moving to this node. A draining node accepts no new moves, but moves
@@ -111,9 +111,9 @@ pub trait ClusterViewForSessionRestore: SessionTransfer {
 /// A session that was transferred from another node, or restored after a restart of this one.
 #[derive(Debug)]
 pub struct MovedOrRestoredSession {
-    /// The handle through which the home delivers stanzas to the session.
+    /// The handle through which the account's actor delivers stanzas to the session.
     pub port: Arc<dyn SessionDeliverySink>,
-    /// The serialised session state that the account's previous home last sent.
+    /// The serialised state that the account keeps for the session, as last sent to the session.
     pub state: Bytes,
     /// Ids of the stored messages that the session's client has not confirmed.
     pub unconfirmed: Vec<StoredMessageId>,

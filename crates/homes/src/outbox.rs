@@ -69,7 +69,8 @@ impl<T> HomeOutbox<T> {
         self.last = number;
     }
 
-    /// Whether the home is moving to another node, so that new stanzas must be [held back](Self::hold).
+    /// Whether the recipient is moving to another node, so that new stanzas must be
+    /// [held back](Self::hold).
     pub fn is_moving(&self) -> bool {
         self.moving.is_some()
     }
@@ -91,8 +92,8 @@ impl<T> HomeOutbox<T> {
         })
     }
 
-    /// Records that the home has moved to another node. Returns true if the caller must now send a *recall*, which
-    /// asks the former node to return the unprocessed stanzas.
+    /// Records that the recipient has moved to another node. Returns true if the caller must now
+    /// ask the former node to return the unprocessed stanzas (a *recall*).
     #[must_use]
     pub fn recall(&mut self) -> bool {
         let moving = self.moving();
@@ -120,7 +121,7 @@ impl<T> HomeOutbox<T> {
         self.moving().recall = StanzaReturnRequestState::Answered;
     }
 
-    /// Whether the home's former node has returned all the stanzas that it did not process.
+    /// Whether the recipient's former node has returned all the stanzas that it did not process.
     pub fn is_recalled(&self) -> bool {
         let moving = self.moving.as_ref();
         moving.is_some_and(|it| it.recall == StanzaReturnRequestState::Answered)

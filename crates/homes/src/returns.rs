@@ -39,7 +39,8 @@ impl PeerMessagesToReturn {
         !self.unrecalled.is_empty() && self.unrecalled.contains(&(sender, key.clone()))
     }
 
-    /// Queues an unprocessed stanza to be sent back to the node that it came from, because its home is not here.
+    /// Queues an unprocessed stanza to be sent back to the node that it came from, because this
+    /// node does not own the account or room `key`.
     pub fn return_item(
         &mut self,
         key: &BareJid,

@@ -80,7 +80,8 @@ label! {
         Shard = "account_shard",
         /// The accounts' input queues, in which inputs wait for the store. Sampled once a second.
         Account = "account",
-        /// Stanzas for rooms and remote servers that are held during a failover or a home move.
+        /// Stanzas that are held back while their room or remote domain moves to another node, as
+        /// in a failover.
         Service = "service",
     }
 }
@@ -104,19 +105,21 @@ label! {
         Session = "session",
         /// The queue of peer messages to another node.
         Node = "node",
-        /// The stanzas for rooms and remote servers that are held during a failover or a home move.
+        /// Stanzas that are held back while their room or remote domain moves to another node, as
+        /// in a failover.
         Service = "service",
     }
 }
 
 label! {
-    /// The outcome of moving an account's home between nodes.
+    /// The outcome of moving an account from one node to another.
     pub(crate) enum HomeMoveOutcome("outcome") {
-        /// A home left this node.
+        /// An account moved away from this node.
         Left = "left",
-        /// A home moved to this node, and received the state of all the account's sessions.
+        /// An account moved to this node, and received the state of all its sessions.
         Arrived = "arrived",
-        /// A home moved to this node, and started without some session state, which did not arrive in time.
+        /// An account moved to this node, and started without some session state, which did not
+        /// arrive in time.
         TimedOut = "given_up",
     }
 }
@@ -124,9 +127,9 @@ label! {
 label! {
     /// The action taken for a stanza that was sent to a node which does not have its recipient.
     pub(crate) enum StaleRouteAction("action") {
-        /// The account's home had moved, so the stanza was forwarded to the home's new node.
+        /// The account had moved, so the stanza was forwarded to the account's new node.
         Forwarded = "passed_on",
-        /// The session had ended, so the stanza was returned to the home of its account.
+        /// The session had ended, so the stanza was returned to the actor of its account.
         Returned = "given_back",
         /// The node went down, so the stanza was resent to the recipient's new node.
         Rerouted = "rerouted",

@@ -47,7 +47,8 @@ const RESTORE_CONCURRENCY: usize = 1024;
 /// `stream.negotiation_timeout_seconds`.
 const RESTORE_WINDOW: Duration = Duration::from_secs(20);
 
-/// How long startup waits for homes on other nodes to learn of the restored sessions.
+/// How long startup waits for the restored sessions to register with the nodes that own their
+/// accounts.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the other nodes are asked again for an unknown stream during `RESTORE_WINDOW`.
@@ -200,7 +201,8 @@ impl SessionTransfer for SessionSaver {
         })
     }
 
-    /// Saves only sessions whose home is on this node, because the home holds part of a session's state.
+    /// Saves sessions only if this node owns their account, because the account holds part of a
+    /// session's state.
     fn saves(&self, account: &BareJid) -> bool {
         let is_home = |others: &Arc<dyn ClusterViewForSessionRestore>| others.is_home_here(account);
         self.state.has_begun.load(Ordering::Acquire) && self.peers.as_ref().is_none_or(is_home)

@@ -3,8 +3,9 @@
 //! An incoming message is written before a client gets it. Later stanzas queue behind it, so every client sees the
 //! messages in log order.
 //!
-//! An outgoing message is forwarded to the recipient's account while it is being written, so that one disk sync covers
-//! both accounts. The sender is acknowledged after both writes. The message is written first, and forwarded then, if:
+//! An outgoing message is normally forwarded to the recipient's account while it is being written,
+//! so that one disk sync covers both accounts. The sender is acknowledged after both writes. In
+//! three cases, forwarding waits for the write:
 //!
 //! * the recipient is a component, which has no message log;
 //! * other clients of the sender get carbons, which a reply must not overtake; or
@@ -336,9 +337,9 @@ impl Account {
     /// Whether this node has already delivered the stored message `row`, so that its duplicate
     /// `append` needs no delivery. Duplicates arise when another node resends a federated message.
     ///
-    /// Only a delivery on arrival, since this node loaded the account, counts. The account's
-    /// previous node may have crashed before delivering, and a message whose write timed out has
-    /// not reached all clients.
+    /// Only messages that were delivered on arrival, after this node loaded the account, count as
+    /// delivered. Others may not have reached all clients: the account's previous node may have
+    /// crashed, or the write may have timed out.
     pub(super) fn has_delivered(
         &self,
         append: &PendingMessageAppend,

@@ -130,8 +130,8 @@ impl AccountSession {
 // === impl Account ===
 
 impl Account {
-    /// Starts to read the next page of stored messages for a session that has not received them all. Called after
-    /// every input of the account; only one page is read at a time.
+    /// Starts to read the next page of stored messages for a session that has not received them
+    /// all. Called after every stanza or event of the account; only one page is read at a time.
     pub(super) fn read_next_page(&mut self, step: &mut AccountActionsAndWrites) {
         if !self.is_any_behind() {
             return;
@@ -387,10 +387,10 @@ impl Account {
         (self.owed.reading, self.owed.is_outdated) = (None, false);
     }
 
-    /// Records that a client has received a stored message for which other sessions may still wait. Returns whether
-    /// any session waits for it.
+    /// Records, in the backlogs of the other sessions, that one client has received this stored
+    /// message. Returns whether the message is still in any backlog.
     ///
-    /// If one does, the message stays unconfirmed in the message log until those sessions have it too.
+    /// If so, it stays unconfirmed in the message log until those sessions have it too.
     pub(super) fn mark_confirmed_in_backlogs(&mut self, row: StoredMessageId) -> bool {
         let backlogs = self
             .sessions
@@ -403,8 +403,8 @@ impl Account {
         is_to_come
     }
 
-    /// Removes, from the backlogs of sessions that are moving to another node, the messages that
-    /// another client of the account has already received. Returns their ids.
+    /// Removes messages from the backlog of each session that is moving to another node, if another
+    /// client of the account has already received them. Returns their ids.
     ///
     /// The caller must mark them as delivered in the message log before the account moves too, or
     /// the account's next node would not know that a client has them.

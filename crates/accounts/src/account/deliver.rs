@@ -73,8 +73,8 @@ impl Account {
 
     /// Bounces or drops a message that no session receives and that is not stored offline.
     ///
-    /// It bounces (RFC 6121 §8.5.2.2.1) if it would have been stored but for a processing hint
-    /// (XEP-0334 §4), and its sender may see the account's presence. Otherwise it is dropped.
+    /// The message bounces (RFC 6121 §8.5.2.2.1) if only a processing hint (XEP-0334 §4) kept it
+    /// from being stored, and its sender may see the account's presence. Otherwise it is dropped.
     fn bounce_or_drop(&self, stanza: Stanza, out: &mut AccountEffects) {
         let is_missed = matches!(
             stanza.kind,

@@ -144,7 +144,8 @@ pub struct AccountActionsAndWrites {
     pub effects: AccountEffects,
     /// The store writes in order, each with the actions that follow it.
     pub writes: Vec<(AccountWriteAndActions, AccountEffects)>,
-    /// A copy of the message that was handled, kept only if it caused no store write.
+    /// A copy of the message that was just handled, in case it must be handled again. Kept only if
+    /// the message caused no store write.
     ///
     /// An earlier message's write may still be rejected because another node has taken over the
     /// account. That node then handles both messages again, in order.
@@ -266,7 +267,8 @@ impl AccountStoreOperation {
         }
     }
 
-    /// Whether the account must wait for the result of this store operation before it handles its next input.
+    /// Whether the account must wait for the result of this store operation before it handles its
+    /// next stanza or event.
     fn is_depended_on(&self) -> bool {
         matches!(
             self,
@@ -344,8 +346,8 @@ impl AccountEffect {
         )
     }
 
-    /// This pending action's share of the in-flight messages metric: 1 if it passes on or finishes
-    /// a message, -1 if it has yet to count a message as accepted, otherwise 0.
+    /// How much this pending action adds to the in-flight messages metric: 1 if it routes, bounces
+    /// or finishes a message, -1 if it will count a message as accepted, otherwise 0.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Accepted => -1,

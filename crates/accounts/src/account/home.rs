@@ -16,7 +16,8 @@ use super::{
     StoreJobResults, UnackedMessageSummary,
 };
 
-/// An account's actions that wait for store writes, grouped by the input that caused them, with that input's origin.
+/// An account's actions that wait for store writes. There is one entry for each handled stanza or
+/// event, together with its origin.
 pub type ActionsAwaitingStore = Vec<(AccountActionsAndWrites, InputSourceAndPermit)>;
 
 /// A batch of an account's inputs that are handled together.
@@ -138,7 +139,8 @@ impl AccountHome {
         (refused, handled)
     }
 
-    /// Takes the next input that the account may handle now: `first` if it is set, otherwise one from the queue.
+    /// Takes the next stanza or event that the account may handle now: `first` if it is set,
+    /// otherwise one from the queue.
     #[inline]
     pub fn next(
         &mut self,
@@ -224,8 +226,8 @@ impl AccountHome {
         Ok(())
     }
 
-    /// Splits the result of handling an input. Actions that can be performed at once stay in `step`. Store writes, and
-    /// the actions that must wait for them, move to the batch `turn`.
+    /// Splits the result of handling a stanza or event. Actions that can be performed at once stay
+    /// in `step`. Store writes, and the actions that must wait for them, move to the batch `turn`.
     #[inline]
     pub fn hold(
         &mut self,
@@ -255,7 +257,8 @@ impl AccountHome {
         }
     }
 
-    /// Ends a batch of inputs. Puts the input `first` back into the queue if it was not handled.
+    /// Ends a batch of stanzas and events, and returns what the caller must do next. `first`, if
+    /// set, was not handled and goes back to the front of the queue.
     #[inline]
     pub fn end(
         &mut self,
@@ -325,8 +328,8 @@ impl AccountHome {
 /// Removes and returns the actions that need not wait for earlier store writes.
 ///
 /// Delivery confirmations never wait, because later reads of the message log must see them.
-/// Outgoing messages wait only if an earlier stanza has yet to be sent; `sends` says whether an
-/// earlier input has such a stanza.
+/// An outgoing message waits only behind an earlier stanza that has yet to be sent. `sends` is true
+/// if such a stanza is already waiting.
 fn take_unordered(step: &mut AccountActionsAndWrites, mut sends: bool) -> Vec<AccountEffect> {
     let passes = |effect: &mut AccountEffect| match effect {
         AccountEffect::Confirm(_) => true,

@@ -72,8 +72,8 @@ pub enum AccountInput {
     Expired(SessionId),
     /// This node has taken over the account, and with it these existing sessions.
     Registered(Vec<SessionRegistration>),
-    /// The account is moving away from this node, and another node asks to get back the stanzas
-    /// that it sent and that are still queued here. It will resend them to the account's new node.
+    /// Another node asks to get back the stanzas that it sent and that are still queued here,
+    /// because the account is moving away. That node will resend them to the account's new node.
     Recall,
     /// These sessions were lost when the account's state machine panicked.
     SessionsLost(Vec<CrashedSessionPresence>),
@@ -116,8 +116,8 @@ impl AccountInput {
         matches!(self, Self::Sent { .. } | Self::Unbound { .. })
     }
 
-    /// A copy of the input, if its sender expects an error when handling fails. Like [`Self::clone_if_stanza`], but
-    /// `None` for inbound presence and IQ results.
+    /// Clones this input so that its sender can get an error if handling fails. `None` for inbound
+    /// presence, inbound IQ results, and inputs that are not stanzas.
     #[inline]
     pub fn clone_if_error_expected(&self) -> Option<Self> {
         match self {
@@ -135,8 +135,8 @@ impl AccountInput {
 
     /// Whether this input must wait until the account's earlier store writes have finished.
     ///
-    /// Those writes fail if another node has taken over the account. That node can handle a message
-    /// a second time, but no other stanza, so other stanzas wait. A session's unbind waits so that
+    /// Those writes fail if another node has taken over the account. Only messages can be handled a
+    /// second time on that node, so presence and IQ stanzas wait. A session's unbind waits so that
     /// its undelivered stanzas are rerouted together and in order (RFC 6120 §10.1).
     #[inline]
     pub(crate) fn waits_for_writes(&self) -> bool {

@@ -33,7 +33,8 @@ impl Account {
             return no_such_user(stanza, kind, step.next_effects());
         }
         StanzaId::remove_forged(&mut stanza, &self.jid);
-        // The account's previous node had already picked this message's recipients, and only one has yet to get it.
+        // The message is being redelivered to one particular session. The account's previous node
+        // chose the recipients, and the others already have the message.
         if let Some(id) = ingress
             .and_then(StanzaDedupId::redelivery_session)
             .map(SessionId)

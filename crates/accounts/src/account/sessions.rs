@@ -137,14 +137,14 @@ impl AccountSessions {
         before.is_none()
     }
 
-    /// Whether another session has received all the bare-JID messages that the session `ended`
-    /// received. That is so if the other session's presence priority was never the lower of the
-    /// two.
+    /// Whether another session also got every bare-JID message that the ended session got. That is
+    /// so if the other session's presence priority was never the lower of the two.
     pub(crate) fn cover(&self, ended: &AccountSession) -> bool {
         self.covering(ended).next().is_some()
     }
 
-    /// The account's other sessions that have not missed any message that the session `given` got through the bare JID.
+    /// The other sessions whose presence priority was never below that of the `given` session. They
+    /// got all the same messages to the bare JID.
     pub(crate) fn covering(&self, given: &AccountSession) -> impl Iterator<Item = &AccountSession> {
         let (id, highest) = (given.key.id, given.highest_priority.max(0));
         let covers = move |(session, presence): &(&AccountSession, &AvailablePresence)| {

@@ -62,9 +62,8 @@ impl AccountSession {
 // === impl Account ===
 
 impl Account {
-    /// Preserves the order of an ended session's rerouted messages. The unstored ones that are now
-    /// queued for the recipient of offline messages will be delivered before the stored message
-    /// `row`.
+    /// Keeps an ended session's rerouted messages in order. The session that receives offline
+    /// messages gets its queued unstored messages before the stored message `row`.
     pub(super) fn returned_before(&mut self, row: StoredMessageId) {
         let offline_recipient = self
             .owed

@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 
 use super::{FinishedStoreJob, HomeWritesAndActions};
 
-/// Maximum concurrent store jobs of one home. Later inputs wait, and are then batched into one job.
+/// Maximum concurrent store jobs of one account or room. Later stanzas and events wait, and their
+/// writes are then batched into one job.
 const MAX_JOBS: usize = 4;
 
 /// The running store jobs of one account, room or pubsub service, oldest first.

@@ -22,23 +22,26 @@ use jobs::RunningStoreJobs;
 /// batch.
 const MAX_BATCH: usize = 256;
 
-/// The store writes, and the actions that follow them, that result from one input of a home.
+/// The result of handling one stanza or event of an account or room: store writes, and the actions
+/// that follow them.
 pub trait HomeWritesAndActions {
-    /// Whether the step reads or writes the store.
+    /// Whether this work includes a store read or write.
     fn has_writes(&self) -> bool;
 
-    /// Whether all store operations of the step are appends to the message log, which may run concurrently.
+    /// Whether all of these store operations are appends to the message log, which may run
+    /// concurrently.
     fn only_appends(&self) -> bool;
 
     /// Whether later inputs depend on the result of these store operations, and so must not be
     /// added to the same batch.
     fn ends_batch(&self) -> bool;
 
-    /// Whether the step sends a stanza, which later stanzas must not overtake.
+    /// Whether one of these actions sends a stanza, which later stanzas must not overtake.
     fn sends(&self) -> bool;
 }
 
-/// Tracks the lifecycle and store jobs of one home. `S` is the type of its steps, `A` the store's result for a job.
+/// Tracks the lifecycle and store jobs of one account, room or pubsub service. `S` holds the writes
+/// and actions that one stanza or event causes; `A` is the store's result for a job.
 #[derive(Debug)]
 pub struct HomeScheduler<S, A> {
     phase: StoreActivityState<S, A>,
@@ -46,7 +49,8 @@ pub struct HomeScheduler<S, A> {
     pub is_stale: bool,
     /// Another owner has taken over the account or room in the store, so no more work is started.
     pub is_fenced: bool,
-    /// The routing table names another node as the owner, so this home finishes its jobs and starts no more work.
+    /// The routing table names another node as the owner, so the running store jobs finish and no
+    /// more work is started.
     pub is_leaving: bool,
 }
 
@@ -70,7 +74,7 @@ pub struct HomeInputBatch<S> {
     is_closed: bool,
 }
 
-/// What the actor that runs a home must do after it has handled a batch of inputs.
+/// What the actor of an account or room must do after handling a batch of stanzas and events.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SchedulerAction<S> {
     /// Start one store job for these writes, and record it with [`HomeScheduler::start_job`].
@@ -79,9 +83,10 @@ pub enum SchedulerAction<S> {
     Wait,
     /// Load the account or room from the store.
     Open,
-    /// Close the home: no job is running, and the queued inputs belong to the home's new owner.
+    /// Close the account or room on this node: no store job is running, and its queued stanzas
+    /// belong to the new owner node.
     Leave,
-    /// Do nothing: the home has no pending work.
+    /// Do nothing: the account or room has no pending work.
     Idle,
 }
 
@@ -165,7 +170,7 @@ impl<S: HomeWritesAndActions, A> HomeScheduler<S, A> {
         }
     }
 
-    /// Whether the home may handle another input in the current batch.
+    /// Whether the account or room may handle another stanza or event in the current batch.
     pub fn admits(&self, turn: &HomeInputBatch<S>) -> bool {
         !turn.is_closed && !self.is_stale && turn.steps.len() < MAX_BATCH
     }
@@ -220,13 +225,14 @@ impl<S: HomeWritesAndActions, A> HomeScheduler<S, A> {
         done
     }
 
-    /// Whether the home may handle more inputs while its store jobs are still running.
+    /// Whether the account or room may handle more stanzas and events while its store jobs are
+    /// still running.
     pub fn admits_concurrent_inputs(&self) -> bool {
         let is_serving = !self.is_stale && !self.is_fenced && !self.is_leaving;
         is_serving && matches!(&self.phase, StoreActivityState::Writing(jobs) if jobs.has_room())
     }
 
-    /// Whether the home is being loaded or has a store job running.
+    /// Whether the account or room is being loaded or has a store job running.
     pub fn is_busy(&self) -> bool {
         !matches!(self.phase, StoreActivityState::Idle)
     }

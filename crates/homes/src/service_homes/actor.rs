@@ -22,7 +22,7 @@ use crate::{HomeInputBatch, HomeScheduler, HomeWritesAndActions, SchedulerAction
 /// without input.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The delay before the home retries loading a room or pubsub service from the store.
+/// The delay before the actor retries loading a room or pubsub service from the store.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
 /// How often a closing room or pubsub service is polled until it has finished.
@@ -172,7 +172,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
             && let Some(mut passed) = self.homes.environment.inlet.submit_with_backpressure(batch)
             && (&mut passed).now_or_never().is_none()
         {
-            // Backpressure: pause this actor until the recipients' homes have accepted the batch.
+            // Backpressure: pause this actor until the recipients' actors have accepted the batch.
             context.wait(wrap_future(passed).map(|(), actor: &mut Self, cx| actor.flush(cx)));
         } else if std::mem::take(&mut self.is_done) {
             self.end(context);
@@ -305,8 +305,8 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
         }
     }
 
-    /// Sends the queued stanzas back to their senders, because the home is moving to another node. Returns the work
-    /// that must still be done before the home can close.
+    /// Sends the queued stanzas back to their senders, because the room or pubsub service is moving
+    /// to another node. Returns the work that must still be done before this actor can stop.
     fn leave(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
         let mut stanzas = std::mem::take(&mut self.deferred);
         let mut steps = Vec::new();
@@ -322,9 +322,9 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
         if !stanzas.is_empty() {
             self.homes.environment.inlet.not_owner(stanzas);
         }
-        // Clear the flag that says the store has rejected our writes in favour of a newer owner, so
-        // that the actor can load its state again. It may have to: this node's routing table may
-        // not show the new owner yet, or may assign the room or pubsub service to this node again.
+        // Clear `is_fenced` (the store rejected our writes in favour of a newer owner), so that the
+        // actor can reload its state. A reload is needed if this node's routing table does not show
+        // the new owner yet, or assigns the room or pubsub service to this node again.
         self.scheduler.is_fenced = false;
         if !self.scheduler.is_leaving && !self.homes.is_stopping() {
             self.retry_after(REOPEN_DELAY, context);

@@ -58,7 +58,7 @@ pub trait ServiceStateMachine: Sized + Unpin + 'static {
     /// Handles the result of a timer or task.
     fn handle_event(&mut self, event: Self::Event) -> Vec<Self::Step>;
 
-    /// Handles a change of cluster membership after which the home is still on this node.
+    /// Handles a change of cluster membership that leaves the room or pubsub service on this node.
     fn nodes_changed(&mut self, output: &mut ServiceOutput<Self>);
 
     /// Starts the store writes that the handled inputs (`steps`) have requested.
@@ -88,13 +88,13 @@ pub trait ServiceStateMachine: Sized + Unpin + 'static {
     /// actor keeps running while it has no queued input.
     fn usage(&self) -> ServiceIdleState;
 
-    /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it
-    /// returns [`ServiceCloseProgress::Done`].
+    /// Closes the room or pubsub service after it has moved to another node, or when this node
+    /// stops. No write is pending. Called until it returns [`ServiceCloseProgress::Done`].
     fn close(&mut self) -> ServiceCloseProgress<Self::Step> {
         ServiceCloseProgress::Done
     }
 
-    /// Called after closing, if the home has moved to another node.
+    /// Called after closing, if the room or pubsub service has moved to another node.
     fn moved(self) {}
 }
 
@@ -105,16 +105,17 @@ pub struct StoredServiceState {
     pub handle: FencedStoreWriter,
     /// The stored state; `None` if the room or pubsub service does not exist in the store.
     pub state: Option<StoredAccountState>,
-    /// When the home began to load the stored state.
+    /// When the actor began to load the stored state.
     pub began: Instant,
 }
 
-/// Whether the home of a room or pubsub service is still needed.
+/// Whether the actor of a room or pubsub service is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServiceIdleState {
-    /// The home is in use and stays open.
+    /// The room or pubsub service is in use, so its actor keeps running.
     InUse,
-    /// The home is unused, and closes after a while without input.
+    /// The room or pubsub service is unused. Its actor stops after a while without stanzas or
+    /// events.
     Idle,
     /// The room or pubsub service does not exist. Its actor stops at once, because another node may
     /// create it.
@@ -126,9 +127,9 @@ pub enum ServiceIdleState {
 pub enum ServiceCloseProgress<S> {
     /// These store writes and actions must run before closing continues.
     Steps(Vec<S>),
-    /// Closing is not finished; the home polls again shortly.
+    /// Closing is not finished; the actor polls again shortly.
     Wait,
-    /// Closing is finished, and the home may stop.
+    /// Closing is finished, and the actor may stop.
     Done,
 }
 
@@ -144,7 +145,8 @@ pub struct ServiceOutput<E: ServiceStateMachine> {
 // === impl ServiceOutput ===
 
 impl<E: ServiceStateMachine> ServiceOutput<E> {
-    /// Runs a background task, which is cancelled if the home stops. The task's result is handled as an event.
+    /// Runs a background task, which is cancelled if the actor of the room or pubsub service stops.
+    /// The task's result is handled as an event.
     pub fn spawn(&mut self, task: impl Future<Output = Option<E::Event>> + Send + 'static) {
         self.tasks.push(task.boxed());
     }

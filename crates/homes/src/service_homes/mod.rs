@@ -31,7 +31,7 @@ pub use entity::{
 };
 use input::{DeliverEvent, DeliverStanza, NodesChanged};
 
-/// How often a stopping node checks whether its homes have closed.
+/// How often a stopping node checks whether its room and pubsub actors have stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The store, threads and routing that a running node provides to the room or pubsub service.
@@ -39,9 +39,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct ServiceActorDeps {
     /// The store and message log of rooms and pubsub services.
     pub entities: StoreAndMessageLog,
-    /// The worker threads that run the homes' actors. If empty, they run on the caller's thread.
+    /// The worker threads that run the room and pubsub actors. If empty, the actors run on the
+    /// caller's thread.
     pub arbiters: Vec<ArbiterHandle>,
-    /// The entry point through which the homes send their stanzas.
+    /// The entry point through which the room and pubsub actors send their stanzas.
     pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
     pub nodes: Option<Arc<dyn ClusterPeerRouting>>,
@@ -64,7 +65,7 @@ struct ServiceActorEntry<E: ServiceStateMachine> {
 }
 
 impl<E: ServiceStateMachine> ServiceActors<E> {
-    /// Creates an empty set of homes. Each home starts when its first stanza arrives.
+    /// Creates an empty set of actors. Each actor starts when its first stanza arrives.
     pub fn new(environment: ServiceActorDeps) -> Arc<Self> {
         Arc::new(Self {
             environment,
@@ -73,10 +74,11 @@ impl<E: ServiceStateMachine> ServiceActors<E> {
         })
     }
 
-    /// Passes a stanza to the home of `key`, which starts if necessary.
+    /// Passes a stanza to the actor of the room or pubsub domain `key`, and starts that actor if
+    /// necessary.
     ///
     /// # Errors
-    /// The home's mailbox is full.
+    /// The actor's mailbox is full.
     pub fn deliver(
         self: &Arc<Self>,
         service: &Arc<E::Service>,
@@ -93,9 +95,11 @@ impl<E: ServiceStateMachine> ServiceActors<E> {
         })
     }
 
-    /// Passes an event to the home of `key`, which starts if necessary.
+    /// Passes an event to the actor of the room or domain `key`, and starts that actor if
+    /// necessary.
     ///
-    /// The event is dropped if the home's queue is full, its state cannot be loaded, or it moves to another node first.
+    /// The event is dropped if the actor's queue is full, its state cannot be loaded, or `key`
+    /// moves to another node first.
     pub fn deliver_event(self: &Arc<Self>, service: &Arc<E::Service>, key: BareJid, event: E::Event)
     where
         E::Event: Send,
@@ -118,7 +122,7 @@ impl<E: ServiceStateMachine> ServiceActors<E> {
             .entry(key.clone())
             .or_insert_with(|| self.start(service, &key));
         if !entry.address.connected() {
-            // The home's actor has panicked, so start a new one.
+            // The actor has panicked, so start a new one.
             *entry = self.start(service, &key);
         }
         entry
@@ -149,12 +153,13 @@ impl<E: ServiceStateMachine> ServiceActors<E> {
         ServiceActorEntry { address, sent: 0 }
     }
 
-    /// Whether the room or pubsub domain `key` has a running home on this node.
+    /// Whether the room or pubsub domain `key` has a running actor on this node.
     pub fn contains(&self, key: &BareJid) -> bool {
         self.homes.lock().contains_key(key)
     }
 
-    /// Tells every home to check whether this node still owns it, after a membership change.
+    /// After a membership change, tells every actor to check whether this node still owns its room
+    /// or pubsub domain.
     pub fn nodes_changed(&self) {
         for entry in self.homes.lock().values_mut() {
             entry.sent += u64::from(entry.address.try_send(NodesChanged).is_ok());
@@ -166,7 +171,7 @@ impl<E: ServiceStateMachine> ServiceActors<E> {
         self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Closes every home once it has handled its queue.
+    /// Stops every room or pubsub actor once it has handled its queue.
     pub fn close(self: &Arc<Self>) -> BoxFuture<'static, ()> {
         self.is_stopping.store(true, Ordering::Release);
         self.nodes_changed();

@@ -53,7 +53,7 @@ pub struct ServiceRouterDeps {
     pub services: DomainServices,
     /// The other nodes of the cluster.
     pub nodes: Arc<dyn ClusterPeerRouting>,
-    /// Owns the task that resends stanzas once their recipient's home has moved.
+    /// Owns the task that resends stanzas once their recipient has moved to another node.
     pub scope: TaskScope,
     /// The source of the current time.
     pub clock: Clock,
@@ -80,13 +80,15 @@ struct ServiceRouterState {
     routes: HashMap<BareJid, ServiceRoute>,
     /// The number of outboxes that remained after the idle ones were last dropped.
     routes_after_sweep: usize,
-    /// The addresses whose outboxes are waiting for a home to move.
+    /// The rooms and domains that are moving to another node, so that stanzas for them are held
+    /// back.
     moving: BTreeSet<BareJid>,
-    /// The number of stanzas that are held back until their recipient's home has moved.
+    /// The number of stanzas that are held back until their recipient has moved to another node.
     held: usize,
-    /// Whether the task is running that resends held stanzas after a home move.
+    /// Whether the resend task is running. It sends the held stanzas once their recipient has moved
+    /// to another node.
     is_watched: bool,
-    /// The sequence number of the last stanza that was sent to a home on this node.
+    /// The sequence number of the last stanza that was sent to a room or domain on this node.
     last_local: u64,
     returns: PeerMessagesToReturn,
     /// Rejected stanzas that the polling task has yet to bounce.
@@ -153,7 +155,7 @@ impl ServiceRouter {
         sent
     }
 
-    /// Whether a stanza waits for a home to move.
+    /// Whether a stanza is waiting for its room or domain to move to another node.
     pub fn is_moving(&self) -> bool {
         !self.state.lock().moving.is_empty()
     }

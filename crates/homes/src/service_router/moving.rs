@@ -10,21 +10,23 @@ use tokio::time::{Instant, sleep};
 
 use super::{HeldStanza, ServiceRoute, ServiceRouter, ServiceRouterState};
 
-/// How many stanzas may be held back in total while their recipients' homes move.
+/// How many stanzas may be held back in total while their recipients move to other nodes.
 const MAX_HELD_STANZAS: usize = 100_000;
 
-/// How many bytes of stanzas may be held back for one room or domain while its home moves.
+/// How many bytes of stanzas may be held back for one room or domain while it moves to another
+/// node.
 const MAX_HELD_BYTES: usize = 64 << 20;
 
-/// How long a stanza waits for its recipient's home to move before it bounces. Longer than it takes to declare a
-/// frozen node dead.
+/// How long a stanza waits for its recipient to move to another node before the stanza bounces.
+/// Longer than it takes to declare a frozen node dead.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Maximum age of a stanza that may still be resent to another node. Without this limit, a stanza
 /// that every node sends back would circulate forever.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often the router checks whether a home move has finished, so that the held stanzas can be sent.
+/// How often the router checks whether a room or domain has finished moving to another node, so
+/// that the held stanzas can be sent.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // === impl HeldStanza ===
@@ -89,8 +91,8 @@ impl ServiceRouter {
         }
     }
 
-    /// Starts the task that resends held stanzas after a home move and bounces rejected ones, unless it is running or
-    /// has nothing to do.
+    /// Starts the task that bounces rejected stanzas, and resends held ones once their recipient
+    /// has moved to another node. Does nothing if the task is running or has no work.
     pub(super) fn watch(self: &Arc<Self>, state: &mut ServiceRouterState) {
         if state.is_watched || state.moving.is_empty() && state.refused.is_empty() {
             return;

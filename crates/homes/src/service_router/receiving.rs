@@ -109,7 +109,8 @@ impl ServiceRouter {
         services.deliver(stanza)
     }
 
-    /// Handles the unprocessed stanzas that a home's former node has sent back, unasked or on request.
+    /// Handles the unprocessed stanzas that the former node of a room or domain has sent back,
+    /// unasked or on request.
     fn take_back(self: &Arc<Self>, from: NodeId, returned: &ReturnedPeerMessages) {
         let (state, key) = (&mut *self.state.lock(), &returned.key);
         for envelope in self.deps.nodes.take_back(from, &returned.unprocessed) {

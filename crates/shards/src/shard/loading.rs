@@ -60,7 +60,8 @@ impl WorkerLocalAccounts {
             is_only_home: self.remote.is_none(),
         };
         if slot.is_leaving() {
-            // The home is moving to another node, which will load the account and handle the queued inputs.
+            // The account is moving to another node, which will load it and handle the queued
+            // stanzas and events.
             return;
         }
         let is_suspend = |input: &AccountInput| matches!(input, AccountInput::Suspend(_));

@@ -22,7 +22,7 @@ use super::tasks::ShardTaskSpawner;
 use crate::metrics::RouterMetrics;
 use crate::shard::AccountWorkerAddresses;
 
-/// The accounts that one worker thread runs and whose home is on this node, with their dependencies.
+/// The accounts that this node owns and one worker thread runs, with their dependencies.
 pub(super) struct WorkerLocalAccounts {
     pub(super) env: Arc<SharedAccountContext>,
     pub(super) shards: Arc<AccountWorkerAddresses>,

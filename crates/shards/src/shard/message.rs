@@ -159,7 +159,7 @@ pub(crate) struct RestoreSession {
     pub(crate) legacy_state: Option<SessionRegistration>,
 }
 
-/// The home of an account has left this node.
+/// An account has moved from this node to another.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct AccountLeftNode(pub(crate) BareJid);
@@ -177,7 +177,7 @@ pub(crate) struct NodeDown {
     pub(crate) unsettled: Vec<PeerEnvelope>,
 }
 
-/// A session crashed with its node. The current home of its account must be informed.
+/// A session crashed with its node. The node that now owns its account must be informed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct ReportCrashedSession(pub(crate) Jid);

@@ -30,8 +30,8 @@ const CONTACT_BATCH_SIZE: usize = 256;
 /// How many attempts are made to notify the contacts.
 const MAX_ATTEMPTS: usize = 3;
 
-/// How long to wait for the contacts' homes to process an account's removal. It is the sum of the store timeout and
-/// the time for which a stanza may be queued.
+/// How long to wait for the contacts' accounts to process an account's removal. It is the sum of
+/// the store timeout and the time for which a stanza may be queued.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends removal notices to the contacts of an account.
@@ -46,8 +46,8 @@ pub(crate) struct AccountRemovalNotifier {
 // === impl AccountRemovalNotifier ===
 
 impl AccountRemovalNotifier {
-    /// Makes the account's home reload the account. If the account was removed, also notifies its contacts and waits
-    /// until the local ones have ended their subscriptions.
+    /// Makes the account's actor reload it from the store. If the account was removed, also
+    /// notifies its contacts and waits until the local ones have ended their subscriptions.
     pub(crate) async fn reload_and_notify(&self, account: &BareJid) {
         let own = removal_notice(account, account);
         if self.is_removed(account).await {
@@ -128,7 +128,7 @@ impl AccountRemovalNotifier {
         }
     }
 
-    /// Sends stanzas to the homes of their recipients.
+    /// Sends stanzas to the actors of their recipients.
     async fn send(
         &self,
         stanzas: impl IntoIterator<Item = Stanza>,

@@ -25,24 +25,24 @@ pub(super) struct AccountClusterBookkeeping {
     pub(super) changed: Vec<FlowControlPermit>,
 }
 
-/// The session registrations that a new home waits for.
+/// The session registrations that an account waits for after it has moved to this node.
 #[derive(Debug)]
 pub(super) struct AwaitedSessionRegistrations {
     /// The nodes that have yet to register their sessions of the account.
     pub(super) nodes: BTreeSet<NodeId>,
     /// The sessions that have registered, or have ended.
     pub(super) registered: BTreeSet<SessionId>,
-    /// When the home began to wait, in unix milliseconds.
+    /// When the account began to wait for its sessions to register, in unix milliseconds.
     pub(super) since: u64,
 }
 
-/// The home of an account on this node.
+/// An account that this node owns and has in memory.
 #[derive(Debug)]
 pub(super) struct LoadedAccountHome {
     pub(super) home: AccountHome,
-    /// Since when the home has been idle, in unix milliseconds.
+    /// Since when the account has been idle, in unix milliseconds.
     pub(super) idle_since: u64,
-    /// Whether the home is on the list that the idle sweep checks.
+    /// Whether the account is on the list that the periodic sweep for idle accounts checks.
     pub(super) watched: bool,
     /// Tracks the pending writes of clients' delivery confirmations, each of which holds a
     /// receiver. A read of undelivered messages waits until all receivers are dropped, so that no
@@ -66,14 +66,14 @@ impl LoadedAccountHome {
         }
     }
 
-    /// Begins a batch of inputs, unless running store jobs must finish first. While a new home waits to learn the
-    /// account's sessions, the batch accepts no input.
+    /// Begins a batch of stanzas and events, unless running store jobs must finish first. The batch
+    /// accepts none while the account waits for its sessions to register after a move.
     pub(super) fn begin(&mut self, steps: ActionsAwaitingStore) -> Option<AccountInputBatch> {
         let is_gathering = self.awaits_registrations();
         self.home.scheduler.begin(steps, is_gathering)
     }
 
-    /// The home's cluster state, created on first use.
+    /// The account's cluster state, created on first use.
     pub(super) fn shared(&mut self) -> &mut AccountClusterBookkeeping {
         self.shared.get_or_insert_default()
     }
@@ -83,7 +83,8 @@ impl LoadedAccountHome {
         self.home.scheduler.is_leaving
     }
 
-    /// Whether the home may handle more inputs while its store jobs are still running.
+    /// Whether the account may handle more stanzas and events while its store jobs are still
+    /// running.
     pub(super) fn admits_concurrent_inputs(&self) -> bool {
         self.may_begin() && self.home.scheduler.admits_concurrent_inputs()
     }
@@ -94,7 +95,7 @@ impl LoadedAccountHome {
         !self.is_leaving() && !self.awaits_registrations()
     }
 
-    /// Whether the home waits for other nodes to register their sessions of the account.
+    /// Whether the account has moved here and waits for other nodes to register its sessions.
     pub(super) fn awaits_registrations(&self) -> bool {
         let shared = self.shared.as_ref();
         shared.is_some_and(|shared| shared.pending_registrations.is_some())
@@ -123,12 +124,12 @@ impl LoadedAccountHome {
             && self.home.account.is_idle()
     }
 
-    /// Whether the home has no pending store work, and so can move to another node.
+    /// Whether the account has no pending store work, and so can move to another node.
     pub(super) fn may_leave(&self) -> bool {
         !self.home.scheduler.is_busy() && !self.is_persisting_confirmations()
     }
 
-    /// Whether the home has no queued input and no pending store work.
+    /// Whether the account has no queued stanza or event, and no pending store work.
     pub(super) fn is_done(&self) -> bool {
         !self.home.scheduler.is_busy()
             && self.home.queue.is_empty()
@@ -147,7 +148,7 @@ impl LoadedAccountHome {
         confirming.is_some_and(|it| !it.is_closed())
     }
 
-    /// Marks the home as idle, and frees spare memory.
+    /// Marks the account as idle, and frees spare memory.
     pub(super) fn mark_idle(&mut self, now: u64) {
         self.idle_since = now;
         self.home.queue.shrink();

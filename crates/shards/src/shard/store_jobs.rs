@@ -26,7 +26,7 @@ pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) struct StoreJobBatcher {
     pub(super) entities: StoreAndMessageLog,
     pub(super) tasks: ShardTaskSpawner,
-    /// Whether homes may move to other nodes.
+    /// Whether this node is in a cluster, so that accounts may move to other nodes.
     pub(super) is_clustered: bool,
     /// The number of jobs started so far, from which job numbers are made.
     count: u64,

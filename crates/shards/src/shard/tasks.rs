@@ -27,7 +27,8 @@ impl ShardTaskSpawner {
         self.count(self.scope.spawn(name, task).is_ok())
     }
 
-    /// Like [`Self::spawn`], for a task that stays on this thread.
+    /// Starts a background task that stays on this thread. If too many are running, counts the
+    /// refusal and returns false.
     pub(super) fn spawn_here(
         &self,
         name: &'static str,

@@ -16,15 +16,15 @@ use super::slot::LoadedAccountHome;
 use super::slots::AccountSlotIndex;
 use crate::metrics::{FullQueueLabel, RoutingOutcome};
 
-/// How long a stanza may be queued before it bounces. Together with the store's timeout, this means that a home
-/// delivers, stores or bounces every stanza within 30 seconds.
+/// How long a stanza may be queued before it bounces. Together with the store's timeout, this means
+/// that an account delivers, stores or bounces every stanza within 30 seconds.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The queue timeout for a stanza that waits for another node. Longer than it takes to declare a frozen node dead.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(25);
 
 impl WorkerLocalAccounts {
-    /// Handles or queues an input for an account whose home is on this node.
+    /// Handles or queues a stanza or event for an account that this node owns.
     pub(super) fn submit_input(
         &mut self,
         account: &BareJid,
@@ -98,7 +98,7 @@ impl WorkerLocalAccounts {
         remote.is_some_and(|remote| remote.has_sessions(account))
     }
 
-    /// Creates the home of an account on this node.
+    /// Creates the in-memory state of an account on this node, and returns its index.
     pub(super) fn open(&mut self, account: &BareJid) -> AccountSlotIndex {
         let mut slot = LoadedAccountHome::new(account.clone(), self.numbers.next());
         if let Some(remote) = &mut self.remote {
@@ -192,8 +192,8 @@ impl WorkerLocalAccounts {
         self.end_turn(place, turn, first);
     }
 
-    /// Ends a batch of the account's inputs, and starts the store write or load that is due next.
-    /// `first` is an input that the batch did not handle.
+    /// Ends a batch of the account's stanzas and events, and starts the store write or load that is
+    /// due next. `first`, if set, was not handled and is queued again.
     fn end_turn(
         &mut self,
         place: AccountSlotIndex,

@@ -252,7 +252,8 @@ impl StanzaDispatcher {
         }
     }
 
-    /// Reports a session that crashed with its node to the account's current home, which notifies the contacts.
+    /// Reports a session that crashed with its node to the session's account, which notifies the
+    /// contacts.
     pub(super) fn report_lost_session(&mut self, session: Jid) {
         let account = session.bare();
         let gone = Stanza::presence(PresenceType::Unavailable);

@@ -14,7 +14,7 @@ use super::AccountHomeRouter;
 use super::{AccountInputRoute, InputsHeldDuringAccountMove, ShardClusterState};
 use crate::metrics::{FullQueueLabel, StaleRouteAction};
 
-/// The home of an account on another node.
+/// This node's record of an account that another node owns.
 #[derive(Debug)]
 pub(super) struct AccountOnOtherNode {
     pub(super) outbox: HomeOutbox<QueuedInput>,
@@ -23,7 +23,7 @@ pub(super) struct AccountOnOtherNode {
     /// The state of ended sessions whose unbind the account's node has not confirmed yet. If the
     /// account moves first, its next node needs this state to send their unavailable presence.
     pub(super) ended: Vec<SessionRegistration>,
-    /// Counts the local sessions' stanzas that are in flight to the remote home.
+    /// Counts the local sessions' stanzas that are in flight to the account's node.
     pub(super) sent: InFlightCounter,
 }
 
@@ -39,7 +39,7 @@ impl AccountOnOtherNode {
         }
     }
 
-    /// The number of `<message/>` stanzas that wait in the outbox for this home.
+    /// The number of `<message/>` stanzas that wait in the outbox for this account.
     pub(super) fn messages(&self) -> i64 {
         self.outbox.items().map(|(input, _)| input.messages()).sum()
     }
@@ -57,8 +57,8 @@ impl AccountOnOtherNode {
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
-    /// Decides where an input goes if its account was last known to be on another node: to that
-    /// node, or on hold because the account has moved. `None` if no such node is on record.
+    /// Decides how to route to an account that was last known to be on another node: send to that
+    /// node, or hold back because the account has moved. `None` if no such node is on record.
     pub(super) fn known_location(&mut self, account: &BareJid) -> Option<AccountInputRoute> {
         let home = self.homes.get(account)?;
         if home.outbox.is_moving() {
@@ -76,7 +76,7 @@ impl ShardClusterState {
         None
     }
 
-    /// Asks the former home of an account to return its unprocessed inputs.
+    /// Asks the account's former node to return the stanzas and events that it has not processed.
     fn recall(&mut self, account: &BareJid) {
         let Some(home) = self.homes.get_mut(account) else {
             return;
@@ -111,7 +111,8 @@ impl ShardClusterState {
 // === impl AccountHomeRouter ===
 
 impl AccountHomeRouter<'_> {
-    /// Holds back an input until the account's former home has returned the earlier ones, so that order is preserved.
+    /// Holds back a stanza or event until the account's former node has returned the earlier ones,
+    /// so that order is preserved.
     pub(super) fn hold_until_recalled(
         &mut self,
         account: &BareJid,
@@ -139,7 +140,7 @@ impl AccountHomeRouter<'_> {
         outbox.hold(input.size(), (input, cause));
     }
 
-    /// Handles the unprocessed inputs that a former home has returned.
+    /// Handles the stanzas and events that an account's former node has returned unprocessed.
     pub(super) fn handle_returned(&mut self, from: NodeId, back: &ReturnedPeerMessages) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -211,7 +212,8 @@ impl AccountHomeRouter<'_> {
         self.register_and_send(account, home.sessions, ended, home.sent, waiting);
     }
 
-    /// Registers the local sessions with the account's new home, then sends it the queued inputs.
+    /// Registers the local sessions with the account's new node, then sends that node the queued
+    /// stanzas and events.
     pub(super) fn register_and_send(
         &mut self,
         account: &BareJid,
@@ -294,8 +296,8 @@ impl AccountHomeRouter<'_> {
         })
     }
 
-    /// Handles a node going down: registers local sessions with their new homes, and resends the messages that the
-    /// node has not acknowledged.
+    /// Handles a node going down: registers local sessions with their accounts' new nodes, and
+    /// resends the messages that the dead node has not acknowledged.
     pub(in crate::shard) fn node_down(&mut self, node: NodeId, unsettled: Vec<PeerEnvelope>) {
         let Some(remote) = &mut self.local.remote else {
             return;

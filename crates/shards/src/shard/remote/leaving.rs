@@ -14,8 +14,8 @@ use super::AccountHomeRouter;
 use super::ShardClusterState;
 use crate::metrics::{HomeMoveOutcome, RoutingOutcome};
 
-/// A session's unsent stanzas, with their senders' flow-control permits. The senders are not acknowledged until the
-/// account's next home has the stanzas.
+/// A session's unsent stanzas, with their senders' flow-control permits. The senders are not
+/// acknowledged until the account's next node has the stanzas.
 struct UnsentDeliveries {
     session: SessionId,
     batch: Vec<SessionDelivery>,
@@ -29,9 +29,9 @@ impl ShardClusterState {
         let Some(slot) = slots.of(account) else {
             return;
         };
-        // Detect an account that followed a moving session to another node and came back, without
-        // this node noticing: its fencing token (epoch) is higher than the one in memory. It must
-        // be reloaded, or it would wait forever for that session to finish moving.
+        // The account may have followed a moving session to another node and come back, unnoticed
+        // by this node. Its fencing token (epoch) is then higher than the one in memory. Reload
+        // such an account, or it would wait forever for that session to finish moving.
         let home = &slot.home.account;
         let was_away = || home.has_suspended() && home.epoch() < self.epoch(account);
         if self.nodes.home(account).is_some() || was_away() {
@@ -67,7 +67,8 @@ impl ShardClusterState {
         self.leaving.insert(slot.home.account.jid().clone());
     }
 
-    /// Answers a node that has asked for its unprocessed inputs after a home move, by sending the queued ones back.
+    /// Sends a node's queued stanzas and events back to it. That node has asked for them because
+    /// the account is moving.
     pub(in crate::shard) fn answer_recall(
         &mut self,
         slot: &mut LoadedAccountHome,
@@ -107,8 +108,8 @@ impl ShardClusterState {
             .return_item(account, cause.source, cause.permit);
     }
 
-    /// Sends the queued inputs of a home that is moving away back to the nodes that sent them. Returns to the caller
-    /// the inputs that came from this node.
+    /// Empties the queue of an account that is moving away. Stanzas and events from other nodes are
+    /// sent back to them; those from this node are returned to the caller.
     fn return_queue(
         &mut self,
         account: &BareJid,
@@ -135,7 +136,7 @@ impl ShardClusterState {
 // === impl AccountHomeRouter ===
 
 impl AccountHomeRouter<'_> {
-    /// Handles a node's request to get back its unprocessed messages for an account whose home has moved.
+    /// Handles a node's request to get back its unprocessed messages for an account that has moved.
     pub(super) fn recalled(&mut self, account: &BareJid, cause: InputSourceAndPermit) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -155,7 +156,7 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Handles a routing table change that has moved the home of an account.
+    /// Handles a routing table change that has moved an account to a different node.
     pub(in crate::shard) fn moved(&mut self, account: &BareJid) {
         if let Some(remote) = &mut self.local.remote {
             remote.mark_if_leaving(account, &mut self.local.slots);
@@ -164,7 +165,7 @@ impl AccountHomeRouter<'_> {
         self.advance_leaving();
     }
 
-    /// Closes the leaving homes that have no work in progress.
+    /// Unloads the accounts that are moving to another node and have no work in progress.
     pub(super) fn advance_leaving(&mut self) {
         let leaving = self
             .local
@@ -180,7 +181,8 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Closes a leaving home if it has no work in progress. Returns whether the home is closed.
+    /// Unloads an account that is moving to another node, unless it has work in progress. Returns
+    /// whether the account is unloaded.
     fn leave(&mut self, account: &BareJid) -> bool {
         let there = self
             .local
@@ -217,7 +219,7 @@ impl AccountHomeRouter<'_> {
         true
     }
 
-    /// Closes a home, and registers its local sessions with the next one.
+    /// Unloads an account, and registers its local sessions with the account's next node.
     fn close_home(&mut self, account: &BareJid) {
         let Some(place) = self.local.slots.find(account) else {
             return;

@@ -14,14 +14,15 @@ use super::homes::AccountOnOtherNode;
 use super::{AccountInputRoute, ShardClusterState};
 use crate::metrics::StaleRouteAction;
 
-/// The size of a client's queue, in bytes, at which its remote home is told to slow down.
+/// The size of a client's queue, in bytes, at which the node that owns its account is told to slow
+/// down.
 const BACKPRESSURE_BYTES: usize = 64 * 1024;
 
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
-    /// Starts to monitor a local session whose client reads slowly, so that its home on another node can be told to
-    /// slow down.
+    /// Starts to monitor a local session whose client reads slowly, so that the node that owns its
+    /// account can be told to slow down.
     pub(in crate::shard) fn watch_backpressure(
         &mut self,
         session: SessionId,
@@ -38,7 +39,7 @@ impl ShardClusterState {
         }
     }
 
-    /// Records a local session whose home is, or recently was, on `node`.
+    /// Records a local session whose account is, or recently was, on `node`.
     fn record_local_session(
         &mut self,
         session: &SessionKey,
@@ -66,10 +67,10 @@ impl ShardClusterState {
     }
 }
 
-// === impl AccountHomeRouter: sessions here, with their homes elsewhere ===
+// === impl AccountHomeRouter: local sessions whose accounts are on other nodes ===
 
 impl AccountHomeRouter<'_> {
-    /// Handles a message from a remote home to a local session.
+    /// Handles a message to a local session from its account's actor on another node.
     pub(super) fn handle_to_session(
         &mut self,
         home: NodeId,
@@ -128,7 +129,8 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Like [`Self::remove_local_session`], but keeps the session's state until its home has confirmed the unbind.
+    /// Removes a local session, and returns its unsent deliveries. Keeps the session's state until
+    /// the node that owns its account has confirmed the unbind.
     pub(super) fn end_session(
         &mut self,
         account: &BareJid,
@@ -140,7 +142,7 @@ impl AccountHomeRouter<'_> {
         self.remove_local_session(account, session)
     }
 
-    /// Removes a local session whose home is remote, and returns its unsent deliveries.
+    /// Removes a local session whose account is on another node, and returns its unsent deliveries.
     pub(super) fn remove_local_session(
         &mut self,
         account: &BareJid,
@@ -302,7 +304,8 @@ impl AccountHomeRouter<'_> {
 // === impl AccountHomeRouter: clients that read slowly ===
 
 impl AccountHomeRouter<'_> {
-    /// Reports queue sizes to remote homes: once when a session's queue grows long, and once when it has drained.
+    /// Reports the size of a session's queue to the node that owns its account: once when the queue
+    /// grows long, and once when it has drained.
     pub(super) fn report_backpressure(&mut self) {
         let congested = match &mut self.local.remote {
             Some(remote) if !remote.congested.is_empty() => std::mem::take(&mut remote.congested),

@@ -20,7 +20,7 @@ use crate::metrics::{FullQueueLabel, SessionStateLabel};
 // === impl AccountHomeRouter: peer messages to other nodes ===
 
 impl AccountHomeRouter<'_> {
-    /// Sends an input to the account's home on another node.
+    /// Sends a stanza or event to the other node that owns the account.
     pub(super) fn send_to_home(
         &mut self,
         node: NodeId,
@@ -76,7 +76,8 @@ impl AccountHomeRouter<'_> {
                 why,
                 batch,
             } => (by(session), SessionToHomeMessage::Refused(why, batch)),
-            // These inputs arise inside a home, and are never sent to another node.
+            // These events arise on the node that owns the account, and are never sent to another
+            // node.
             AccountInput::Registered(_)
             | AccountInput::Recall
             | AccountInput::Expired(_)
@@ -253,8 +254,8 @@ impl AccountHomeRouter<'_> {
         self.route_with_indices(content, cause, None);
     }
 
-    /// Like [`Self::route_stanzas`], for only some of the recipients of a message from another
-    /// node. `items` holds their indices in that message's full list of recipients.
+    /// Routes stanzas to accounts of this worker thread. If these are only some of the recipients
+    /// of a message from another node, `items` holds their indices in its full recipient list.
     fn route_with_indices(
         &mut self,
         content: RoutedPayload,
@@ -314,7 +315,7 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Routes a client's batch to the home of its account.
+    /// Routes a client's batch of stanzas to the actor of its account, on this node or another.
     pub(in crate::shard) fn submit(
         &mut self,
         session: SessionKey,
@@ -356,7 +357,7 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Handles a message from a remote session to its home.
+    /// Handles a message from a session on another node to the actor of its account.
     fn handle_from_session(
         &mut self,
         key: SessionKey,
@@ -410,8 +411,8 @@ impl AccountHomeRouter<'_> {
     }
 }
 
-/// The kind and number of the stanzas in a peer message, for the metrics. Excludes stanzas that come straight from a
-/// client, because the account's home counts those.
+/// The kind and number of the stanzas in a peer message, for the metrics. Excludes stanzas that
+/// come straight from a client, because the client's account counts those.
 fn stanzas(message: &PeerMessage) -> Option<(StanzaType, i64)> {
     match message {
         PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => Some((stanza.kind, 1)),

@@ -45,31 +45,35 @@ use homes::AccountOnOtherNode;
 use releasing::PendingResourceRelease;
 pub(super) use remote_session::RemoteSession;
 
-/// Routes the inputs of accounts to their homes, on this node or another, and moves homes between nodes.
+/// Routes stanzas and events to the node that owns their account, and moves accounts between nodes.
 ///
-/// It calls the local homes, and they never call it. Its state is [`ShardClusterState`], which they also read.
+/// The router calls the local accounts, and they never call it. Its state is [`ShardClusterState`],
+/// which they also read.
 pub(super) struct AccountHomeRouter<'a> {
     pub(super) local: &'a mut WorkerLocalAccounts,
 }
 
-/// One worker thread's state about other nodes: remote homes, homes that are moving, and nodes that are down.
+/// One worker thread's cluster state: accounts on other nodes, accounts that are moving between
+/// nodes, and nodes that are down.
 pub(super) struct ShardClusterState {
     nodes: Arc<dyn ClusterPeerRouting>,
     services: DomainServices,
     clock: Clock,
     metrics: RouterMetrics,
-    /// Generates the deduplication ids of messages from local clients to remote homes.
+    /// Generates deduplication ids for the messages of local clients whose account is on another
+    /// node.
     ingress: DeduplicationIdGenerator,
     /// The accounts on other nodes that this node has recently sent to, or that have sessions here.
     homes: HashMap<BareJid, AccountOnOtherNode>,
-    /// Inputs of local sessions that are held back after a home move, so that they do not overtake earlier stanzas
-    /// that are still passing through the former home.
+    /// Stanzas and events of local sessions that are held back after their account has moved. They
+    /// must not overtake earlier stanzas that are still passing through its former node.
     held_inputs: BTreeMap<BareJid, InputsHeldDuringAccountMove>,
-    /// Homes on this node that are moving to another node, or may have to.
+    /// Accounts on this node that are moving to another node, or may have to.
     leaving: BTreeSet<BareJid>,
-    /// New homes on this node that wait for the account's sessions to register.
+    /// Accounts that have moved to this node and wait for their sessions to register.
     awaiting_registrations: BTreeSet<BareJid>,
-    /// Unprocessed inputs whose home has moved. They are sent back to their nodes after the current actor message.
+    /// Unprocessed stanzas and events for accounts that have moved away. They are sent back to the
+    /// nodes that they came from after the current actor message.
     pub(super) returns: PeerMessagesToReturn,
     /// Accounts whose new node has asked this node to register its sessions. That node needs an
     /// answer even if there are no sessions here.
@@ -80,18 +84,20 @@ pub(super) struct ShardClusterState {
     pub(super) last_failover: Option<Instant>,
     /// Ended sessions whose resource (full JID) is still reserved.
     released: Vec<PendingResourceRelease>,
-    /// Accounts whose sessions must be closed, but whose home is moving or does not know all its sessions yet.
+    /// Accounts whose sessions must be closed later, because the account is moving between nodes or
+    /// does not know all its sessions yet.
     closing: Vec<(BareJid, SessionCloseReason)>,
     /// Local sessions with a long output queue whose account is on another node. The flag says
     /// whether that node has been told to slow down.
     congested: Vec<(SessionId, bool)>,
 }
 
-/// Inputs that an account's sessions sent after its home moved, held back so that they do not overtake earlier ones.
-/// The sessions' flow control bounds their number.
+/// Stanzas and events that sessions sent after their account moved to another node, held back so
+/// that they do not overtake earlier ones. The sessions' flow control bounds their number.
 #[derive(Debug, Default)]
 struct InputsHeldDuringAccountMove {
-    /// Counts the sessions' earlier stanzas that are still in flight through each former home.
+    /// Counts the sessions' earlier stanzas that are still in flight through each of the account's
+    /// former nodes.
     former: Vec<InFlightCounter>,
     waiting: InputQueue,
 }
@@ -99,13 +105,15 @@ struct InputsHeldDuringAccountMove {
 /// The destination of an input for an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AccountInputRoute {
-    /// The account's home is on this node.
+    /// The account is on this node.
     Here,
-    /// The home is on this other node.
+    /// The account is on the given node.
     OnNode(NodeId),
-    /// Hold the input back, because the former home may still return earlier ones, which must be resent first.
+    /// Hold the stanza or event back: the account's former node may still return earlier ones,
+    /// which must be resent first.
     Hold,
-    /// Return the input to the node that sent it, because the home is elsewhere.
+    /// Send the stanza or event back to the node that sent it, because this node does not own the
+    /// account.
     ReturnToSender,
 }
 
@@ -158,7 +166,8 @@ impl ShardClusterState {
             return AccountInputRoute::ReturnToSender;
         }
         let there = self.nodes.home(account);
-        // A home that is about to move still queues inputs, so that they all reach the next home in order.
+        // An account that is about to move still queues stanzas and events here, so that they all
+        // reach its next node in order.
         if slots.find(account).is_some() {
             if there.is_some() {
                 self.mark_if_leaving(account, slots);
@@ -200,8 +209,8 @@ impl ShardClusterState {
         waiting.sum::<i64>() + behind.sum::<i64>()
     }
 
-    /// The epoch (generation number) for a home that opens on this node, with which the store rejects writes of older
-    /// homes. 0 if another node owns the account.
+    /// The fencing token (epoch) for an account that is loaded on this node. The store rejects
+    /// writes with an older token. 0 if another node owns the account.
     pub(super) fn epoch(&self, account: &BareJid) -> u64 {
         self.nodes.epoch(account).unwrap_or_default()
     }
@@ -210,7 +219,7 @@ impl ShardClusterState {
 // === impl AccountHomeRouter ===
 
 impl AccountHomeRouter<'_> {
-    /// Routes a local input to the account's home, on any node.
+    /// Routes a stanza or event that arose on this node to the account's actor, on any node.
     pub(super) fn input(
         &mut self,
         account: &BareJid,
@@ -223,7 +232,7 @@ impl AccountHomeRouter<'_> {
         self.route_input(account, input, permit.into());
     }
 
-    /// Routes an input to the account's home, on any node.
+    /// Routes a stanza or event to the account's actor, on any node.
     pub(super) fn route_input(
         &mut self,
         account: &BareJid,
@@ -291,7 +300,7 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    /// Closes the sessions of an account, through its home on any node.
+    /// Closes the sessions of an account, whichever node owns the account.
     pub(super) fn close_account_anywhere(
         &mut self,
         account: &BareJid,
@@ -319,7 +328,8 @@ impl AccountHomeRouter<'_> {
             {
                 self.local.close_account(account, reason);
             }
-            // The home is moving, or does not know all of the account's sessions yet, so close them later.
+            // The account is moving between nodes, or does not know all its sessions yet, so close
+            // them later.
             AccountInputRoute::Here | AccountInputRoute::Hold => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.closing.push((account.clone(), reason));

@@ -12,7 +12,8 @@ use super::AccountHomeRouter;
 use super::{AccountInputRoute, ShardClusterState};
 use crate::metrics::HomeMoveOutcome;
 
-/// How long a home waits to hear from a session that is moving between nodes, in milliseconds.
+/// How long an account's new node waits to hear from a session that is itself moving between nodes,
+/// in milliseconds.
 const ARRIVAL_TIMEOUT: u64 = 20_000;
 
 // === impl ShardClusterState ===
@@ -91,7 +92,7 @@ impl ShardClusterState {
     }
 }
 
-// === impl AccountHomeRouter: the nodes of the sessions ===
+// === impl AccountHomeRouter: registering local sessions with an account's new node ===
 
 impl AccountHomeRouter<'_> {
     /// Registers this node's sessions of an account with the node that now owns the account. The
@@ -161,7 +162,7 @@ impl AccountHomeRouter<'_> {
     }
 }
 
-// === impl AccountHomeRouter: the home ===
+// === impl AccountHomeRouter: receiving session registrations as an account's new node ===
 
 impl AccountHomeRouter<'_> {
     /// Handles a node's registration of its sessions of an account.
@@ -185,8 +186,8 @@ impl AccountHomeRouter<'_> {
         let is_elsewhere = |it: &ShardClusterState| it.nodes.home(account).is_some();
         if self.local.slots.find(account).is_none() {
             if self.local.remote.as_deref().is_some_and(is_elsewhere) {
-                // The home is on another node. Ignore the registration: the sender repeats it there once its routing
-                // table shows the move.
+                // The account is on another node. Ignore the registration: the sender repeats it
+                // there once its routing table shows the move.
                 return;
             }
             self.local.open(account);
@@ -226,7 +227,8 @@ impl AccountHomeRouter<'_> {
         self.local.resume_account(account);
     }
 
-    /// Starts the homes whose sessions have all registered or ended.
+    /// Starts the accounts that have moved to this node, once their sessions have all registered or
+    /// ended.
     pub(super) fn advance_registrations(&mut self) {
         let remote = self.local.remote.as_mut();
         let complete =

@@ -140,8 +140,8 @@ impl AccountHomeRouter<'_> {
     }
 }
 
-/// Converts a remote session's message into an input of its home. `None` for a batch of stanzas, which the caller
-/// splits, and for a report of the session's queue size.
+/// Converts a remote session's message into an event for its account. `None` for a batch of
+/// stanzas, which the caller splits, and for a report of the session's queue size.
 pub(super) fn input_of(
     key: SessionKey,
     from_session: SessionToHomeMessage,

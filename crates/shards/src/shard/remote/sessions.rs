@@ -33,8 +33,8 @@ impl ShardClusterState {
         sessions.any(|(key, node)| key.id == session && node != self.nodes.own_id())
     }
 
-    /// Whether a home on this node accepts an input. It does not accept a session's status report that comes from a
-    /// node which the session has since left.
+    /// Whether an account on this node accepts this stanza or event. It rejects a session's status
+    /// report if the session has since left the node that sent the report.
     pub(in crate::shard) fn admits(
         &self,
         account: &BareJid,
@@ -55,7 +55,8 @@ impl ShardClusterState {
         !sessions.any(|(key, node)| key.id == *session && node != from)
     }
 
-    /// The remote sessions of a local home that the routing table no longer lists, and that have therefore ended.
+    /// A local account's sessions on other nodes that have ended, because the routing table no
+    /// longer lists them.
     pub(in crate::shard) fn former_sessions(
         &self,
         slot: &LoadedAccountHome,
@@ -75,7 +76,7 @@ impl ShardClusterState {
         bound.into_iter().filter(is_over).filter_map(key).collect()
     }
 
-    /// The sessions of local homes that were lost when `node` went down.
+    /// The sessions of this node's accounts that were lost when `node` went down.
     pub(super) fn sessions_lost_with(
         &self,
         node: NodeId,

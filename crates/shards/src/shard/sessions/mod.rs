@@ -28,7 +28,8 @@ const MAX_SUSPENDED_DELIVERIES: usize = 10_000;
 /// which a new client that waits for the same resource must finish its login.
 const UNBIND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The sessions of one shard's accounts: those on this node, and remote ones whose home is on this node.
+/// The sessions that one worker thread delivers to: those on this node, and those on other nodes
+/// whose account is on this node.
 pub(super) struct ShardSessions {
     metrics: RouterMetrics,
     pub(super) ports: SessionIdMap<SessionDeliveryState>,

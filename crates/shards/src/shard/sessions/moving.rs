@@ -16,8 +16,8 @@ use crate::shard::deferred_work::DeferredShardWorkQueue;
 use crate::shard::remote::RemoteSession;
 use crate::shard::slot::LoadedAccountHome;
 
-/// How many recently confirmed messages are remembered for a session, so that the next home does not deliver them
-/// again.
+/// How many recently confirmed messages are remembered for a session, so that a node that takes
+/// over the account does not deliver them again.
 const MAX_CONFIRMED_ROWS: usize = 200;
 
 impl ShardSessions {
@@ -88,7 +88,7 @@ impl ShardSessions {
         }
     }
 
-    /// Sends the changed state of a home's sessions to the nodes where they live.
+    /// Sends the changed state of an account's sessions to the nodes that those sessions are on.
     pub(in crate::shard) fn send_states(&self, slot: &mut LoadedAccountHome) {
         let shared = slot.shared();
         shared.is_changed = false;
@@ -105,7 +105,8 @@ impl ShardSessions {
         }
     }
 
-    /// Builds the registration of a local session whose home is remote.
+    /// Builds the state with which a local session registers at the node that takes over its
+    /// account.
     pub(in crate::shard) fn registration(&self, id: SessionId) -> Option<SessionRegistration> {
         let port = self.ports.get(&id)?;
         let (known, jid) = (port.cached_state.as_deref()?, port.jid.clone());
@@ -135,7 +136,7 @@ impl ShardSessions {
         }
     }
 
-    /// Queues stanzas for a local session that were sent by its account on another node.
+    /// Queues stanzas for a local session. They come from the session's account on another node.
     ///
     /// If the session has ended, they are sent back with `permit`, which delays this node's acknowledgement until they
     /// have arrived. So the other node can still answer the IQ requests among them if this node crashes.
@@ -168,8 +169,8 @@ impl ShardSessions {
         }
     }
 
-    /// Adds the entry of a session that has moved to this node and has no connection yet. Returns the registration to
-    /// send to its home.
+    /// Adds the entry of a session that has moved to this node and has no connection yet. Returns
+    /// the registration to send to the node that owns its account.
     pub(in crate::shard) fn move_in(
         &mut self,
         key: &SessionKey,

@@ -32,14 +32,14 @@ pub(in crate::shard) struct SessionDeliveryState {
     pub(in crate::shard) is_suspended: bool,
     /// A local session's requests to pause deliveries, so that it can move to another node.
     pub(in crate::shard) suspension: DeliveryPauseRequests,
-    /// The session's cached state, if the session is local and its home is remote.
+    /// The session's cached state, if the session is on this node and its account is on another.
     pub(in crate::shard) cached_state: Option<Box<CachedSessionRegistration>>,
     /// Lets only one of the session's queries stream its results at a time. Created on first use.
     pub(in crate::shard) results: Option<Arc<Semaphore>>,
 }
 
-/// A session's requests to pause deliveries while it moves to another node. There can be several, because it may
-/// cancel a move and begin another before the home has answered.
+/// A session's requests to pause deliveries while it moves to another node. There can be several,
+/// because it may cancel a move and begin another before its account has answered.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct DeliveryPauseRequests {
     pub(in crate::shard) unanswered: usize,
@@ -47,14 +47,16 @@ pub(in crate::shard) struct DeliveryPauseRequests {
     pub(in crate::shard) is_requested: bool,
 }
 
-/// The state of a local session whose home is remote, cached for registration with the next home.
+/// The state of a local session whose account is on another node. It is cached so that the session
+/// can register with the next node that takes over the account.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct CachedSessionRegistration {
-    /// The serialised session state that the home last sent.
+    /// The serialised session state, as last sent by the node that owns the account.
     pub(in crate::shard) state: Bytes,
     /// Stored messages that were delivered to the session and that its client has not confirmed.
     pub(in crate::shard) unconfirmed: UnconfirmedMessageIds,
-    /// Recently confirmed messages, kept because the home may crash or move before it has persisted the confirmations.
+    /// Recently confirmed messages. They are kept because the account's node may crash, or the
+    /// account may move, before the confirmations are persisted.
     pub(in crate::shard) confirmed: VecDeque<StoredMessageId>,
 }
 
@@ -65,7 +67,7 @@ pub(in crate::shard) struct BindingSession {
     /// Stanzas for the session that arrived before its bind result. This happens when the store
     /// write of a message to the account's other clients finishes while this session is binding.
     pub(in crate::shard) early: Vec<SessionDelivery>,
-    /// The serialised session state that the home last sent, if the home is remote.
+    /// The serialised session state, as last sent by the account if that is on another node.
     pub(in crate::shard) state: Bytes,
 }
 
