@@ -190,8 +190,9 @@ impl AdminOperations {
         if let (Ok(_), Some(sessions)) = (&deleted, &self.sessions) {
             sessions.send(farewells).await;
         }
-        // Call `end_sessions` again, even if the account no longer existed. The call also updates
-        // the account's contacts, a step that an interrupted earlier deletion may have missed.
+        // Call `end_sessions` again, because it also updates the deleted account's contacts. Do so
+        // even if the account was already gone: an earlier deletion may have been interrupted
+        // before that update.
         self.end_sessions(&account).await;
         deleted.map(drop)
     }

@@ -67,7 +67,8 @@ fn corrects(message: &Stanza, id: &str) -> bool {
         && matches!(message.child("replace", CORRECTION), Ok(Some(replace)) if replace.attribute("id") == Some(id))
 }
 
-/// Whether two messages have the same sender. For private MUC messages, that means the same occupant (§5).
+/// Whether two messages have the same sender. For private MUC messages, that means the same
+/// occupant (XEP-0424 §5).
 fn same_sender(one: &Stanza, other: &Stanza) -> bool {
     let is_of_room = |message: &Stanza| message.has("x", MUC_USER);
     if is_of_room(one) || is_of_room(other) {

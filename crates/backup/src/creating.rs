@@ -41,7 +41,8 @@ struct BackupWriter<'a, W, P> {
     progress: P,
 }
 
-/// Writes a backup of all accounts and returns the writer. Calls `progress` with the running totals after each step.
+/// Writes a backup of all accounts to `into`, and returns `into` with the totals. Calls `progress`
+/// with the running totals after each account, file and batch of messages.
 ///
 /// # Errors
 /// The store cannot be read, or the backup cannot be written. The output is then unusable.

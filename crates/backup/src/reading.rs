@@ -56,7 +56,8 @@ impl<R: Read> BackupReader<R> {
         &self.heading
     }
 
-    /// Verifies the whole backup and returns its totals. Calls `progress` with the running totals after each step.
+    /// Verifies the whole backup and returns its totals. Calls `progress` with the running totals
+    /// after each record.
     ///
     /// # Errors
     /// The backup is damaged or cannot be read.
@@ -89,8 +90,8 @@ impl<R: Read> BackupReader<R> {
         }
     }
 
-    /// Reads the next record, first skipping any unread chunks of the uploaded file before it. Returns `None` at the
-    /// verified end of the backup.
+    /// Reads the next record of the backup; `None` once the end is reached and verified. If the
+    /// previous record was an uploaded file, its unread content is skipped.
     pub(crate) fn next(&mut self) -> Result<Option<BackupRecord>, BackupError> {
         while self.chunk()?.is_some() {}
         let Some(piece) = read(&mut self.from)? else {

@@ -75,8 +75,8 @@ struct BackupRestorer<'a> {
     restored: RestoreSummary,
 }
 
-/// Restores the accounts that do not exist, and leaves existing ones unchanged. Calls `progress` with the totals read
-/// so far after each step.
+/// Restores the backup's accounts that are missing from the store, and leaves existing ones
+/// unchanged. After each record, calls `progress` with the totals read so far.
 ///
 /// # Errors
 /// The backup is damaged, or the store failed. Some accounts may have been restored, each completely.
@@ -195,8 +195,8 @@ impl BackupRestorer<'_> {
         self.into.logs.erase(account).await
     }
 
-    /// Returns the restore progress of an account, starting it if needed. Erases any message log left by an earlier
-    /// account of that name.
+    /// Returns the progress of an account's restore, and starts that restore if necessary. Starting
+    /// it erases any message log that a deleted account of the same name has left behind.
     async fn begin(&mut self, account: &BareJid) -> Result<AccountRestoreProgress, StoreError> {
         if let Some(current) = self
             .current

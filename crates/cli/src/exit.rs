@@ -84,8 +84,8 @@ impl From<CliExitCode> for ExitCode {
 // === impl CliError ===
 
 impl CliError {
-    /// Splits the error message into lines. Only configuration errors, start-up errors and `RefusedWithDetails` have
-    /// several lines. In other errors a line break can only come from untrusted data, so they are not split.
+    /// Splits the error message into lines. Only `Config`, `Start` and `RefusedWithDetails` errors
+    /// are split: in any other error, a line break can only come from untrusted data.
     pub(crate) fn lines(&self) -> Vec<String> {
         match self {
             Self::Config(_) | Self::Start(_) => {

@@ -150,8 +150,8 @@ impl FileLocation {
         Some(place)
     }
 
-    /// XORs the owner id with a mask that is specific to this file, so that URLs do not reveal their owner. Applying
-    /// it twice restores the id.
+    /// Hides the owner's id in a file's URL, by XORing the id with a per-file mask. Calling this on
+    /// the result restores the id.
     fn masked(&self, owner: [u8; 16], secret: &UploadUrlSecret) -> [u8; 16] {
         let mask = secret.truncated_hash(&[b"mask", &self.random, &self.expires.to_be_bytes()]);
         std::array::from_fn(|at| {

@@ -99,7 +99,8 @@ impl ResumableDownload {
         Ok(None)
     }
 
-    /// Requests the rest of the file from storage. Stored files never change, so it continues the bytes already sent.
+    /// Resumes an interrupted download by requesting the rest of the file from storage. This is
+    /// safe because stored files never change.
     async fn resume(&mut self, cause: Error) -> Result<(), Error> {
         if !std::mem::take(&mut self.has_progressed) {
             return Err(cause);

@@ -133,9 +133,9 @@ pub(crate) struct UploadQuotaUsage {
     pub(crate) bytes_last_day: u64,
     /// Time of the oldest upload in the last 24 hours, in seconds since the Unix epoch.
     pub(crate) oldest_upload_last_day: Option<u64>,
-    /// Set if an earlier account with this JID was deleted: the time at which that account's last
-    /// upload slot expires, in seconds since the Unix epoch. Slots that expire by then belong to
-    /// the deleted account, so uploads to them are refused.
+    /// Set if an earlier account with this JID was deleted, to block that account's unused upload
+    /// slots. Uploads are refused if their slot expires at or before this time, in seconds since
+    /// the Unix epoch.
     pub(crate) deleted: Option<u64>,
 }
 

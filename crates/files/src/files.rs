@@ -147,7 +147,7 @@ impl UploadManager {
         self.clock.unix_millis() / 1000
     }
 
-    /// Creates an upload slot for an account, with URLs below `base`.
+    /// Creates an upload slot for an account. The slot's URLs start with `base`.
     ///
     /// # Errors
     /// The file is too large, a quota would be exceeded, or the storage is unavailable.
@@ -191,7 +191,7 @@ impl UploadManager {
         })
     }
 
-    /// Checks the account's quotas for `size` more bytes.
+    /// Checks that the account can upload `size` more bytes without exceeding a quota.
     async fn check_quota(
         &self,
         place: &FileLocation,

@@ -27,7 +27,9 @@ pub enum EmbeddedDurability {
     /// Survives a power loss: each transaction is synced before its operations are acknowledged.
     #[default]
     Synced,
-    /// Survives only a process crash. Exists to prove that the power-loss test detects a missing sync.
+    /// Writes are not synced, so they survive a process crash but not a power loss. Used by a full
+    /// restore, which syncs at the end, and to prove that the power-loss test detects a missing
+    /// sync.
     Unsynced,
 }
 

@@ -250,7 +250,8 @@ fn find(
             at + 2,
             at + 3
         ));
-        // Search by range: strings that start with `text` sort before `end`.
+        // Do the prefix search as a range query: all strings that start with `text` sort between
+        // `text` and `end`.
         let end = format!("{text}{}", char::MAX);
         values.extend([
             Value::from((*field).to_owned()),

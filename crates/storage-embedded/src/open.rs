@@ -90,7 +90,7 @@ pub enum EmbeddedOpenError {
         known: usize,
     },
     /// SQLite failed in another way.
-    #[error("the store {} could not be opened while {doing}: {source}", path.display())]
+    #[error("cannot open the store {}: error while {doing}: {source}", path.display())]
     Sqlite {
         /// Path of the store's file.
         path: PathBuf,

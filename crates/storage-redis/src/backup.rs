@@ -124,8 +124,8 @@ impl RedisStore {
         Ok(hosts)
     }
 
-    /// Reads an account with its records of `kinds`, in one transaction. Also returns the record kinds that it has
-    /// now, so that the caller can detect a concurrent change.
+    /// Reads an account and its records of the given kinds in one transaction. Also returns the
+    /// account's current list of record kinds, so that the caller can detect a concurrent change.
     async fn read_account(
         &self,
         account: &BareJid,

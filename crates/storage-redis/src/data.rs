@@ -167,7 +167,8 @@ impl RedisStore {
         written
     }
 
-    /// Builds the script call for an update, and the index entries that its records need.
+    /// Builds the Lua script call that updates an account's records. Also returns the search index
+    /// entries for the written records.
     fn update_command(
         &self,
         update: &AccountRecordUpdate,

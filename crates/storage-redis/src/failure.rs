@@ -79,9 +79,9 @@ impl From<&ServerError> for RedisFailure {
             // Redis is at its client limit and closes this connection. Reconnecting works once another client has
             // left.
             _ if text.contains("max number of clients") => Self::ConnectionLost(text),
-            // These errors mean that the primary was demoted to a replica, so reconnect.
-            // `UNBLOCKED` interrupts a `WAIT`, and `READONLY` rejects a write. Search the text for
-            // the latter, because before Redis 7.0 a script's error has the code only there.
+            // The primary was demoted to a replica, so reconnect. A demotion makes `WAIT` fail with
+            // `UNBLOCKED`, and writes with `READONLY`. Look for `READONLY` in the error text,
+            // because before Redis 7.0 a Lua script does not return it as the error code.
             _ if error.code() == "UNBLOCKED" || text.contains("-READONLY ") => {
                 Self::ConnectionLost(text)
             }

@@ -193,8 +193,8 @@ async fn query_health(
     }
     let mut findings = preflight::check_info(&info, config);
     match (wait, failure::first_error(answers.next().as_slice())) {
-        // Report a rejected `WAIT` or `WAITAOF` only if no other fault was found. For example, a
-        // Redis that lacks the command has already been reported as too old.
+        // Report a rejected `WAIT` or `WAITAOF` only if no other fault was found, because that
+        // fault may be the cause: for example, Redis is too old to have the command.
         (Some(wait), Some(RedisFailure::Permanent(why))) if findings.faults.is_empty() => {
             findings.add_refused_command(wait, &why);
         }

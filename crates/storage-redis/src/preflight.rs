@@ -64,8 +64,8 @@ pub(crate) fn check_info(info: &str, config: &RedisConfig) -> RedisHealthReport 
     }
     if field("rdb_last_bgsave_status") == "err" {
         let text = "Redis could not save its last snapshot; check its disk, memory and log";
-        // This is only a warning if Redis has an append-only file, because the data is then durable
-        // without snapshots.
+        // A failed snapshot is only a warning if Redis has an append-only file, which keeps the
+        // data durable without snapshots.
         if appends {
             findings.warnings.push(text.to_owned());
         } else {

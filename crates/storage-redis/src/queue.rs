@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 
 use crate::write_connection::RedisWriteJob;
 
-/// Writes with `FullQueuePolicy::Overfill` are accepted until the queue reaches this multiple of
-/// its normal limit. Backpressure slows down their senders instead.
+/// Hard limit of the write queue, as a multiple of its normal limit. Between the two limits,
+/// `FullQueuePolicy::Overfill` writes are still accepted, and backpressure slows their senders.
 const BACKPRESSURE_FACTOR: usize = 16;
 
 /// What to do with a write when the queue is at its limit.

@@ -160,16 +160,16 @@ pub(crate) async fn reconcile(
     add_entries(wire, account, &(&true_ones & &stale)).await
 }
 
-/// Like [`reconcile`], but corrects only these search index entries, so that the work does not grow with the number of
-/// the account's other records.
+/// Corrects the given search index entries: adds the valid ones and removes the stale ones. Unlike
+/// [`reconcile`], it takes no longer if the account has many other records.
 pub(crate) async fn reconcile_entries(
     wire: &RedisDispatcher,
     account: &BareJid,
     entries: &BTreeSet<SearchIndexEntry>,
 ) -> Result<(), StoreError> {
     let current = current_among(wire, account, entries).await?;
-    // Add the valid entries to the search index again. They were added before their records were
-    // written, so a concurrent update may have taken them for stale and removed them.
+    // Add the valid entries again, in case a concurrent update has removed them. An entry is first
+    // added before its record is written, and looks stale until then.
     add_entries(wire, account, &current).await?;
     let stale = entries - &current;
     if stale.is_empty() {
@@ -225,9 +225,9 @@ async fn change(
     for entry in entries {
         let by_account = command(part.key("entries"), entry.by_account(local));
         let by_text = command(part.of_kind("found", &entry.kind), entry.by_text(local));
-        // Each entry is in two lists, and cleanup finds it only through the one sorted by account.
-        // So add to that list first and remove from it last: an interrupted change then never
-        // leaves an entry that cleanup cannot find.
+        // Each search index entry is stored in two lists, and cleanup reads only `by_account`. So
+        // add to `by_account` first and remove from it last. Cleanup can then find the entry even
+        // if this change is interrupted.
         if how == "ZADD" {
             commands.extend([by_account, by_text]);
         } else {

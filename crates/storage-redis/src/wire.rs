@@ -240,7 +240,8 @@ impl RedisDispatcher {
             let mut asking = Pipeline::new();
             for (nth, command) in pipe.cmd_iter().enumerate() {
                 let is_there = matches!(values.get(nth), Some(Value::ServerError(_)));
-                // Send `ASKING` once before a transaction, or else before each redirected command.
+                // A transaction needs one `ASKING`, at its start. Outside a transaction, each
+                // redirected command needs its own.
                 if (is_transaction && nth == 0) || (!is_transaction && is_there) {
                     asking.cmd("ASKING");
                 }

@@ -70,8 +70,8 @@ pub(crate) struct WriteConnection {
 pub(crate) struct DummyKeyForWaitCommand {
     /// The Redis key for the dummy write that ends each batch; `None` while the server owns no hash slot.
     key: Option<String>,
-    /// How often Redis has rejected the dummy write because the key's hash slot had moved to
-    /// another server. After n rejections, the nth alternative key is used.
+    /// How many times Redis has rejected the dummy write because its key had moved to another
+    /// server. Each rejection selects the next candidate key.
     refused: usize,
 }
 

@@ -13,7 +13,7 @@ use rookery_storage::message_log::{
     MessageToStore, NewMessageRow, StanzaDedupId,
 };
 
-/// A [`NewMessageRow`] without its id.
+/// A test message that is ready to be appended to a message log, except that it has no id yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     missing_docs,

@@ -25,7 +25,7 @@ const START: u64 = 1_700_000_000_000;
 /// An hour, in milliseconds.
 const HOUR: u64 = 60 * 60 * 1000;
 
-/// The store under test, as trait objects: those that the server uses, and those for backups.
+/// The store under test, through its normal storage traits and its backup traits.
 #[derive(Clone, Copy)]
 pub struct BackupStoreUnderTest<'a> {
     /// The account store that the server uses.

@@ -1,9 +1,10 @@
-//! Opens an account, room or pubsub service (an *entity*) in the store for its *home*: the one actor in the cluster
-//! that may write the entity's data. Opening locks out the entity's earlier homes.
+//! Opens an account, room or pubsub service (an *entity*) in the store, with fencing. Only one
+//! actor in the cluster may write an entity's data, so opening locks out the actors that owned it
+//! before.
 //!
-//! Each new home of an entity has a higher *epoch* number, which its writes carry as a fencing token ([`WriteFencingToken`]).
-//! Once a newer home has opened and read the entity, the store rejects writes from older homes, since the newer home
-//! would not see those writes.
+//! Each new owner has a higher *epoch* number, which its writes carry as a fencing token
+//! ([`WriteFencingToken`]). Once the new owner has opened and read the entity, the store rejects
+//! writes from earlier owners, because the new owner would not see them.
 
 use std::sync::Arc;
 
@@ -110,8 +111,8 @@ impl StoreAndMessageLog {
         fence: WriteFencingToken,
         kinds: &[&'static str],
     ) -> Result<AccountOrServiceOpenResult, StoreError> {
-        // Do not skip this read for an account that does not exist: existing and missing accounts
-        // should cause the same store calls.
+        // Read the message log before knowing whether the account exists, so that existing and
+        // missing accounts cause the same store calls.
         let tail = match fence.epoch() {
             None => self.log.tail(entity).await?,
             Some(epoch) => match self.log.open(entity, epoch).await? {

@@ -20,7 +20,8 @@ pub trait RemovedAccountCleanup: Send + Sync {
 /// that JID, and then removes the record.
 pub const REMOVED_CONTACT_KIND: &str = "removed_contact";
 
-/// The search term that finds the records that other accounts and rooms keep about `account`.
+/// Builds the search term for finding references to `account` in the records of other accounts and
+/// rooms.
 pub fn account_search_term(account: &BareJid) -> SearchTerm {
     SearchTerm {
         field: "jid",

@@ -110,7 +110,8 @@ mod tests {
     use super::super::{Node, State};
     use super::*;
 
-    /// Three nodes. Node 1 leads for the given number of transfer attempts; then node 2 does, whatever the target.
+    /// A mock three-node cluster. Node 1 stays leader for the given number of leadership transfer
+    /// attempts. After that node 2 is the leader, whichever node the transfer named.
     #[derive(Debug)]
     struct FlakyLeaderTransferCluster(AtomicUsize);
 

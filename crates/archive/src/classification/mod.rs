@@ -106,8 +106,8 @@ struct ContentHandlingRule {
 /// The properties of a message that are derived from the names of its child elements (payloads).
 struct MessagePayloadFlags {
     content: MessageContentKind,
-    /// The message has a payload that is typical of chat, such as a receipt or chat state, or an invitation. It is
-    /// then eligible for carbon copies unless its type is `groupchat` (XEP-0280 §6.1).
+    /// The message has a receipt, a chat state, an invitation or a similar chat payload. That makes
+    /// it eligible for carbon copies, unless its type is `groupchat` (XEP-0280 §6.1).
     conversational: bool,
     /// The message has a MUC `<x/>` element (XEP-0280 §6.1).
     room: bool,

@@ -82,11 +82,11 @@ pub enum ArchiveStoreRead {
 /// The result of a message log read for an archive query.
 #[derive(Debug)]
 pub enum ArchiveStoreReadResult {
-    /// The result of [`ArchiveStoreRead::Rows`].
+    /// The messages that were requested by id; `None` for one that is not in the archive.
     Rows(Vec<Option<MessageRow>>),
-    /// The result of [`ArchiveStoreRead::Page`].
+    /// The requested page of archived messages, or the paging cursor that was not found.
     Page(ArchivePageResult),
-    /// The result of [`ArchiveStoreRead::Count`].
+    /// The number of matching messages, up to the requested limit.
     Count(usize),
 }
 
@@ -107,9 +107,9 @@ struct ArchiveIdLookup {
     /// The messages found so far. If the lookup needs several store reads, the messages' XML is
     /// dropped to save memory, and is read again later for those on the requested page.
     found: Vec<MessageRow>,
-    /// How many of `ids`, from the start, name messages that the client wants to retrieve. The rest
-    /// are `before` and `after` cursors, which are only checked for existence. If this is 0, the
-    /// query reads an ordinary page after the lookup.
+    /// Number of messages that the client has requested by id; their ids come first in `ids`. The
+    /// remaining ids are paging cursors (`before`, `after`), which only need to exist. If this is
+    /// 0, the query reads an ordinary page after the lookup.
     requested_count: usize,
     page: ArchivePageQuery,
 }
@@ -246,9 +246,9 @@ impl ArchiveQuery {
                 return Ok(ArchiveQueryStep::Send(results.with_page(rows, complete)));
             }
             let mut ids: Vec<StoredMessageId> = rows.into_iter().map(|row| row.id).collect();
-            // The store limits the size of a read, and may drop ids from the end of the list. So
-            // when paging backwards, list the newest id first: the dropped messages are then the
-            // older ones, which the next page covers.
+            // If the messages are too large for one read, the store returns only the first ones in
+            // the list. So when paging backwards, list the newest first: the messages that are left
+            // out are then the older ones, which belong on the next page.
             if named.page.end == ArchivePageDirection::Newest {
                 ids.reverse();
             }
@@ -409,9 +409,9 @@ impl ArchiveIdBounds {
         self.after.into_iter().chain(self.before).flatten()
     }
 
-    /// Narrows the filter's time range to the timestamps in the query's `after-id` and `before-id`,
-    /// for counting messages. Messages in the same millisecond as either id are missed, but a count
-    /// may be approximate (XEP-0059 §2.7).
+    /// Turns the query's `after-id` and `before-id` into time bounds in `filter`, so that the
+    /// messages between them can be counted. This misses messages from the same millisecond as
+    /// either id, but XEP-0059 §2.7 allows an approximate count.
     fn narrow(self, filter: &mut ArchiveFilter) {
         let ([after, _], [before, _]) = (self.after, self.before);
         let start = after.map(|id| id.time().saturating_add(1));
@@ -420,9 +420,8 @@ impl ArchiveIdBounds {
         filter.end = filter.end.into_iter().chain(end).min();
     }
 
-    /// Whether `page` uses all of the query's `before` and `after` message ids as its cursors. If
-    /// so, there is no need to check that those messages exist: reading the page fails if they do
-    /// not.
+    /// Whether every `before` and `after` id in the query is a paging cursor of `page`. If so,
+    /// those ids need no separate lookup, because reading a page fails on an unknown cursor.
     fn are_covered_by(self, page: &ArchivePageQuery) -> bool {
         self.all()
             .all(|id| page.after == Some(id) || page.before == Some(id))

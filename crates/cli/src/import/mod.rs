@@ -200,8 +200,8 @@ impl AccountImport {
                 return Ok(());
             }
             if self.existing > 0 {
-                // Earlier batches had accounts that already existed, so this one may too. Filter those out first,
-                // to avoid hashing their passwords.
+                // Some earlier accounts in the file already existed, so some in this batch may too.
+                // Drop those from the batch, to avoid hashing their passwords for nothing.
                 batch = self.missing(batch)?;
             }
             self.create_batch(batch)?;

@@ -39,7 +39,8 @@ impl ImportTableLayout {
         })
     }
 
-    /// Parses the rows, and rejects lines above the header that look like rows.
+    /// Parses the accounts in the table. A line above the header is reported as an error if it
+    /// looks like an account.
     pub(super) fn read(&self, text: &str, options: &ImportParseOptions) -> Vec<AccountListLine> {
         let mut lines = Vec::new();
         for (index, line) in text.lines().enumerate().take(self.header) {

@@ -101,7 +101,8 @@ pub(crate) async fn closed_loop(
 
 /// Open-loop load: appends at a fixed rate without waiting for earlier appends.
 ///
-/// Latency runs from an append's scheduled time to its result, and excludes `afterwards`.
+/// Latency is measured from an append's scheduled time to its result. It does not include the
+/// callback `afterwards`.
 pub(crate) async fn open_loop<T: 'static>(
     rate: u64,
     time: Duration,

@@ -29,8 +29,8 @@ use crate::queue::JobSubmitError;
 
 /// Maximum messages per exported page.
 const ROWS_PER_READ: usize = 1000;
-/// Size limit for the backup's buffer of log changes that are not in the index yet. At this limit,
-/// the changes that the running server has indexed in the meantime are dropped from the buffer.
+/// Maximum number of unindexed log changes that a backup buffers. When the buffer is full, it drops
+/// the changes that the running server has indexed since they were read.
 const MAX_BUFFERED_CHANGES: usize = 1 << 14;
 /// Maximum attempts of one read for a backup. A read can fail just because the running server is
 /// writing at the same time.
@@ -96,9 +96,9 @@ impl MessageLogExporter {
             };
             let end = self.buffer_records(from)?;
             self.buffered_range = Some((begin, end));
-            // Reading can stop early at a record that the running server is just erasing, because a
-            // half-overwritten record looks like the end of the log. Only indexed records are
-            // erased, so retry until reading has reached the end of the indexed records.
+            // The running server may be overwriting a deleted message. A half-overwritten record
+            // looks like the end of the log, so reading may have stopped too early. Only indexed
+            // records are overwritten, so retry until the read has passed all of those.
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
             if indexed.is_none_or(|indexed| indexed.place <= end.place) {
                 return Ok(());
@@ -106,11 +106,11 @@ impl MessageLogExporter {
         }
     }
 
-    /// Returns the log position at which the buffered changes start, and the position at which to resume reading.
+    /// Returns two log positions: where the buffered changes start, and where to resume reading.
     ///
-    /// Normally reading resumes where it last stopped. But the buffer is emptied, and reading
-    /// restarts after the last indexed record, if the running server has indexed more than was
-    /// read, or if the buffer is full and the server has since indexed some of it.
+    /// Reading normally resumes where it stopped. In two cases the buffer is emptied instead, and
+    /// reading restarts after the last indexed record: the running server's index has overtaken
+    /// this reader, or the buffer is full and the server has indexed part of it.
     fn resume_position(
         &mut self,
         indexed: Option<JournalPosition>,

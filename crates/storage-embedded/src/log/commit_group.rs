@@ -113,8 +113,7 @@ impl CommitGroup {
             .map(AccountMessageCopyProto::id)
     }
 
-    /// Whether a job in this commit group changes the log of any account that `message` is stored
-    /// for.
+    /// Whether a job in this commit group changes the log of one of the message's accounts.
     pub(crate) fn touches_accounts_of(&self, message: &MessageStoredEvent) -> bool {
         let mut accounts = self
             .changes

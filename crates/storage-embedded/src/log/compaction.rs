@@ -22,8 +22,7 @@ use super::write_queue::LogWriteQueue;
 /// each copied message in the index.
 const MESSAGES_PER_STEP: usize = 256;
 
-/// Channel on which the log writer reports whether it has written an event that compaction copies
-/// to the end of the message log.
+/// Receives the log writer's result for one event that compaction asked it to copy.
 pub(crate) type CompactionReplyReceiver = oneshot::Receiver<Result<(), StoreError>>;
 
 /// Queues a segment's next still-needed messages for copying to the end of the log. Returns the position to resume at,
@@ -55,8 +54,8 @@ pub(crate) fn queue_live_messages(
     Ok(Some(records.position()))
 }
 
-/// Decodes the record of a message that several accounts may share, and keeps only the accounts
-/// whose index entry still points to this record. Returns `None` if no account is left.
+/// Decodes a message record for compaction. A record can be shared by several accounts; only those
+/// whose index entry still points to it are kept. Returns `None` if no account is left.
 fn live_rows(
     connection: &Connection,
     record: JournalRecord,
@@ -89,10 +88,10 @@ pub(crate) fn row_pointing_to(
     Ok(found.filter(|found| found.place == place))
 }
 
-/// Queues a segment's events that record the opening or erasure of an account's log, to be copied
-/// to the end of the message log before the segment is removed.
+/// Asks the writer to copy a segment's "log opened" and "log erased" events to the end of the
+/// message log, so that they survive the segment's removal.
 ///
-/// An erasure event is skipped if the segments with the erased messages are all gone. Returns the
+/// A "log erased" event is skipped if no remaining segment has the erased messages. Returns the
 /// channels on which the writer confirms the copies, or `None` if the write queue is full.
 pub(crate) fn carry_events_forward(
     segments: &SegmentFiles,

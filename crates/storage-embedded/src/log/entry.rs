@@ -79,9 +79,10 @@ pub(crate) struct AccountMessageCopyProto {
     pub(crate) routed: Vec<String>,
 }
 
-/// Protobuf form of a position in the message log: a segment number and a byte offset. A copied
-/// record stores the position of its original, so that the indexer can update just those index
-/// entries that still point to the original.
+/// Protobuf form of a position in the message log: a segment number and a byte offset.
+///
+/// A copied record uses it to name its original. The indexer then redirects the index entries from
+/// the original to the copy.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct RecordPositionProto {
     #[prost(uint32, tag = "1")]
@@ -112,8 +113,8 @@ pub(crate) struct LogOpenedEvent {
 pub(crate) struct LogErasedEvent {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
-    /// If set, only the account's records before this position are erased. Compaction sets it when copying this event
-    /// to the end of the log, where the event would otherwise erase newer messages too.
+    /// If set, only the account's records before this position are erased. Compaction sets it when
+    /// it copies this event to the end of the log, so that the copy does not erase newer messages.
     #[prost(message, optional, tag = "2")]
     pub(crate) before: Option<RecordPositionProto>,
 }
@@ -196,8 +197,8 @@ impl MessageStoredEvent {
         }
     }
 
-    /// Builds a record that gives one account's copy of the message a new payload. It supersedes the record at
-    /// `place`.
+    /// Builds a record that replaces this message's payload for `account` only. `place` is the
+    /// position of the old record.
     pub(crate) fn replaced(
         self,
         id: StoredMessageId,

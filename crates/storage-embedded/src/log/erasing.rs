@@ -31,8 +31,8 @@ pub(crate) fn step(
     let some =
         index::erased(connection, ROWS_PER_STEP, SEGMENTS_PER_STEP).map_err(failure::of_sqlite)?;
     let Some(some) = some else { return Ok(()) };
-    // Sync the index before overwriting records. Crash recovery reads only the records that are not
-    // in the index, so it then never meets a half-overwritten record.
+    // Sync the index before overwriting records. Crash recovery skips indexed records, so it will
+    // not read one that a crash left half overwritten.
     if some.places.iter().max() >= durable.as_ref() {
         let position = index::position(connection).map_err(failure::of_sqlite)?;
         let moved = index::checkpoint(connection).map_err(failure::of_sqlite)?;
@@ -55,8 +55,8 @@ fn overwrite(
     for place in &some.places {
         let is_needed = match segments.read(*place) {
             Ok(record) => is_needed(connection, record, *place)?,
-            // The record is unreadable, perhaps because an earlier erasure was interrupted. It
-            // cannot tell which accounts still need the message, so look that up in the index.
+            // The record is unreadable, perhaps because an earlier erasure was interrupted. Ask the
+            // index instead whether any account still needs the message.
             Err(JournalError::Damaged(_)) => {
                 let rows = index::lost(connection, *place, place.offset.saturating_add(1));
                 !rows.map_err(failure::of_sqlite)?.is_empty()

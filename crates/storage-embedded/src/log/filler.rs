@@ -11,9 +11,8 @@ use super::journal::SegmentFiles;
 /// The CRC-32 polynomial, in reflected (least significant bit first) form.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
-/// Size in bytes of the smallest filler (dummy record). It has only the field `patch`: four bytes
-/// that are chosen to give the record the wanted checksum. A filler cannot be exactly one byte
-/// longer than this minimum.
+/// Size in bytes of the smallest filler (dummy record). Its only field is `patch`, four bytes that
+/// give the record the required checksum. No filler is exactly one byte longer than this.
 const MIN_EVENT_LEN: usize = 7;
 
 impl SegmentFiles {
@@ -35,8 +34,7 @@ impl SegmentFiles {
 pub(crate) fn body(header: RecordHeader, place: RecordPosition) -> Option<Vec<u8>> {
     let mut body = unpatched(header.length)?;
     let patched = body.len().checked_sub(4)?;
-    // Choose the last four bytes of the dummy record so that its checksum equals that of the record
-    // that it overwrites (`header.checksum`).
+    // Choose the dummy record's last four bytes so that it has the same checksum as the original.
     let plain = RecordHeader::of(
         &body,
         place,

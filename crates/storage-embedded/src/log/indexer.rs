@@ -43,9 +43,9 @@ pub(crate) struct MessageLogIndexer {
 pub(crate) struct SegmentCleanupState {
     /// Next position to read in the segment under compaction.
     compaction_position: Option<JournalPosition>,
-    /// By segment number: the channels on which the log writer confirms that it has copied the
-    /// segment's "log opened" and "log erased" events to the end of the log. The segment can be
-    /// removed only after that.
+    /// The log writer's pending replies, by segment number. Before a segment is removed, the writer
+    /// must confirm that it has copied the segment's "log opened" and "log erased" events to the
+    /// end of the log.
     carry_forward_replies: HashMap<u32, Vec<CompactionReplyReceiver>>,
     /// The log position up to which the index is known to survive a power loss.
     durable: Option<RecordPosition>,
@@ -84,8 +84,8 @@ impl MessageLogIndexer {
                 cleared = Instant::now();
                 self.clean_up();
             }
-            // Sync to disk what the maintenance tasks, erasure and compaction have changed in the
-            // index.
+            // Sync the index to disk, because maintenance tasks, erasure and compaction may have
+            // changed it.
             if let Err(error) = index::checkpoint(&self.connection) {
                 tracing::warn!(%error, "cannot sync recent changes of the message log index to disk (SQLite checkpoint); will retry");
             }
@@ -227,9 +227,9 @@ impl MessageLogIndexer {
         )?;
         self.cleanup.compaction_position = rest;
         if rest.is_none() {
-            // Queue an empty task, because the indexer applies all buffered changes before it runs
-            // a task. The index then knows the copied messages' new positions, so the next
-            // compaction step does not copy them again.
+            // Force the indexer to catch up by queuing an empty task: it applies all buffered
+            // changes before it runs any task. Otherwise the index could still have the old
+            // positions, and compaction would copy the same messages again.
             self.tail.queue_task(None, Box::new(|_| ()))?;
         }
         Ok(())

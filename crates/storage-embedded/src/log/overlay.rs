@@ -172,7 +172,7 @@ impl UnindexedMessage {
         own.map_or(self.with.as_str(), |(own, _)| own) == bare
     }
 
-    /// Whether the message's `id` attribute has the digest `origin`.
+    /// Whether `origin` is the hash of this message's `id` attribute.
     pub(crate) fn has_origin(&self, origin: MessageIdDigest) -> bool {
         self.origin == Some(origin.bits())
     }

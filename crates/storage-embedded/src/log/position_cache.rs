@@ -17,9 +17,9 @@ use super::view::{self, AccountLogSnapshot, AccountLogWritePosition};
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
-/// Limits the growth of an account's cache entry, which tracks each sender's session to detect
-/// duplicate messages. After about this many new sessions, the entry is reloaded without those that
-/// have sent nothing for an hour.
+/// An account's cache entry is reloaded after about this many new sessions have sent messages to
+/// it. The entry tracks each session to detect duplicates; reloading drops the sessions that have
+/// sent nothing for an hour.
 const MAX_NEW_SESSIONS: usize = 256;
 
 /// Caches what the writer needs to append to each account's message log. Entries are loaded from the index.
@@ -38,8 +38,8 @@ struct CachedAccountLogPosition {
     state: AccountLogWritePosition,
     /// Whether this cache entry was used since the last eviction pass (`sweep`).
     used: bool,
-    /// When this cache entry tracks this many senders' sessions (to detect duplicate messages), it
-    /// is reloaded without the inactive ones.
+    /// Limit on the sending sessions that this cache entry tracks for duplicate detection. At the
+    /// limit, the entry is reloaded to drop the inactive sessions.
     reload_at_sessions: usize,
 }
 
@@ -55,7 +55,7 @@ impl AccountLogPositionCache {
         }
     }
 
-    /// Returns an account's cached state. On a cache miss, loads it, with the data needed to detect
+    /// Returns an account's cached state, and loads it on a cache miss. The loaded state can detect
     /// duplicates of the messages from the hour before `now`.
     pub(crate) fn get(
         &mut self,

@@ -10,13 +10,13 @@ use super::journal::SegmentFiles;
 use crate::open::EmbeddedOpenError;
 use crate::store::StoreThread;
 
-/// If the current segment was not preallocated, preallocation of the next one starts when the current one reaches this
-/// size. A nearly idle server never writes that much, and so never preallocates.
+/// Once a segment that was not preallocated grows to this size, the next segment is preallocated. A
+/// nearly idle server never writes that much, and so never preallocates.
 const EARLY_PREALLOCATION_OFFSET: u32 = 256 << 10;
 /// How long preallocation sleeps after each chunk of zeros, to leave the disk to the syncs of appended messages.
 const SLEEP_BETWEEN_CHUNKS: Duration = Duration::from_millis(10);
 
-/// Has a background thread preallocate the next segment when the current one is filling up.
+/// Preallocates the next segment file on a background thread when the current one is filling up.
 pub(crate) struct SegmentPreallocator {
     segment_bytes: u32,
     /// Sends segment numbers to the preallocation thread.

@@ -172,7 +172,8 @@ impl AccountLogSnapshot<'_> {
         Ok(indexed.saturating_add(fresh).min(limit))
     }
 
-    /// Finds up to `limit` archived messages whose `id` attribute has the digest `origin`, newest first.
+    /// Finds up to `limit` archived messages by the hash of their `id` attribute (`origin`), newest
+    /// first.
     pub(crate) fn by_origin(
         &self,
         with: &BareJid,

@@ -12,8 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::commit_group::LogWriteJob;
 use crate::queue::{BlockingJobQueue, JobReceiver, JobSubmitError};
 
-/// Sets the write queue's capacity for delivery confirmations: together they may name this many
-/// messages for each job that the queue can hold.
+/// Queued delivery confirmations may hold at most this many message ids times the write queue's job
+/// limit.
 const CONFIRMED_ROWS_PER_JOB: usize = 64;
 
 /// The writer's queue, with its limits on jobs and bytes.

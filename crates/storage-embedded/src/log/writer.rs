@@ -109,11 +109,11 @@ impl MessageLogWriter {
         }
     }
 
-    /// Waits for the next job. While idle, tests whether a failed disk works again, and syncs any
-    /// unsynced data.
+    /// Waits for the next job. While idle, syncs unsynced data, and retests the disk after a
+    /// failure.
     ///
-    /// The writer must do that sync: if the indexer's sync has failed, the data must be written
-    /// again, and only the writer has a copy.
+    /// The sync cannot be left to the indexer: after a failed sync the data must be written again,
+    /// and only the writer has a copy of it.
     fn next(&mut self) -> Option<(LogWriteJob, WriteQueuePermit)> {
         loop {
             let is_well = self.health.check().is_ok();

@@ -77,8 +77,8 @@ impl MessageSortKeyRange {
         }
     }
 
-    /// Returns the part of this range that is still unread after the message with the sort key
-    /// `order`, when reading in the direction `end`.
+    /// Shrinks this range to the messages that are still to be read. `order` is the sort key of the
+    /// last message read, and `end` is the paging direction.
     pub(super) fn beyond(self, order: u64, end: ArchivePageDirection) -> Self {
         match end {
             ArchivePageDirection::Oldest => Self {
@@ -118,12 +118,12 @@ impl MessageSortKeyRange {
         }
     }
 
-    /// Returns the `ZRANGEBYLEX` bounds that select the messages in this range that were exchanged
-    /// with the JID `with`, in the archive's per-correspondent index.
+    /// Converts this range to `ZRANGEBYLEX` bounds for the archive's per-correspondent index. They
+    /// select only messages exchanged with the JID `with`.
     pub(super) fn of_index(self, with: &BareJid) -> (String, String) {
         let digest = place::bare_jid_digest(with);
-        // Index entries continue with hex digits, and `g` sorts after all of those. So the upper
-        // bound includes every entry with the sort key `self.to`.
+        // The suffix `g` makes the upper bound include all entries with the sort key `self.to`: in
+        // an entry, hex digits follow the sort key, and `g` sorts after any hex digit.
         (
             format!("[{digest}{:016x}", self.from),
             format!("({digest}{:016x}g", self.to),
@@ -251,8 +251,8 @@ impl RedisStore {
         )?)
     }
 
-    /// Calls `look` for each message in `range` that was exchanged with the JID `with`, oldest or
-    /// newest first, until `look` returns false. `look` gets the message's index entry.
+    /// Visits the index entries of the messages in `range` that were exchanged with one JID, oldest
+    /// or newest first. Stops when the callback `look` returns false.
     pub(super) async fn visit_index(
         &self,
         keys: &RedisKeyBuilder,

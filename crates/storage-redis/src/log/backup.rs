@@ -96,8 +96,8 @@ impl MessageLogImportStore for RedisStore {
         command.arg(include_str!("../scripts/backup_rows.lua"));
         command.arg(names.len()).arg(&names);
         command.arg(end.map(|end| end.to_string()).unwrap_or_default());
-        // Pass the script the largest amount by which the timestamp in a message's id is later than
-        // the message's receive time. Queries by time must widen their id range by that amount.
+        // The timestamp in a message's id can be later than its receive time. Pass the largest
+        // difference to the script, because queries by time must widen their id range by it.
         let ahead = rows.iter().map(|MessageRowBackup { row, .. }| row);
         let ahead = ahead.map(|row| row.id.time().saturating_sub(row.received));
         command.arg(ahead.max().unwrap_or_default());

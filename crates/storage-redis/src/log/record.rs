@@ -10,8 +10,8 @@ use rookery_storage::message_log::{
 };
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
-/// Stored form of a message. It has no flags for "archived" and "awaiting delivery", because the Redis keys that hold
-/// the message show both.
+/// Stored form of a message. Whether it is archived or awaits delivery is not stored here: that
+/// depends on which Redis keys contain the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RedisMessageRow {
     pub(crate) salt: u64,

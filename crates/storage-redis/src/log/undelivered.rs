@@ -56,8 +56,8 @@ impl RedisStore {
         Ok(MessageLogScanResult { rows, is_last })
     }
 
-    /// Reads up to `limit` undelivered messages in order, and stops early after about `bytes` bytes. Also returns how
-    /// many messages that size limit left unread.
+    /// Reads up to `limit` undelivered messages in order, and stops early after about `bytes`
+    /// bytes. Also returns how many messages were left unread because of the byte limit.
     pub(super) async fn read_owed_page(
         &self,
         account: &BareJid,
@@ -67,8 +67,8 @@ impl RedisStore {
     ) -> Result<(Vec<MessageRow>, usize), StoreError> {
         let keys = self.dispatcher.keys(account);
         let mut command = self.owed_command(&keys);
-        // Start after the message `after`. Its id is a sort key followed by more hex digits, and
-        // `g` sorts after every hex digit, so the bound skips all ids with that sort key.
+        // Build the range bound that starts after the message id `after`. An id is a sort key
+        // followed by hex digits, so the sort key plus `g` sorts after all ids with that sort key.
         let from = after.map_or_else(
             || "-".to_owned(),
             |after| format!("({:016x}g", after.order()),

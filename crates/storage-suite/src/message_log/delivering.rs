@@ -32,8 +32,8 @@ pub async fn owed_rows_are_read_in_order_and_in_pages(
     Ok(())
 }
 
-/// A page of undelivered messages ends early only at its limit on messages or bytes. Only the
-/// current payloads count towards the byte limit, not metadata or payloads that were replaced.
+/// A page of undelivered messages is filled up to its limit on messages or bytes. Only payloads
+/// count towards the byte limit, and a replaced payload counts with its new size.
 pub async fn an_owed_page_below_its_limits_is_the_last(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {

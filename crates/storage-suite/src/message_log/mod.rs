@@ -160,7 +160,7 @@ fn row(message: &MessageRowWithoutId, id: StoredMessageId) -> Option<MessageRow>
     })
 }
 
-/// Appends a new message, and returns the id of its row.
+/// Appends a new message, and returns the id under which it was stored.
 async fn add(
     log: &impl MessageLog,
     message: MessageRowWithoutId,
@@ -191,7 +191,7 @@ async fn page(
     }
 }
 
-/// The ids of the rows in Romeo's archive that match `filter`.
+/// The ids of the messages in Romeo's archive that match `filter`.
 async fn matching(
     log: &impl MessageLog,
     filter: ArchiveFilter,
@@ -204,7 +204,7 @@ async fn matching(
     Ok(ids(&page(log, query).await?.rows))
 }
 
-/// The ids of all rows of Romeo's archive.
+/// The ids of all messages in Romeo's archive.
 async fn archive(log: &impl MessageLog) -> Result<Vec<StoredMessageId>, StoreError> {
     matching(log, ArchiveFilter::default()).await
 }

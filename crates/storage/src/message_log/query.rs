@@ -69,7 +69,7 @@ pub enum MessageLogScan {
     },
 }
 
-/// The messages that one call of a [`MessageLogScan`] returned.
+/// The messages that one [`MessageLogScan`] has read from a message log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageLogScanResult {
     /// The stored messages, in the order of the scan.

@@ -99,7 +99,8 @@ pub trait MessageLogPaging: MessageLog {
         get_page(self, account, StoredMessageSet::Archived, &ids).await
     }
 
-    /// Like [`Self::rows`], but reads undelivered messages instead of archived ones.
+    /// Reads the undelivered messages with these ids, in the given order; `None` for a missing one.
+    /// The result ends early when a page is full.
     async fn owed_rows(
         &self,
         account: &BareJid,
@@ -108,8 +109,8 @@ pub trait MessageLogPaging: MessageLog {
         get_page(self, account, StoredMessageSet::Owed, &ids).await
     }
 
-    /// Finds up to `limit` archived messages whose `id` attribute has the digest `origin`, newest first. Digests can
-    /// collide, so the caller must check the `id` of each.
+    /// Finds up to `limit` archived messages by the hash of their `id` attribute (`origin`), newest
+    /// first. Hashes can collide, so the caller must check each message's `id`.
     async fn by_origin(
         &self,
         account: &BareJid,

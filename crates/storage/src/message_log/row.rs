@@ -160,8 +160,9 @@ impl MessageRow {
 // === impl MessageStoragePurpose ===
 
 impl MessageStoragePurpose {
-    /// Builds the reason for retaining a message. `routed` lists the target resources if the message awaits delivery.
-    /// Returns `None` if the message is neither archived nor awaiting delivery.
+    /// Builds the storage purpose of a message. `routed` is set if the message awaits delivery, and
+    /// lists the resources that it was routed to. Returns `None` if the message is neither archived
+    /// nor awaiting delivery.
     pub fn of(archived: bool, routed: Option<Vec<String>>) -> Option<Self> {
         match (archived, routed) {
             (true, None) => Some(Self::Archive),

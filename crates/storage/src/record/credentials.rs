@@ -63,7 +63,8 @@ impl CredentialsProto {
     }
 
     fn into_credentials(self) -> Result<ScramCredentials, RecordDecodeError> {
-        // A hash function without keys is stored as an absent field. A field that is present but empty is corrupt.
+        // If the account has no SCRAM keys for a hash function, that protobuf field is omitted. So
+        // a field that is present but empty means that the record is corrupt.
         let read = |keys: Option<ScramKeysProto>| match keys.map(ScramKeys::from) {
             Some(keys) if keys.is_missing() => {
                 Err(RecordDecodeError::Field("the SCRAM keys are incomplete"))

@@ -33,8 +33,8 @@ impl Cluster {
             .count()
     }
 
-    /// How many more of the Raft voters that serve clients can fail before the rest are no longer a majority. `None` if
-    /// the serving voters are not a majority now.
+    /// How many more Raft voters can fail before the cluster loses its quorum. Counts only voters
+    /// that serve clients; `None` if those are already too few for a quorum.
     pub fn spare_voters(&self) -> Option<usize> {
         spare(self.voters().0, self.serving_voters())
     }

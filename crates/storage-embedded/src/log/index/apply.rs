@@ -63,8 +63,8 @@ struct CachedAccountRow {
 #[derive(Debug, Default)]
 struct IndexRowChangeBatch {
     steps: Vec<IndexRowChange>,
-    /// Maps each index row that this batch inserts to the position of that insert in `steps`. A row
-    /// is identified by the account's SQL id and the sort key of the message id.
+    /// Finds this batch's inserts by index row: maps (account's SQL id, message id's sort key) to
+    /// the position of the insert in `steps`.
     fresh: HashMap<(i64, u64), usize>,
 }
 
@@ -194,9 +194,9 @@ impl IndexUpdater {
             let mut account = self.find_or_create_account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);
             if account.lead < signed(lead) {
-                // A message id contains a timestamp, and here it is later than the message's
-                // receive time. Queries by time must allow for that, so store the account's largest
-                // such difference (`lead`). Round it up, so that it rarely needs an update.
+                // The timestamp in this message's id is ahead of its receive time by `lead`
+                // milliseconds. Store the account's largest `lead`, because queries by time must
+                // widen their id range by it. Round it up, so that it rarely needs an update.
                 account.lead = signed(lead.checked_next_power_of_two().unwrap_or(lead));
                 let sql = "UPDATE accounts SET lead = ?2 WHERE number = ?1";
                 let mut update = connection.prepare_cached(sql)?;
@@ -291,8 +291,8 @@ pub(super) fn save_position(
     Ok(())
 }
 
-/// Saves the progress of a partly indexed batch, which is applied in account order: all accounts
-/// with a SQL id less than `below` are indexed up to the log position `place`.
+/// Saves how much of a batch is indexed so far. Accounts are indexed in the order of their SQL ids,
+/// and those with an id less than `below` have reached the log position `place`.
 fn save_partial_position(
     connection: &Connection,
     place: RecordPosition,
@@ -383,8 +383,8 @@ impl IndexRowChangeBatch {
         }
     }
 
-    /// Marks the messages of an erased account that were stored before the log position `before` as
-    /// neither archived nor awaiting delivery. Otherwise an index rebuild would bring them back.
+    /// Hides an erased account's messages from before the log position `before`, by clearing their
+    /// "archived" and "awaiting delivery" flags. Otherwise an index rebuild would bring them back.
     fn clear_erased_rows(
         &mut self,
         connection: &Connection,

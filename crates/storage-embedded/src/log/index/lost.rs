@@ -7,7 +7,7 @@ use crate::log::frame::RecordPosition;
 use crate::log::journal::JournalPosition;
 use crate::log::repair::UnreadableMessage;
 
-/// Lists the indexed messages whose records start between `from` and offset `to` of the same segment.
+/// Lists the indexed messages whose records start in the byte range `from..to` of a segment.
 pub(crate) fn lost(
     connection: &Connection,
     from: RecordPosition,
@@ -33,8 +33,8 @@ pub(crate) fn lost(
     Ok(rows)
 }
 
-/// Deletes the index rows that point into a byte range of a segment. If the position up to which
-/// the log is indexed lies inside that range, moves it back to the start of the range.
+/// Deletes the index rows that point into a byte range of a segment. If indexing had stopped inside
+/// that range, it will resume at the start of the range.
 pub(crate) fn delete_rows_in_range(
     connection: &mut Connection,
     from: JournalPosition,
@@ -76,8 +76,8 @@ pub(crate) fn delete_rows_in_segment(
     super::delete_segment_counts(connection, number)
 }
 
-/// If the position up to which the log is indexed lies in a segment that no longer exists, moves it
-/// to `end`, the end of the message log. `there` lists the existing segments.
+/// If indexing had stopped in a segment that no longer exists, makes it resume at `end`, the end of
+/// the message log. `there` lists the existing segments.
 pub(crate) fn reset_position(
     connection: &Connection,
     there: &[u32],

@@ -33,8 +33,8 @@ pub(crate) struct IndexedAccount {
     pub(crate) epoch: u64,
     /// The id of the last message that was ever appended for the account.
     pub(crate) last: Option<StoredMessageId>,
-    /// How far, at most, the timestamp in a message's id is later than the message's receive time,
-    /// in milliseconds. The two differ when the clock is set back, because ids must keep rising.
+    /// The largest gap between a message's receive time and the later timestamp in its id, in
+    /// milliseconds. Such a gap arises when the clock is set back, because ids must keep rising.
     max_id_lead: u64,
 }
 
@@ -135,9 +135,8 @@ impl IndexedAccount {
         Ok(count.cast_unsigned())
     }
 
-    /// Returns the highest stanza sequence number stored from each sender's session, which is used
-    /// to detect duplicates. Considers only recent messages, whose id has a sort key of at least
-    /// `since`.
+    /// For duplicate detection: maps each sending session to the highest stanza sequence number
+    /// stored from it. Ignores old messages, whose id has a sort key below `since`.
     pub(crate) fn highest_counts(
         &self,
         connection: &Connection,
@@ -241,8 +240,8 @@ impl IndexedAccount {
         Ok(found.optional()?.filter(|found| found.id == id))
     }
 
-    /// Finds up to `limit` archived messages whose `id` attribute has the digest `origin`, newest first. Only the
-    /// newest messages exchanged with `with` are searched.
+    /// Finds up to `limit` archived messages by the hash of their `id` attribute (`origin`), newest
+    /// first. Searches only the newest messages of the conversation with the JID `with`.
     pub(crate) fn by_origin(
         &self,
         connection: &Connection,

@@ -14,9 +14,10 @@ use crate::log::frame::RecordPosition;
 pub(super) enum IndexRowChange {
     /// Inserts an index row, unless it exists.
     Add(NewIndexRow),
-    /// Marks the message with this account number and id as delivered.
+    /// Marks a message as delivered. Holds the account's SQL id and the message id.
     Confirm(i64, StoredMessageId),
-    /// Updates an index row that points to this old position, so that it points to the message's rewritten record.
+    /// Points an index row to the new copy of its message's record. Holds the record's old position
+    /// and the updated index row.
     Move(RecordPosition, NewIndexRow),
 }
 
@@ -40,8 +41,8 @@ pub(super) struct NewIndexRow {
 pub(super) struct IndexRowWriter<'a> {
     connection: &'a Connection,
     insert: CachedStatement<'a>,
-    /// By segment number: how much this transaction changes the segment's total number of messages,
-    /// and its number of messages that the index still refers to.
+    /// This transaction's changes to each segment's two message counters: (all messages, messages
+    /// that the index still refers to). The key is the segment number.
     segments: HashMap<u32, (i64, i64)>,
 }
 

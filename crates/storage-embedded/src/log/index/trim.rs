@@ -16,8 +16,8 @@ const COMPACTION_RATIO: i64 = 4;
 /// A batch of index rows that belong to erased message logs and are still to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IndexRowsToErase {
-    /// The index rows to delete, as (account's SQL id, upper bound): all rows of the account whose
-    /// message id has a sort key below the bound.
+    /// The index rows to delete, as (account's SQL id, cutoff). An account's row is deleted if the
+    /// sort key of its message id is below the cutoff.
     ends: Vec<(i64, i64)>,
     /// Positions of the erased messages' records.
     pub(crate) places: Vec<RecordPosition>,
@@ -99,8 +99,8 @@ pub(crate) fn trim(
     Ok(trimmed)
 }
 
-/// Computes which archived messages retention must remove, because they are too old or the archive
-/// has too many: those whose id has a sort key below the returned value.
+/// Computes the retention cutoff for an account's archive, from the limits on age and on the number
+/// of messages. Messages whose id has a sort key below the cutoff must be removed.
 fn archive_end(
     connection: &Connection,
     account: i64,
@@ -211,8 +211,8 @@ fn delete_rows(
     Ok(())
 }
 
-/// Finds the next index rows to delete, among those of erased message logs: at most `limit` rows,
-/// spread over at most `segments` segments. Returns `None` if there are none.
+/// Finds the next batch of index rows that belong to erased message logs; `None` if there are none.
+/// A batch has at most `limit` rows, which point into at most `segments` segments.
 pub(crate) fn erased(
     connection: &Connection,
     limit: usize,

@@ -17,8 +17,8 @@ const SCAN_WINDOW: usize = 8 << 20;
 /// A record header can start with up to this many zero bytes. A search for the next record
 /// therefore starts this many bytes before the next non-zero byte.
 const LEADING_ZEROS: usize = 3;
-/// No record ends in this many zero bytes. If that many zeros precede a position in a segment, that
-/// position is therefore not the end of a record.
+/// No record ends in this many zero bytes, so finding that many before an offset proves that no
+/// record ends there.
 const TRAILING_ZEROS: usize = 8;
 
 /// Whether the message log reaches a given position, such as the one stored in the index.
@@ -83,9 +83,9 @@ impl SegmentFiles {
         })
     }
 
-    /// Whether the segment was synced to disk beyond offset `from`, as recorded in the header of
-    /// any intact later record. If so, an unreadable record at `from` was damaged afterwards, and
-    /// is not just a write that a crash interrupted.
+    /// Whether the record at offset `from` had been synced to disk, according to the headers of
+    /// later records in the segment. If it had and is now unreadable, the cause is corruption, not
+    /// a write that a crash interrupted.
     pub(crate) fn was_durable(&self, number: u32, from: u32) -> io::Result<bool> {
         let mut bytes = vec![0; SCAN_WINDOW];
         let read = self.get(number)?.read_at(&mut bytes, from.into())?;
@@ -107,8 +107,8 @@ impl SegmentFiles {
     }
 }
 
-/// Whether `bytes` start with an intact record whose header says that the segment had been synced beyond offset
-/// `from`. `place` is the position of `bytes`.
+/// Whether `bytes` prove that the segment was synced past offset `from`: they must start with an
+/// intact record whose header says so. `place` is the position of `bytes` in the log.
 fn proves_durable(bytes: &[u8], place: RecordPosition, from: u32) -> bool {
     let Some(header) = RecordHeader::from_bytes(bytes) else {
         return false;

@@ -229,10 +229,9 @@ impl JournalWriter {
     /// Syncs all written data.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if !self.synced {
-            // After a failed sync the kernel may have dropped the written data, so write it again
-            // from the copy in `unsynced`. That copy lacks uncommitted records (`group`). If there
-            // are any, skip the rewrite, so that the sync below fails instead of reporting them as
-            // durable.
+            // A failed sync may have made the kernel drop the written data, so rewrite it from the
+            // copy in `unsynced`. Skip this if there are uncommitted records (`group`), because the
+            // copy lacks them. The sync below then fails, so they are not reported as durable.
             if self.group.is_empty() {
                 self.file.rewrite_after_failed_sync(&self.unsynced)?;
             }

@@ -41,8 +41,8 @@ struct SegmentSyncState {
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSegmentSync {
     file: Arc<SyncTrackedSegmentFile>,
-    /// The segment's sync count at the time of the write. The written data is on disk as soon as
-    /// the segment's count is higher than this.
+    /// How many times the segment had been synced when the data was written. Any further successful
+    /// sync puts that data on disk.
     count: u64,
 }
 

@@ -26,13 +26,13 @@ pub(crate) struct UnreadableSegmentRange {
     pub(crate) at: JournalPosition,
     /// Offset of the next readable record.
     pub(crate) to: u32,
-    /// The checksum that the first readable record after the gap expects its predecessor to have.
-    /// The dummy record with which a repair fills the gap must have this checksum.
+    /// The checksum of the last record in the gap, as stored in the next readable record. A repair
+    /// fills the gap with a dummy record that must have this checksum.
     pub(crate) chain: u32,
     /// Whether the segment's preamble (file header) is unreadable too.
     pub(crate) preamble: bool,
-    /// Offset up to which records are lost. It equals `to`, except that it is `u32::MAX` if the
-    /// whole rest of the segment is missing.
+    /// End offset of the lost records: normally `to`, or `u32::MAX` if the whole rest of the
+    /// segment is missing.
     pub(crate) lost_end: u32,
 }
 

@@ -1,7 +1,8 @@
 //! Offline check and repair of the message log.
 //!
-//! `gaps.rs` finds missing records, and `index/lost.rs` the rows that were in them. A repair replaces each gap with a
-//! filler of the same length (`../filler.rs`), so other records keep their positions. The damaged file is kept.
+//! `gaps.rs` finds the unreadable ranges, and `index/lost.rs` the messages that were in them. A
+//! repair overwrites each range with a dummy record of the same length (`../filler.rs`), so other
+//! records keep their positions. The damaged file is kept.
 
 mod gaps;
 
