@@ -179,7 +179,9 @@ impl ResumableStreams {
         let waiting = self.index.lock().expected.remove(id);
         for waiting in waiting.into_iter().flatten() {
             if waiting.send(session.clone()).is_err() {
-                tracing::debug!("a session arrived from another node, but its client is no longer waiting to resume it");
+                tracing::debug!(
+                    "a session arrived from another node, but its client is no longer waiting to resume it"
+                );
             }
         }
     }

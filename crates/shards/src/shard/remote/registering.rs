@@ -43,10 +43,16 @@ impl ShardClusterState {
                 let is_there = there.iter().any(|(_, it)| it == node);
                 is_there && !self.down_nodes.contains(node)
             });
-            let have_arrived = moved.iter().all(|it| gathering.registered.contains(it))
-                || gathering.since + ARRIVAL_TIMEOUT < now;
-            let is_complete = gathering.nodes.is_empty() && have_arrived;
+            let have_arrived = moved.iter().all(|it| gathering.registered.contains(it));
+            let is_overdue = gathering.since + ARRIVAL_TIMEOUT < now;
+            let is_complete = gathering.nodes.is_empty() && (have_arrived || is_overdue);
             if is_complete {
+                let outcome = if have_arrived {
+                    HomeMoveOutcome::Arrived
+                } else {
+                    HomeMoveOutcome::TimedOut
+                };
+                self.metrics.moves.of(outcome).increment();
                 slot.shared().pending_registrations = None;
                 complete.push(account.clone());
             }
@@ -234,11 +240,6 @@ impl AccountHomeRouter<'_> {
         let complete =
             remote.map(|it| it.take_fully_registered(&mut self.local.slots, self.local.now));
         for account in complete.unwrap_or_default() {
-            self.local
-                .metrics
-                .moves
-                .of(HomeMoveOutcome::Arrived)
-                .increment();
             self.local.resume_account(&account);
         }
     }
