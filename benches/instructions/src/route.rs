@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use actix_rt::{Arbiter, System, SystemRunner};
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
-    AccountHomes, BindParams, BindRequest, RejectedBatch, SenderCredit, SessionCloseReason,
+    AccountActors, BindParams, BindRequest, RejectedBatch, SenderCredit, SessionCloseReason,
     SessionDelivery, SessionDeliverySink, SessionId, SessionKey, StanzaAndByteCount,
 };
 use rookery_extension::{VirtualHost, VirtualHosts};

@@ -6,17 +6,17 @@ use futures_util::future::BoxFuture;
 use rookery_extension::IqAnswerWithActions;
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::message_log::{
-    MessageIdAssigner, MessageLog, MessageLogPaging as _, MessageRowHeader, NewMessageRow,
+    MessageIdAssigner, MessageLog, MessageLogPagingExt as _, MessageRowHeader, NewMessageRow,
 };
 use rookery_storage::{
-    AccountOrServiceOpenResult, AccountRecordUpdate, RosterUpdate, StoreAndMessageLog, StoreError,
+    AccountRecordUpdate, OpenForWritingResult, RosterUpdate, StoreAndMessageLog, StoreError,
     WriteFencingToken, removal,
 };
 use tokio::sync::watch;
 
 use crate::account::{
-    Account, AccountStoreOperation, ActionsAwaitingStore, DIRECTED, MessageLogSummary, PAGE_ROWS,
-    StoreJobResults, UnackedMessageSummary,
+    Account, AccountStoreOperation, DIRECTED, EffectsAwaitingStoreWrite, MessageLogSummary,
+    PAGE_ROWS, StoreJobResults, UnackedMessageSummary,
 };
 use crate::tombstones::PendingRetraction;
 
@@ -31,7 +31,7 @@ pub struct AccountStoreJob {
     roster: Option<RosterUpdate>,
     append: Vec<NewMessageRow>,
     retractions: Vec<PendingRetraction>,
-    read: Option<UnconfirmedMessagesRequest>,
+    read: Option<UnackedMessagesPageRequest>,
     summarizes_log: bool,
     awaits_confirmations: bool,
     data: Vec<AccountRecordUpdate>,
@@ -39,7 +39,7 @@ pub struct AccountStoreJob {
 }
 
 /// A request to read a page of stored messages that no client has confirmed.
-struct UnconfirmedMessagesRequest {
+struct UnackedMessagesPageRequest {
     /// The page starts after the message with this id.
     after: Option<StoredMessageId>,
 }
@@ -65,7 +65,7 @@ impl AccountStoreJob {
     }
 
     /// Collects the store writes that the account's handled inputs (`steps`) have requested into one job.
-    pub fn of(account: &mut Account, steps: &mut ActionsAwaitingStore) -> Self {
+    pub fn of(account: &mut Account, steps: &mut EffectsAwaitingStoreWrite) -> Self {
         let mut job = Self::new(account.jid().clone(), account.epoch());
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
             job.add(&mut write.change, &mut account.writer);
@@ -89,7 +89,7 @@ impl AccountStoreJob {
                     .extend(PendingRetraction::in_append(append));
             }
             AccountStoreOperation::Read(after) => {
-                self.read = Some(UnconfirmedMessagesRequest { after: *after });
+                self.read = Some(UnackedMessagesPageRequest { after: *after });
             }
             AccountStoreOperation::AwaitConfirmations => self.awaits_confirmations = true,
             AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
@@ -164,7 +164,7 @@ impl AccountStoreJob {
             let survey = MessageLogSummary::read(log, &self.account).await;
             answers.log_summary = Some(survey.map(Box::new));
         }
-        if let Some(UnconfirmedMessagesRequest { after }) = self.read {
+        if let Some(UnackedMessagesPageRequest { after }) = self.read {
             answers.page = Some(log.read_owed(&self.account, after, PAGE_ROWS).await);
         }
         answers
@@ -196,11 +196,11 @@ pub async fn open_account(
     account: &BareJid,
     fence: WriteFencingToken,
     kinds: &[&'static str],
-) -> Result<(AccountOrServiceOpenResult, UnackedMessageSummary), StoreError> {
+) -> Result<(OpenForWritingResult, UnackedMessageSummary), StoreError> {
     let kinds = [kinds, &[removal::REMOVED_CONTACT_KIND, DIRECTED]].concat();
     let opening = entities.open(account, fence, &kinds).await?;
     let owed_summary = match &opening {
-        AccountOrServiceOpenResult::Found(_, tail) if tail.owed > 0 => {
+        OpenForWritingResult::Found(_, tail) if tail.owed > 0 => {
             read_owed_summary(&*entities.log, account, tail.owed).await?
         }
         _ => UnackedMessageSummary::default(),

@@ -3,8 +3,8 @@
 //! Every stanza from or to an account passes through its *home*, strictly in order. The home is the account's state
 //! machine with its input queue, on the one node that owns the account.
 //!
-//! * [`Account`] turns an [`AccountInput`] into an [`AccountActionsAndWrites`]: writes, and [`AccountEffect`]s that wait for them;
-//! * [`AccountHome`] queues the inputs, and runs the account on the scheduler of `rookery_homes`;
+//! * [`Account`] turns an [`AccountInput`] into an [`AccountInputOutcome`]: writes, and [`AccountEffect`]s that wait for them;
+//! * [`AccountActorState`] queues the inputs, and runs the account on the scheduler of `rookery_homes`;
 //! * [`AccountStoreJob`] performs the store writes of a batch of steps.
 //!
 //! This crate has no actors and sends nothing itself. `rookery_shards` runs it, and moves accounts between nodes.
@@ -17,12 +17,13 @@ mod labels;
 mod tombstones;
 
 pub use account::{
-    Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountEffects, AccountHome,
-    AccountInput, AccountInputBatch, AccountPanic, AccountWriteAndActions, ActionsAfterStoreReply,
-    ActionsAwaitingStore, CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob,
-    InputQueue, InputSourceAndPermit, IqReplyPayload, NextWorkForAccountActor, QueuedInput,
-    ResourceBindRequest, SharedAccountContext, StoreJobResults, UnackedMessageSummary,
-    UnconfirmedMessageIds, decode_legacy_sessions, messages, removal_notice, stamp_resent_message,
+    Account, AccountActorState, AccountEffect, AccountEffects, AccountInput, AccountInputBatch,
+    AccountInputContext, AccountInputOutcome, AccountPanic, AccountSchedulerAction,
+    ActionsAfterStoreReply, ClientUnackedMessageIds, CrashedSessionPresence,
+    DeduplicationIdGenerator, EffectsAwaitingStoreWrite, FinishedAccountStoreJob, InputQueue,
+    InputSourceAndPermit, IqReplyPayload, QueuedInput, ResourceBindRequest, SharedAccountContext,
+    StoreJobResults, StoreOperationWithEffects, UnackedMessageSummary, decode_legacy_sessions,
+    messages, removal_notice, stamp_resent_message,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
 pub use destination::{StanzaDestination, destination_of};

@@ -5,7 +5,7 @@ use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageIdDigest, MessageLog,
-    MessageLogPaging as _, MessageRow, StoredMessageId,
+    MessageLogPagingExt as _, MessageRow, StoredMessageId,
 };
 
 use crate::account::PendingMessageAppend;

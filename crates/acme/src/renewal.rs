@@ -10,7 +10,7 @@ use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 use rookery_tls::{CertificateError, CertificateStore, DevelopmentCertificateFiles};
 use tokio::time::sleep;
 
-use crate::schedule::{RenewalSchedule, RenewalStep};
+use crate::schedule::{NextRenewalAction, RenewalSchedule};
 use crate::{AcmeChallenges, AcmeClient, AcmeConfig, AcmeError, IssuedCertificate, write_private};
 
 /// The longest time that the renewal task sleeps, so that it notices changed host names or a changed clock.
@@ -117,11 +117,11 @@ impl CertificateRenewalTask {
         }
         match self.schedule.next(self.now()) {
             _ if self.names.is_empty() => sleep(POLL_INTERVAL).await,
-            RenewalStep::Wait { seconds } => {
+            NextRenewalAction::Wait { seconds } => {
                 sleep(Duration::from_secs(seconds).min(POLL_INTERVAL)).await;
             }
-            RenewalStep::FetchInfo => self.fetch_info().await,
-            RenewalStep::Order => self.renew().await,
+            NextRenewalAction::FetchInfo => self.fetch_info().await,
+            NextRenewalAction::Order => self.renew().await,
         }
     }
 

@@ -19,7 +19,7 @@ const INFO_INTERVAL: u64 = 6 * HOUR;
 
 /// The next action of the certificate renewal task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RenewalStep {
+pub(super) enum NextRenewalAction {
     Order,
     FetchInfo,
     Wait { seconds: u64 },
@@ -48,16 +48,16 @@ impl RenewalSchedule {
         self.renew_at = renew_at;
     }
 
-    pub(super) fn next(&self, now: u64) -> RenewalStep {
+    pub(super) fn next(&self, now: u64) -> NextRenewalAction {
         let until = if now >= self.renew_at {
             self.not_before
         } else {
             self.renew_at.min(self.next_info)
         };
         match until.saturating_sub(now) {
-            0 if now >= self.renew_at => RenewalStep::Order,
-            0 => RenewalStep::FetchInfo,
-            seconds => RenewalStep::Wait { seconds },
+            0 if now >= self.renew_at => NextRenewalAction::Order,
+            0 => NextRenewalAction::FetchInfo,
+            seconds => NextRenewalAction::Wait { seconds },
         }
     }
 
@@ -109,12 +109,12 @@ mod tests {
         let (mut schedule, mut now, mut orders) = (RenewalSchedule::default(), START, Vec::new());
         while now < START + days * DAY {
             match schedule.next(now) {
-                RenewalStep::Order => {
+                NextRenewalAction::Order => {
                     orders.push(now - START);
                     order(&mut schedule, now);
                 }
-                RenewalStep::FetchInfo => schedule.apply_renewal_info(now, window(now), 7),
-                RenewalStep::Wait { seconds } => now += seconds,
+                NextRenewalAction::FetchInfo => schedule.apply_renewal_info(now, window(now), 7),
+                NextRenewalAction::Wait { seconds } => now += seconds,
             }
         }
         orders

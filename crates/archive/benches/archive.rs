@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};
-use rookery_archive::{ConversationSide, MessageClassification};
+use rookery_archive::{MessageClassification, SenderOrRecipient};
 use rookery_stanza::payload::archive::MamResult;
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::payload::delay::DelayedDelivery;
@@ -33,11 +33,11 @@ fn messages(criterion: &mut Criterion) {
     let account = romeo();
     criterion.bench_function("judge a chat message", |bencher| {
         bencher
-            .iter(|| MessageClassification::of(black_box(&message), ConversationSide::Recipient));
+            .iter(|| MessageClassification::of(black_box(&message), SenderOrRecipient::Recipient));
     });
     criterion.bench_function("judge a message of unknown payloads", |bencher| {
         bencher
-            .iter(|| MessageClassification::of(black_box(&unknown), ConversationSide::Recipient));
+            .iter(|| MessageClassification::of(black_box(&unknown), SenderOrRecipient::Recipient));
     });
     criterion.bench_function(
         "look for forged stanza ids where there are none",

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use rookery_stanza::{Jid, Stanza};
 
-use crate::classification::{CarbonEligibility, ConversationSide, MessageClassification};
+use crate::classification::{CarbonEligibility, MessageClassification, SenderOrRecipient};
 
 /// An account's most recent carbon-copied messages.
 #[derive(Debug)]
@@ -49,11 +49,11 @@ impl CarbonCopiedMessageHashes {
         &mut self,
         message: &Stanza,
         treatment: MessageClassification,
-        side: ConversationSide,
+        side: SenderOrRecipient,
     ) -> bool {
         let contact = match side {
-            ConversationSide::Sender => message.to.as_ref(),
-            ConversationSide::Recipient => message.from.as_ref(),
+            SenderOrRecipient::Sender => message.to.as_ref(),
+            SenderOrRecipient::Recipient => message.from.as_ref(),
         };
         let mark = message_hash(contact, message.id.as_deref());
         match treatment.copies {
@@ -96,7 +96,7 @@ mod tests {
     const BACK: &str =
         "<message type='error' to='romeo@montague.lit/orchard' from='juliet@capulet.lit";
 
-    fn copied(memory: &mut CarbonCopiedMessageHashes, xml: &str, side: ConversationSide) -> bool {
+    fn copied(memory: &mut CarbonCopiedMessageHashes, xml: &str, side: SenderOrRecipient) -> bool {
         let stanza = Stanza::parse_trusted(Bytes::from(xml.to_owned())).unwrap();
         let treatment = MessageClassification::of(&stanza, side);
         memory.should_copy(&stanza, treatment, side)
@@ -107,8 +107,8 @@ mod tests {
         let mut memory = CarbonCopiedMessageHashes::new(8);
         let sent = format!("{OUT} id='1' type='chat'><body/></message>");
         let unknown = format!("{OUT} id='2'><x xmlns='urn:example:x'/></message>");
-        assert!(copied(&mut memory, &sent, ConversationSide::Sender));
-        assert!(!copied(&mut memory, &unknown, ConversationSide::Sender));
+        assert!(copied(&mut memory, &sent, SenderOrRecipient::Sender));
+        assert!(!copied(&mut memory, &unknown, SenderOrRecipient::Sender));
         for (error, expected) in [
             (format!("{BACK}' id='1'/>"), true),
             (format!("{BACK}/balcony' id='1'/>"), true),
@@ -117,7 +117,7 @@ mod tests {
             (format!("{BACK}.example' id='1'/>"), false),
         ] {
             assert_eq!(
-                copied(&mut memory, &error, ConversationSide::Recipient),
+                copied(&mut memory, &error, SenderOrRecipient::Recipient),
                 expected,
                 "{error}"
             );
@@ -128,9 +128,9 @@ mod tests {
     fn error_of_an_own_client_is_copied_as_well_s6_1() {
         let mut memory = CarbonCopiedMessageHashes::new(8);
         let received = "<message from='juliet@capulet.lit/balcony' to='romeo@montague.lit' id='1'><body/></message>";
-        assert!(copied(&mut memory, received, ConversationSide::Recipient));
+        assert!(copied(&mut memory, received, SenderOrRecipient::Recipient));
         let error = format!("{OUT} id='1' type='error'/>");
-        assert!(copied(&mut memory, &error, ConversationSide::Sender));
+        assert!(copied(&mut memory, &error, SenderOrRecipient::Sender));
     }
 
     #[test]
@@ -140,14 +140,14 @@ mod tests {
             copied(
                 &mut memory,
                 &format!("{OUT} id='{id}' type='chat'/>"),
-                ConversationSide::Sender,
+                SenderOrRecipient::Sender,
             );
         }
         let mut is_known = |id| {
             copied(
                 &mut memory,
                 &format!("{BACK}' id='{id}'/>"),
-                ConversationSide::Recipient,
+                SenderOrRecipient::Recipient,
             )
         };
         assert_eq!([is_known(1), is_known(2), is_known(3)], [false, true, true]);

@@ -15,6 +15,6 @@ pub mod query;
 pub mod tombstone;
 
 pub use classification::{
-    CarbonEligibility, ConversationSide, MessageClassification, MessageContentKind, PushUrgency,
+    CarbonEligibility, MessageClassification, MessageContentKind, PushUrgency, SenderOrRecipient,
 };
 pub use query::ArchiveQuery;

@@ -11,14 +11,14 @@ use crate::password::SALT_BYTES;
 use crate::scram::hash;
 
 /// Derives fake SCRAM keys for accounts that do not exist. A user name always gets the same keys, on every node.
-pub(crate) struct DecoyKeyGenerator {
+pub(crate) struct FakeScramKeyGenerator {
     secret: Zeroizing<[u8; 32]>,
     iterations: u32,
 }
 
-// === impl DecoyKeyGenerator ===
+// === impl FakeScramKeyGenerator ===
 
-impl DecoyKeyGenerator {
+impl FakeScramKeyGenerator {
     /// Creates a generator whose decoy keys have the same iteration count as new accounts.
     pub(crate) fn new(secret: [u8; 32], iterations: u32) -> Self {
         Self {
@@ -51,9 +51,9 @@ impl DecoyKeyGenerator {
     }
 }
 
-impl fmt::Debug for DecoyKeyGenerator {
+impl fmt::Debug for FakeScramKeyGenerator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DecoyKeyGenerator")
+        f.debug_struct("FakeScramKeyGenerator")
             .field("iterations", &self.iterations)
             .finish_non_exhaustive()
     }
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn decoy_salts_are_realistic_and_deterministic() {
-        let decoys = DecoyKeyGenerator::new([1; 32], 10_000);
+        let decoys = FakeScramKeyGenerator::new([1; 32], 10_000);
         let salt = |name: &str, hash| {
             decoys
                 .keys(hash, "localhost", &ClaimedIdentity::user(name, "localhost"))
@@ -84,7 +84,7 @@ mod tests {
             salt("nobody", ScramHash::Sha1),
             "each hash has a salt of its own"
         );
-        let other = DecoyKeyGenerator::new([2; 32], 10_000);
+        let other = FakeScramKeyGenerator::new([2; 32], 10_000);
         let other = other.keys(
             ScramHash::Sha256,
             "localhost",

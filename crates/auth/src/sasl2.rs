@@ -7,7 +7,7 @@ use rookery_xml::Element;
 
 use crate::authenticator::{Authenticator, LoginFailure};
 use crate::clients::tokens::FastTokenRejection;
-use crate::clients::{FastLoginError, NonTokenLogin};
+use crate::clients::{FastLoginError, LoginWithoutFastToken};
 use crate::exchange::{SaslStepOutcome, SaslSuccess};
 use crate::identity::ClaimedIdentity;
 use crate::login::{PendingScramUpgrades, SaslLogin};
@@ -148,7 +148,7 @@ impl Authenticator {
             return Ok(SaslStepOutcome::Success(success));
         };
         let token = requested_token_mechanism(login);
-        let arrival = NonTokenLogin {
+        let arrival = LoginWithoutFastToken {
             account: &success.account,
             salt: login.stored_key_info().salt.as_deref(),
             knows_password: success.mechanism.proves_password(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use actix::ArbiterHandle;
 use rookery_auth::Authenticator;
-use rookery_delivery::{AccountHomes, ClientIpsByJid};
+use rookery_delivery::{AccountActors, ClientIpsByJid};
 use rookery_lifecycle::{Clock, DrainSignal, Lease, ReloadableSettings};
 use rookery_stanza::{Condition, StanzaType};
 use rookery_stream::StartTlsPolicy;
@@ -12,7 +12,7 @@ use rookery_tls::ClientTlsAcceptor;
 
 use crate::admission::ClientConnectionLimiter;
 use crate::config::ClientConnectionLimits;
-use crate::handshakes::HandshakeScheduler;
+use crate::handshakes::HandshakeThrottle;
 use crate::login_limit::ConcurrentLoginLimit;
 use crate::metrics::C2sMetrics;
 use crate::service::C2sStreamFeatureProvider;
@@ -29,12 +29,12 @@ pub(crate) struct ClientConnectionContext {
     pub(crate) clock: Clock,
     /// Signals that the node is draining.
     pub(crate) drain: DrainSignal,
-    pub(crate) homes: Arc<dyn AccountHomes>,
+    pub(crate) homes: Arc<dyn AccountActors>,
     /// The node's time-limited permission from the cluster quorum to serve. Clients are served only while it is valid.
     pub(crate) lease: Lease,
     pub(crate) metrics: C2sMetrics,
     /// Limits the CPU time of unauthenticated connections.
-    pub(crate) handshakes: HandshakeScheduler,
+    pub(crate) handshakes: HandshakeThrottle,
     /// The current `[limits]` settings.
     pub(crate) limits: ReloadableSettings<ClientConnectionLimits>,
     pub(crate) service: Arc<C2sStreamFeatureProvider>,

@@ -28,7 +28,7 @@ const KEY_EXCHANGE_COST: u32 = 8;
 
 /// Schedules the reads of unauthenticated connections on all worker threads.
 #[derive(Debug)]
-pub(crate) struct HandshakeScheduler {
+pub(crate) struct HandshakeThrottle {
     /// The CPU allowance for unauthenticated connections, one per worker thread.
     allowances: Vec<Arc<HandshakeCpuAllowance>>,
     waits: Counter,
@@ -44,7 +44,7 @@ pub(crate) enum HandshakeStepCpuCost {
 }
 
 /// A future that completes when it is an unauthenticated connection's turn to read from its socket.
-pub(crate) type WaitForHandshakeCpu = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type HandshakeThrottleFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
@@ -67,9 +67,9 @@ struct HandshakeCpuAllowance {
 /// iteration of the event loop after it ran out.
 struct HandshakeCpuRefillActor(Arc<HandshakeCpuAllowance>);
 
-// === impl HandshakeScheduler ===
+// === impl HandshakeThrottle ===
 
-impl HandshakeScheduler {
+impl HandshakeThrottle {
     /// Creates the scheduler, and starts a refill actor on each worker thread.
     pub(crate) fn new(arbiters: &[ArbiterHandle], registry: &MetricRegistry) -> Self {
         let start = |arbiter: &ArbiterHandle| {
@@ -94,7 +94,7 @@ impl HandshakeScheduler {
         &self,
         arbiter: usize,
         step: HandshakeStepCpuCost,
-    ) -> Option<WaitForHandshakeCpu> {
+    ) -> Option<HandshakeThrottleFuture> {
         let share = self.allowances.get(arbiter)?;
         if share.try_consume(step) {
             return None;
@@ -104,7 +104,7 @@ impl HandshakeScheduler {
     }
 }
 
-impl Drop for HandshakeScheduler {
+impl Drop for HandshakeThrottle {
     fn drop(&mut self) {
         for share in &self.allowances {
             share.remaining.close();

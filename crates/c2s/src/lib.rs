@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use actix::ArbiterHandle;
 use rookery_auth::Authenticator;
-use rookery_delivery::{AccountHomes, ClientIpsByJid, LocalSessions, SessionTransfer};
+use rookery_delivery::{AccountActors, ClientIpsByJid, LocalSessions, SessionTransfer};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_lifecycle::{Clock, DrainSignal, Lease, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_telemetry::MetricRegistry;
@@ -37,7 +37,7 @@ use rookery_tls::CertificateStore;
 use tokio::net::TcpListener;
 
 use admission::ClientConnectionLimiter;
-use handshakes::HandshakeScheduler;
+use handshakes::HandshakeThrottle;
 use login_limit::ConcurrentLoginLimit;
 use service::C2sStreamFeatureProvider;
 
@@ -81,7 +81,7 @@ pub struct C2sDependencies {
     /// The enabled protocol extensions, which add their own entries to `<stream:features/>`.
     pub features: InstalledFeatures,
     /// Access to each account's actor (its *home*), which binds the account's sessions.
-    pub homes: Arc<dyn AccountHomes>,
+    pub homes: Arc<dyn AccountActors>,
     /// Moves sessions between cluster nodes; `None` if this server cannot do that.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
     /// The served hosts.
@@ -199,7 +199,7 @@ pub fn listen(
         &services.registry,
     );
     let context = Arc::new(context::ClientConnectionContext {
-        handshakes: HandshakeScheduler::new(&services.arbiters, &services.registry),
+        handshakes: HandshakeThrottle::new(&services.arbiters, &services.registry),
         arbiters: services.arbiters,
         admission: ClientConnectionLimiter::new(limits.clone()),
         login_limit,

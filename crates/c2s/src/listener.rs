@@ -201,9 +201,9 @@ impl ClientAcceptLoop {
         let arbiter = self.next.fetch_add(1, Ordering::Relaxed) % arbiters.len().max(1);
         let accepted = AcceptedConnection {
             listener: self.kind,
-            transport: transport::UnregisteredTransport::new(socket::UnregisteredSocket::Tcp(
-                socket,
-            )),
+            transport: transport::TransportWithoutEventLoop::new(
+                socket::SocketWithoutEventLoop::Tcp(socket),
+            ),
             is_https: false,
             peer,
             permit,

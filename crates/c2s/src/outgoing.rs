@@ -161,7 +161,7 @@ impl ClientOutputItem {
 
 #[cfg(test)]
 mod tests {
-    use rookery_delivery::StanzaRecoveryMode;
+    use rookery_delivery::UndeliveredStanzaRecovery;
     use rookery_stanza::MessageType;
 
     use super::*;
@@ -169,8 +169,8 @@ mod tests {
     fn message(id: &str, row: Option<u64>) -> ClientOutputItem {
         let stanza = Stanza::message(MessageType::Chat).with_id(id);
         ClientOutputItem::Delivery(SessionDelivery {
-            recovery: row.map_or(StanzaRecoveryMode::Session, |row| {
-                StanzaRecoveryMode::Log(id_of(row))
+            recovery: row.map_or(UndeliveredStanzaRecovery::Session, |row| {
+                UndeliveredStanzaRecovery::Log(id_of(row))
             }),
             ..SessionDelivery::from(stanza)
         })

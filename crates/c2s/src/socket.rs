@@ -29,7 +29,7 @@ pub(crate) struct InMemoryHttpClientSocket {
 
 /// A socket that is not registered with any event loop.
 #[derive(Debug)]
-pub(crate) enum UnregisteredSocket {
+pub(crate) enum SocketWithoutEventLoop {
     Tcp(std::net::TcpStream),
     Pipe(Box<InMemoryHttpClientSocket>),
 }
@@ -98,17 +98,17 @@ impl ClientSocket {
     }
 
     /// Deregisters the socket from this worker thread's event loop.
-    pub(crate) fn detach(self) -> io::Result<UnregisteredSocket> {
+    pub(crate) fn detach(self) -> io::Result<SocketWithoutEventLoop> {
         Ok(match self {
-            Self::Tcp(socket) => UnregisteredSocket::Tcp(socket.into_std()?),
-            Self::Pipe(pipe) => UnregisteredSocket::Pipe(pipe),
+            Self::Tcp(socket) => SocketWithoutEventLoop::Tcp(socket.into_std()?),
+            Self::Pipe(pipe) => SocketWithoutEventLoop::Pipe(pipe),
         })
     }
 }
 
-// === impl UnregisteredSocket ===
+// === impl SocketWithoutEventLoop ===
 
-impl UnregisteredSocket {
+impl SocketWithoutEventLoop {
     /// Registers the socket with this worker thread's event loop.
     pub(crate) fn attach(self) -> io::Result<ClientSocket> {
         Ok(match self {
@@ -118,7 +118,7 @@ impl UnregisteredSocket {
     }
 }
 
-impl From<DuplexStream> for UnregisteredSocket {
+impl From<DuplexStream> for SocketWithoutEventLoop {
     fn from(stream: DuplexStream) -> Self {
         let seen = Vec::new();
         Self::Pipe(Box::new(InMemoryHttpClientSocket {

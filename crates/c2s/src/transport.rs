@@ -31,7 +31,7 @@ pub(crate) struct ClientTransport<S = ClientSocket> {
 }
 
 /// A transport whose socket is not registered with any event loop, so that it can move between worker threads.
-pub(crate) type UnregisteredTransport = ClientTransport<socket::UnregisteredSocket>;
+pub(crate) type TransportWithoutEventLoop = ClientTransport<socket::SocketWithoutEventLoop>;
 
 /// State of the message framing (WebSocket) around the stream.
 #[derive(Debug)]
@@ -64,11 +64,11 @@ pub(crate) enum TransportReadOutcome {
     End,
 }
 
-// === impl UnregisteredTransport ===
+// === impl TransportWithoutEventLoop ===
 
-impl UnregisteredTransport {
+impl TransportWithoutEventLoop {
     /// Wraps a newly accepted socket.
-    pub(crate) fn new(socket: impl Into<socket::UnregisteredSocket>) -> Self {
+    pub(crate) fn new(socket: impl Into<socket::SocketWithoutEventLoop>) -> Self {
         Self {
             socket: socket.into(),
             tls: None,
@@ -92,13 +92,13 @@ impl UnregisteredTransport {
         Self {
             tls: tls.map(Box::new),
             messages: Some(Box::new(messages)),
-            ..Self::new(socket::UnregisteredSocket::Tcp(socket))
+            ..Self::new(socket::SocketWithoutEventLoop::Tcp(socket))
         }
     }
 
     /// Registers the socket with this worker thread's event loop.
     pub(crate) fn attach(self) -> io::Result<ClientTransport> {
-        self.with_socket(socket::UnregisteredSocket::attach)
+        self.with_socket(socket::SocketWithoutEventLoop::attach)
     }
 }
 
@@ -295,7 +295,7 @@ impl ClientTransport {
     }
 
     /// Deregisters the socket from this worker thread's event loop.
-    pub(crate) fn detach(self) -> io::Result<UnregisteredTransport> {
+    pub(crate) fn detach(self) -> io::Result<TransportWithoutEventLoop> {
         self.with_socket(ClientSocket::detach)
     }
 }

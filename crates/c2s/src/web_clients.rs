@@ -12,7 +12,7 @@ use crate::admission::ClientConnectionSlot;
 use crate::connection::{self, AcceptedConnection};
 use crate::context::ClientConnectionContext;
 use crate::metrics::{ClientListenerKind, ConnectionRejectReason};
-use crate::transport::UnregisteredTransport;
+use crate::transport::TransportWithoutEventLoop;
 
 /// Capacity of the pipe between the HTTP listener and a connection, in bytes per direction.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -92,7 +92,7 @@ impl AdmittedWebClient {
     /// Opens a connection over an in-memory pipe. Returns `None` if the node has just stopped.
     pub fn pipe(self) -> Option<DuplexStream> {
         let (outside, inside) = tokio::io::duplex(PIPE_BYTES);
-        self.start(UnregisteredTransport::new(inside))
+        self.start(TransportWithoutEventLoop::new(inside))
             .then_some(outside)
     }
 
@@ -103,10 +103,14 @@ impl AdmittedWebClient {
         tls: Option<TlsSession>,
         subprotocol: Box<dyn TransportFraming>,
     ) -> bool {
-        self.start(UnregisteredTransport::upgraded(socket, tls, subprotocol))
+        self.start(TransportWithoutEventLoop::upgraded(
+            socket,
+            tls,
+            subprotocol,
+        ))
     }
 
-    fn start(self, transport: UnregisteredTransport) -> bool {
+    fn start(self, transport: TransportWithoutEventLoop) -> bool {
         let WebClientAcceptor { context, next } = self.clients;
         let accepted = AcceptedConnection {
             listener: self.listener,

@@ -6,7 +6,7 @@ use rookery_admin::{Request, Response};
 
 use crate::exit::CliError;
 use crate::output;
-use crate::target::ServerOrDirectStore;
+use crate::target::AdminRequestTarget;
 use crate::user::{ask, unexpected};
 use rookery_config::RookeryConfig;
 
@@ -110,9 +110,7 @@ pub(crate) fn execute(command: RoomCommand, config: &RookeryConfig) -> Result<()
             ask(config, request, &done)
         }
         RoomCommand::Erase { jid, user } => {
-            match ServerOrDirectStore::open(config)?
-                .request(Request::EraseMessages { jid, user })?
-            {
+            match AdminRequestTarget::open(config)?.request(Request::EraseMessages { jid, user })? {
                 Response::Erased { messages } => {
                     output::print(&format!("{messages} messages are erased\n"))
                 }
@@ -128,7 +126,7 @@ pub(crate) fn execute(command: RoomCommand, config: &RookeryConfig) -> Result<()
 }
 
 fn find(config: &RookeryConfig, jid: String) -> Result<Room, CliError> {
-    match ServerOrDirectStore::open(config)?.request(Request::ShowRoom { jid })? {
+    match AdminRequestTarget::open(config)?.request(Request::ShowRoom { jid })? {
         Response::Room(room) => Ok(room),
         other => Err(unexpected(other)),
     }
@@ -156,7 +154,7 @@ fn format_room(room: &Room) -> String {
 }
 
 fn list(config: &RookeryConfig) -> Result<(), CliError> {
-    let mut target = ServerOrDirectStore::open(config)?;
+    let mut target = AdminRequestTarget::open(config)?;
     let mut after = None;
     loop {
         let rooms = match target.request(Request::ListRooms { after })? {

@@ -12,7 +12,7 @@ use rookery_node::{NodeError, OpenedStores};
 
 /// Where a command executes administration requests: on the running server, or directly on the store.
 #[derive(Debug)]
-pub(crate) enum ServerOrDirectStore {
+pub(crate) enum AdminRequestTarget {
     /// The running server.
     Server(AdminClient),
     /// The store, opened directly because no server runs.
@@ -29,9 +29,9 @@ pub(crate) struct DirectStoreAccess {
     is_clustered: bool,
 }
 
-// === impl ServerOrDirectStore ===
+// === impl AdminRequestTarget ===
 
-impl ServerOrDirectStore {
+impl AdminRequestTarget {
     /// Connects to the running server of this configuration. If no server runs, opens its store directly.
     pub(crate) fn open(config: &RookeryConfig) -> Result<Self, CliError> {
         let socket = config.admin_socket();

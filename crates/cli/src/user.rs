@@ -5,7 +5,7 @@ use rookery_admin::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
 
 use crate::exit::CliError;
 use crate::password::password;
-use crate::target::ServerOrDirectStore;
+use crate::target::AdminRequestTarget;
 use crate::{import, output};
 use rookery_config::RookeryConfig;
 
@@ -90,7 +90,7 @@ impl AccountArgs {
 }
 
 pub(crate) fn ask(config: &RookeryConfig, request: Request, done: &str) -> Result<(), CliError> {
-    match ServerOrDirectStore::open(config)?.request(request)? {
+    match AdminRequestTarget::open(config)?.request(request)? {
         Response::Done => output::print(done),
         other => Err(unexpected(other)),
     }
@@ -98,7 +98,7 @@ pub(crate) fn ask(config: &RookeryConfig, request: Request, done: &str) -> Resul
 
 fn exists(config: &RookeryConfig, jid: String) -> Result<(), CliError> {
     let request = Request::UserExists { jid: jid.clone() };
-    match ServerOrDirectStore::open(config)?.request(request)? {
+    match AdminRequestTarget::open(config)?.request(request)? {
         Response::Exists { exists: true } => output::print(&format!("{jid} exists\n")),
         Response::Exists { exists: false } => {
             Err(CliError::Refused(format!("there is no account {jid}")))
@@ -108,7 +108,7 @@ fn exists(config: &RookeryConfig, jid: String) -> Result<(), CliError> {
 }
 
 fn list(config: &RookeryConfig, host: Option<String>) -> Result<(), CliError> {
-    let mut target = ServerOrDirectStore::open(config)?;
+    let mut target = AdminRequestTarget::open(config)?;
     let hosts = match host {
         Some(host) => vec![host],
         None => match target.request(Request::ListHosts)? {

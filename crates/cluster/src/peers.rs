@@ -23,7 +23,7 @@ use rookery_wire::sessions::sessions_client::SessionsClient;
 use rookery_wire::sessions::{
     GiveRequest, GiveResponse, RebalanceRequest, RelayRequest, TakeRequest,
 };
-use rookery_wire::{RpcCallerIdentity, RpcTargetInterceptor};
+use rookery_wire::{RpcCallerIdentity, RpcIdentityInterceptor};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -46,7 +46,7 @@ const RELAY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout of one short RPC, such as a Raft proposal. It is needed because a leader that cannot commit never replies.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) type RaftRpcClient = RaftClient<InterceptedService<Channel, RpcTargetInterceptor>>;
+pub(crate) type RaftRpcClient = RaftClient<InterceptedService<Channel, RpcIdentityInterceptor>>;
 
 /// One channel to each member, connected when it is needed.
 #[derive(Clone, Debug)]
@@ -115,11 +115,11 @@ impl PeerChannels {
         &self,
         member: u64,
         known: &str,
-    ) -> LeasesClient<InterceptedService<Channel, RpcTargetInterceptor>> {
+    ) -> LeasesClient<InterceptedService<Channel, RpcIdentityInterceptor>> {
         let caller = self.caller.clone();
         LeasesClient::with_interceptor(
             self.channel(member, known),
-            RpcTargetInterceptor { caller, member },
+            RpcIdentityInterceptor { caller, member },
         )
     }
 
@@ -151,7 +151,7 @@ impl PeerChannels {
 
     fn client(&self, member: u64, channel: Channel) -> RaftRpcClient {
         let caller = self.caller.clone();
-        RaftClient::with_interceptor(channel, RpcTargetInterceptor { caller, member })
+        RaftClient::with_interceptor(channel, RpcIdentityInterceptor { caller, member })
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    DomainService, RejectedStanza, ServiceNodePlacement, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, ResponsibleClusterNode, ServiceStanza, UnreachableReason,
 };
 use rookery_stanza::{Jid, StanzaType};
 use rookery_telemetry::MetricRegistry;
@@ -278,9 +278,9 @@ impl DomainService for ComponentRegistry {
         self.names().map(str::to_owned).collect()
     }
 
-    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
+    fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
         let is_here = self.with_outbox(to.domain(), |link| link.is_connected_here());
-        ServiceNodePlacement::Connection {
+        ResponsibleClusterNode::Connection {
             is_here: is_here.unwrap_or(false),
         }
     }

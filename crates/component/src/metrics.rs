@@ -3,7 +3,7 @@
 use rookery_delivery::StanzaKind;
 use rookery_stanza::StanzaType;
 use rookery_telemetry::{
-    Counter, CounterFamily, Gauge, MetricRegistry, MetricWithBoundedLabelValues, label,
+    CardinalityLimitedMetric, Counter, CounterFamily, Gauge, MetricRegistry, label,
 };
 
 label! {
@@ -55,13 +55,12 @@ label! {
 pub(crate) struct ComponentMetrics {
     pub(crate) connections: Gauge,
     pub(crate) attempts: CounterFamily<ComponentConnectOutcome>,
-    pub(crate) replaced: MetricWithBoundedLabelValues<Counter, ()>,
-    pub(crate) connected: MetricWithBoundedLabelValues<Gauge, ()>,
-    pub(crate) stanzas:
-        MetricWithBoundedLabelValues<Counter, (ComponentStanzaDirection, StanzaKind)>,
-    pub(crate) refused: MetricWithBoundedLabelValues<Counter, ()>,
-    pub(crate) returned: MetricWithBoundedLabelValues<Counter, (ComponentBounceReason,)>,
-    pub(crate) queued: MetricWithBoundedLabelValues<Gauge, ()>,
+    pub(crate) replaced: CardinalityLimitedMetric<Counter, ()>,
+    pub(crate) connected: CardinalityLimitedMetric<Gauge, ()>,
+    pub(crate) stanzas: CardinalityLimitedMetric<Counter, (ComponentStanzaDirection, StanzaKind)>,
+    pub(crate) refused: CardinalityLimitedMetric<Counter, ()>,
+    pub(crate) returned: CardinalityLimitedMetric<Counter, (ComponentBounceReason,)>,
+    pub(crate) queued: CardinalityLimitedMetric<Gauge, ()>,
     pub(crate) shared: rookery_delivery::DeliveryMetrics,
 }
 

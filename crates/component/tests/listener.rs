@@ -20,8 +20,8 @@ use rookery_component::{
     ComponentListenerHandle, ComponentRegistry, ComponentSecret, listen,
 };
 use rookery_delivery::{
-    BindStatus, DomainService, FlowControlPermit, RoutedStanzas, ServiceStanza, ServiceStanzaSink,
-    UnreachableReason,
+    DomainService, FlowControlPermit, FullJidBindStatus, RoutedStanzas, ServiceStanza,
+    ServiceStanzaSink, UnreachableReason,
 };
 use rookery_lifecycle::{Clock, Lease, TaskScope};
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaDedupId, StanzaType};
@@ -67,8 +67,8 @@ impl ServiceStanzaSink for FakeHomes {
         None // Components do not use it.
     }
 
-    fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>> {
-        ready(vec![BindStatus::Unknown; clients.len()]).boxed()
+    fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<FullJidBindStatus>> {
+        ready(vec![FullJidBindStatus::Unknown; clients.len()]).boxed()
     }
 
     fn written(&self, kind: StanzaType) {

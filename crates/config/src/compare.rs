@@ -54,7 +54,7 @@ fn compared(running: &RookeryConfig, file: &RookeryConfig) -> serde_json::Result
         changes: Vec::new(),
     };
     if let (Value::Object(config), Value::Object(file)) = (&mut config, &file) {
-        walk.table(&ComparedKeyPath::default(), config, file);
+        walk.table(&SettingPathInDiff::default(), config, file);
     }
     walk.changes.sort_by(|one, other| one.key.cmp(&other.key));
     Ok(ConfigComparison {
@@ -66,7 +66,7 @@ fn compared(running: &RookeryConfig, file: &RookeryConfig) -> serde_json::Result
 /// A setting's path in two forms: for schema lookup (`host.registration`) and for display
 /// (`host[example.org].registration`).
 #[derive(Default)]
-struct ComparedKeyPath {
+struct SettingPathInDiff {
     schema: String,
     displayed: String,
 }
@@ -83,7 +83,7 @@ impl ConfigDiffer {
     /// differ, and copies reloadable ones to `running`. Both tables must contain every key.
     fn table(
         &mut self,
-        at: &ComparedKeyPath,
+        at: &SettingPathInDiff,
         running: &mut Map<String, Value>,
         file: &Map<String, Value>,
     ) {
@@ -120,7 +120,7 @@ impl ConfigDiffer {
     fn tables(
         &mut self,
         section: &ConfigSection,
-        at: &ComparedKeyPath,
+        at: &SettingPathInDiff,
         running: &mut Vec<Value>,
         file: &[Value],
     ) {
@@ -165,9 +165,9 @@ fn shown(key: &ConfigKey, value: &Value) -> Option<String> {
     }
 }
 
-// === impl ComparedKeyPath ===
+// === impl SettingPathInDiff ===
 
-impl ComparedKeyPath {
+impl SettingPathInDiff {
     fn child(&self, name: &str) -> Self {
         Self {
             schema: join(&self.schema, name),

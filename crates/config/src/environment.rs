@@ -2,7 +2,7 @@
 
 use crate::hints;
 use crate::keys::{ConfigKey, ConfigKeys, ConfigValueKind, quote_redacted};
-use crate::load::{ConfigDraft, check_deserializes};
+use crate::load::{PartiallyLoadedConfig, check_deserializes};
 use crate::problem::SettingOrigin;
 
 /// The prefix of Rookery's variables.
@@ -21,7 +21,11 @@ const NON_SETTINGS: [&str; 1] = ["ROOKERY_CONFIG"];
 const SERVICE_LINKS: [&str; 3] = ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"];
 
 /// Reads all `ROOKERY_` variables into the configuration being assembled.
-pub(crate) fn read(keys: &ConfigKeys, variables: &[(String, String)], draft: &mut ConfigDraft) {
+pub(crate) fn read(
+    keys: &ConfigKeys,
+    variables: &[(String, String)],
+    draft: &mut PartiallyLoadedConfig,
+) {
     for (name, text) in variables
         .iter()
         .filter(|(name, _)| is_setting_variable(name))
@@ -58,7 +62,7 @@ fn setting(
     key: &ConfigKey,
     text: &str,
     origin: SettingOrigin,
-    draft: &mut ConfigDraft,
+    draft: &mut PartiallyLoadedConfig,
 ) {
     let value = value(&key.kind, text);
     match value.and_then(|value| check_deserializes(keys, key, value)) {
@@ -71,7 +75,7 @@ fn setting(
 }
 
 /// Replaces the list of hosts. Hosts that are also in the file keep their settings.
-fn hosts(text: &str, origin: SettingOrigin, draft: &mut ConfigDraft) {
+fn hosts(text: &str, origin: SettingOrigin, draft: &mut PartiallyLoadedConfig) {
     let known = match draft.table.remove("host") {
         Some(toml::Value::Array(known)) => known,
         _ => Vec::new(),

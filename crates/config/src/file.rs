@@ -9,12 +9,12 @@ use crate::hints;
 use crate::keys::{
     ConfigKey, ConfigKeys, ConfigSchemaEntry, ConfigSection, ConfigValueKind, join, quote_redacted,
 };
-use crate::load::{ConfigDraft, check_deserializes};
+use crate::load::{PartiallyLoadedConfig, check_deserializes};
 use crate::problem::SettingOrigin;
 
 /// A setting's path in two forms: for schema lookup (`host.name`) and with array indices (`host.0.name`).
 #[derive(Clone, Default)]
-struct FileKeyPath {
+struct SettingPathInFile {
     schema: String,
     concrete: String,
 }
@@ -23,11 +23,11 @@ struct ConfigFileReader<'a> {
     keys: &'a ConfigKeys,
     name: &'a str,
     text: &'a str,
-    draft: &'a mut ConfigDraft,
+    draft: &'a mut PartiallyLoadedConfig,
 }
 
 /// Parses the text of the file called `name` into the configuration being assembled.
-pub(crate) fn read(keys: &ConfigKeys, name: &str, text: &str, draft: &mut ConfigDraft) {
+pub(crate) fn read(keys: &ConfigKeys, name: &str, text: &str, draft: &mut PartiallyLoadedConfig) {
     let mut reader = ConfigFileReader {
         keys,
         name,
@@ -48,7 +48,7 @@ pub(crate) fn read(keys: &ConfigKeys, name: &str, text: &str, draft: &mut Config
         }
     }
     if errors.is_empty() {
-        let table = reader.table(document.get_ref(), &FileKeyPath::default());
+        let table = reader.table(document.get_ref(), &SettingPathInFile::default());
         reader.draft.table = table;
     }
 }
@@ -64,7 +64,7 @@ fn line(text: &str, at: usize) -> &str {
 // === impl ConfigFileReader ===
 
 impl ConfigFileReader<'_> {
-    fn table(&mut self, table: &DeTable<'_>, at: &FileKeyPath) -> toml::Table {
+    fn table(&mut self, table: &DeTable<'_>, at: &SettingPathInFile) -> toml::Table {
         let mut read = toml::Table::new();
         for (name, value) in table {
             let path = at.child(name.get_ref());
@@ -94,7 +94,7 @@ impl ConfigFileReader<'_> {
         &mut self,
         section: &ConfigSection,
         value: &Spanned<DeValue<'_>>,
-        path: &FileKeyPath,
+        path: &SettingPathInFile,
         origin: SettingOrigin,
     ) -> Option<toml::Value> {
         let read = match value.get_ref() {
@@ -112,7 +112,7 @@ impl ConfigFileReader<'_> {
     }
 
     /// Reads an array of tables such as `[[host]]`. Returns `None` if any item is not a table.
-    fn tables(&mut self, items: &DeArray<'_>, path: &FileKeyPath) -> Option<toml::Value> {
+    fn tables(&mut self, items: &DeArray<'_>, path: &SettingPathInFile) -> Option<toml::Value> {
         let mut read = Vec::new();
         for (index, item) in items.iter().enumerate() {
             let (table, path) = (item.get_ref().as_table()?, path.item(index));
@@ -148,9 +148,9 @@ impl ConfigFileReader<'_> {
     }
 }
 
-// === impl FileKeyPath ===
+// === impl SettingPathInFile ===
 
-impl FileKeyPath {
+impl SettingPathInFile {
     fn child(&self, name: &str) -> Self {
         Self {
             schema: join(&self.schema, name),

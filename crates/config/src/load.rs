@@ -34,7 +34,7 @@ pub struct LoadedConfig {
 
 /// A configuration being assembled.
 #[derive(Debug, Default)]
-pub(crate) struct ConfigDraft {
+pub(crate) struct PartiallyLoadedConfig {
     /// The valid settings read so far.
     pub(crate) table: toml::Table,
     /// The file line or environment variable that set each setting, by path. Paths in an array of
@@ -83,7 +83,7 @@ pub fn parse(
     variables: &[(String, String)],
 ) -> Result<RookeryConfig, ConfigProblems> {
     let keys = ConfigKeys::new();
-    let mut draft = ConfigDraft::default();
+    let mut draft = PartiallyLoadedConfig::default();
     file::read(&keys, name, text, &mut draft);
     environment::read(&keys, variables, &mut draft);
     draft.finish()
@@ -145,9 +145,9 @@ impl fmt::Debug for ConfigSources {
     }
 }
 
-// === impl ConfigDraft ===
+// === impl PartiallyLoadedConfig ===
 
-impl ConfigDraft {
+impl PartiallyLoadedConfig {
     pub(crate) fn problem(&mut self, origin: SettingOrigin, key: &str, text: String) {
         self.problems.push(ConfigProblem {
             origin,

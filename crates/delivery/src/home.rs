@@ -64,7 +64,7 @@ pub struct BindRefused(pub StanzaError);
 pub struct AccountMailboxFull<T>(pub T);
 
 /// The interface through which sessions bind resources and submit stanzas to the actors of their accounts.
-pub trait AccountHomes: Send + Sync + fmt::Debug {
+pub trait AccountActors: Send + Sync + fmt::Debug {
     /// The index of the worker thread that runs the actor, sessions and connections of `account`.
     fn arbiter(&self, account: &BareJid) -> usize;
 

@@ -1,6 +1,6 @@
 //! Interfaces and flow control for passing stanzas between sessions, *homes* (accounts' actors), services and nodes.
 //!
-//! Sessions and account homes meet only at two traits: [`SessionDeliverySink`] (home to session) and [`AccountHomes`] (session
+//! Sessions and account homes meet only at two traits: [`SessionDeliverySink`] (home to session) and [`AccountActors`] (session
 //! to home). Passing a batch never blocks and never loses a stanza: the receiver either accepts the batch, or returns
 //! all of it with a reason.
 //!
@@ -36,28 +36,28 @@ pub use credit::{
 };
 pub use handled_stanzas::HandledStanzaNotifier;
 pub use home::{
-    AccountHomes, AccountMailboxFull, BindParams, BindRefused, BindRequest, BoundResource,
+    AccountActors, AccountMailboxFull, BindParams, BindRefused, BindRequest, BoundResource,
 };
 pub use metrics::{
     DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,
 };
 pub use peer_message::{
-    ClientStanza, ClusterEventHandler, ClusterPeerRouting, HomeToSessionMessage, NodeId,
-    PeerEnvelope, PeerMessage, ReturnedPeerMessages, SessionRegistration, SessionToHomeMessage,
+    AccountToSessionMessage, ClientStanza, ClusterEventHandler, ClusterPeerRouting, NodeId,
+    PeerEnvelope, PeerMessage, ReturnedPeerMessages, SessionRegistration, SessionToAccountMessage,
     StanzaSourceNode, UnprocessedPeerMessageRef,
 };
 pub use remote_occupants::RemoteRoomDeduplicator;
 pub use room_positions::LastRoomMessageIds;
 pub use routed::{RoutedPayload, RoutedStanzas};
 pub use service::{
-    BindStatus, ComponentRouteRegistrar, DomainService, DomainServices, RejectedStanza,
-    ServiceNodePlacement, ServiceStanza, ServiceStanzaSink, UnreachableReason,
+    ComponentRouteRegistrar, DomainService, DomainServices, FullJidBindStatus, RejectedStanza,
+    ResponsibleClusterNode, ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 pub use session::{
     BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionDeliverySink,
-    SessionId, SessionKey, StanzaRecoveryMode,
+    SessionId, SessionKey, UndeliveredStanzaRecovery,
 };
 pub use session_transfer::{
-    ClusterViewForSessionRestore, ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession,
+    ClusterSessionRestore, ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession,
     SessionMoveError, SessionMoveReason, SessionTransfer,
 };

@@ -92,9 +92,9 @@ pub enum PeerMessage {
     /// A notice for the federation service of the receiving node.
     Notice(FederationBlockUpdate),
     /// A message from a session on the sending node to the actor of its account.
-    FromSession(SessionKey, SessionToHomeMessage),
+    FromSession(SessionKey, SessionToAccountMessage),
     /// A message from the actor of an account to a session on the receiving node.
-    ToSession(SessionKey, HomeToSessionMessage),
+    ToSession(SessionKey, AccountToSessionMessage),
     /// Reports the sending node's sessions of an account to the node that has taken the account
     /// over.
     Register(BareJid, Vec<SessionRegistration>),
@@ -138,7 +138,7 @@ pub struct UnprocessedPeerMessageRef {
 pub struct SessionRegistration {
     /// The full JID and id of the session.
     pub key: SessionKey,
-    /// The serialised [session state](HomeToSessionMessage::State), as last sent by the node that
+    /// The serialised [session state](AccountToSessionMessage::State), as last sent by the node that
     /// owned the account before.
     pub state: Bytes,
     /// Ids of the stored messages that were delivered to the session and that its client has not confirmed.
@@ -160,9 +160,9 @@ pub struct ClientStanza {
 }
 
 /// A message from a session to its account's actor on another node. It carries a call of
-/// [`crate::AccountHomes`], or the result of a call of [`crate::SessionDeliverySink`].
+/// [`crate::AccountActors`], or the result of a call of [`crate::SessionDeliverySink`].
 #[derive(Clone, Debug)]
-pub enum SessionToHomeMessage {
+pub enum SessionToAccountMessage {
     /// Binds the session's resource, which the cluster's routing table has already reserved for it.
     Bind(BindParams),
     /// Stanzas from the client, in order.
@@ -185,7 +185,7 @@ pub enum SessionToHomeMessage {
 
 /// A message from an account's actor to a session on another node.
 #[derive(Clone, Debug)]
-pub enum HomeToSessionMessage {
+pub enum AccountToSessionMessage {
     /// The result of the session's bind request.
     Bound(Result<BoundResource, StanzaError>),
     /// Stanzas for the session's client, in order.
@@ -318,8 +318,8 @@ impl PeerMessage {
             all.extract_if(.., is_taken).collect()
         }
         match self {
-            Self::FromSession(session, SessionToHomeMessage::Submit(batch)) => {
-                let taken = SessionToHomeMessage::Submit(divide(batch, items));
+            Self::FromSession(session, SessionToAccountMessage::Submit(batch)) => {
+                let taken = SessionToAccountMessage::Submit(divide(batch, items));
                 (Self::FromSession(session.clone(), taken), batch.is_empty())
             }
             Self::Stanzas(RoutedPayload::Many(stanza, to)) => {

@@ -39,7 +39,7 @@ pub struct ServiceStanza {
 
 /// Which node of a cluster handles the stanzas for an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ServiceNodePlacement {
+pub enum ResponsibleClusterNode {
     /// The sender's own node handles the stanza.
     AnyNode,
     /// The stanza is handled by the node that the routing table assigns to this JID.
@@ -85,7 +85,7 @@ pub struct RejectedStanza {
 
 /// Whether a full JID is bound to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BindStatus {
+pub enum FullJidBindStatus {
     /// No session has the JID.
     Unbound,
     /// This session has the JID.
@@ -105,9 +105,9 @@ pub trait DomainService: Send + Sync + fmt::Debug {
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>>;
 
     /// Which node handles the stanzas for an address of these domains.
-    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
+    fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
         let _ = to;
-        ServiceNodePlacement::AnyNode
+        ResponsibleClusterNode::AnyNode
     }
 
     /// Whether the service hosts rooms, which send their messages in the order of their stanza ids.
@@ -191,7 +191,7 @@ pub trait ServiceStanzaSink: Send + Sync + fmt::Debug {
     -> Option<BoxFuture<'static, ()>>;
 
     /// Looks up the sessions that are bound to these full JIDs. A bare JID matches any session of its account.
-    fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>>;
+    fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<FullJidBindStatus>>;
 
     /// Resolves when all restarting nodes have restored the sessions that they saved at shutdown,
     /// or can no longer do so. Also resolves if this node stops serving.
@@ -395,9 +395,9 @@ impl DomainServices {
     }
 
     /// Which node handles the stanzas for an address.
-    pub fn placement(&self, to: &Jid) -> ServiceNodePlacement {
+    pub fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
         let service = self.of(to.domain());
-        service.map_or(ServiceNodePlacement::AnyNode, |it| it.placement(to))
+        service.map_or(ResponsibleClusterNode::AnyNode, |it| it.placement(to))
     }
 
     /// Closes all services at node shutdown: see [`DomainService::close`].

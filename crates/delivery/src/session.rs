@@ -25,7 +25,7 @@ pub struct SessionDelivery {
     /// The stanza for the client.
     pub stanza: Stanza,
     /// How the stanza is recovered if the client does not get it.
-    pub recovery: StanzaRecoveryMode,
+    pub recovery: UndeliveredStanzaRecovery,
     /// When the server read the stanza, or the request that it answers. Used to measure delivery
     /// latency; `None` if the stanza was stored or held back before delivery.
     pub since: Option<Instant>,
@@ -33,14 +33,14 @@ pub struct SessionDelivery {
 
 /// How a stanza is recovered if the client does not receive it: from the session, from the message log, or not at all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StanzaRecoveryMode {
+pub enum UndeliveredStanzaRecovery {
     /// The session holds the only copy. If the client does not receive the stanza, the session
     /// hands it back to the account's actor.
     #[default]
     Session,
     /// The stanza is stored in the account's message log under this id.
     ///
-    /// The session reports the id through [`crate::AccountHomes::confirmed`] once the client has the stanza, or else
+    /// The session reports the id through [`crate::AccountActors::confirmed`] once the client has the stanza, or else
     /// returns the stanza.
     Log(StoredMessageId),
     /// The stanza is not recovered, because losing it is acceptable: it is a carbon (XEP-0280), or
@@ -99,7 +99,7 @@ pub trait SessionDeliverySink: Send + Sync + fmt::Debug {
     /// Tells a session that is about to move to another node that deliveries to it are paused.
     /// `state` is the serialised state that the account keeps for the session.
     ///
-    /// Deliveries resume when the session [reports its status](crate::AccountHomes::detached), from
+    /// Deliveries resume when the session [reports its status](crate::AccountActors::detached), from
     /// any node.
     fn suspended(&self, state: Bytes);
 
@@ -113,9 +113,9 @@ pub trait SessionDeliverySink: Send + Sync + fmt::Debug {
     }
 }
 
-// === impl StanzaRecoveryMode ===
+// === impl UndeliveredStanzaRecovery ===
 
-impl StanzaRecoveryMode {
+impl UndeliveredStanzaRecovery {
     /// Whether the stanza is delivered best-effort, like a carbon, and is not rerouted if the client misses it.
     pub fn is_copy(self) -> bool {
         matches!(self, Self::Copy(_) | Self::RepeatedCopy(_))
@@ -134,7 +134,7 @@ impl From<Stanza> for SessionDelivery {
     fn from(stanza: Stanza) -> Self {
         Self {
             stanza,
-            recovery: StanzaRecoveryMode::Session,
+            recovery: UndeliveredStanzaRecovery::Session,
             since: None,
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! 1. B requests the stream ([`SessionTransfer::fetch`]), or A hands it over ([`LocalSessions::hand_over`]). The
 //!    session drops its connection, and waits until all stanzas of its client are delivered, stored or bounced.
-//! 2. Its home stops delivering ([`crate::AccountHomes::suspend`]), and sends its state for the session.
+//! 2. Its home stops delivering ([`crate::AccountActors::suspend`]), and sends its state for the session.
 //! 3. A serialises the session and sends it to B. The routing table then places the session on B
 //!    ([`SessionTransfer::transfer`]). It ends on A, and B restores it ([`LocalSessions::restore`]) and registers it
 //!    with its home.
@@ -86,7 +86,7 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
 
 /// The cluster state that a node needs in order to save its sessions at shutdown and restore them
 /// after a restart.
-pub trait ClusterViewForSessionRestore: SessionTransfer {
+pub trait ClusterSessionRestore: SessionTransfer {
     /// Whether another member is starting or has stopped cleanly, and so may be about to restore saved sessions.
     fn is_any_returning(&self) -> bool;
 

@@ -15,7 +15,7 @@ use rookery_extension::{
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{MemoryMessageLog, MessageLogPaging as _};
+use rookery_storage::message_log::{MemoryMessageLog, MessageLogPagingExt as _};
 use rookery_storage::records::to_stanza_error;
 use rookery_storage::{
     AccountRecordStore, AccountStore, ScramCredentials, ScramKeys, WriteFencingToken,

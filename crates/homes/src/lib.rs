@@ -4,10 +4,10 @@
 //!
 //! 1. Only the owner handles a stanza. The sender looks the owner up first.
 //! 2. A node that is not the owner returns the stanzas that it has not begun to process ([`PeerMessagesToReturn`]).
-//! 3. The sender resends returned and unacknowledged stanzas, in order, before any later one ([`HomeOutbox`]).
+//! 3. The sender resends returned and unacknowledged stanzas, in order, before any later one ([`PerRecipientOutbox`]).
 //! 4. A timeout may bounce a stanza, but never lets a later stanza overtake it.
 //!
-//! The owner runs each home on a [`HomeScheduler`]: opening, open with pending writes, leaving.
+//! The owner runs each home on a [`StoreJobScheduler`]: opening, open with pending writes, leaving.
 //!
 //! The account shards use these state machines directly. For all other keys [`ServiceRouter`] runs the sender's side,
 //! and for rooms and pubsub services [`ServiceActors`] runs the owner's side.
@@ -18,10 +18,10 @@ mod scheduler;
 mod service_homes;
 mod service_router;
 
-pub use outbox::HomeOutbox;
+pub use outbox::PerRecipientOutbox;
 pub use returns::PeerMessagesToReturn;
 pub use scheduler::{
-    FinishedStoreJob, HomeInputBatch, HomeScheduler, HomeWritesAndActions, SchedulerAction,
+    ActorInputBatch, ActorInputOutcome, FinishedStoreJob, SchedulerAction, StoreJobScheduler,
 };
 pub use service_homes::{
     ServiceActorDeps, ServiceActors, ServiceCloseProgress, ServiceIdleState, ServiceOutput,

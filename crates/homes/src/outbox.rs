@@ -11,7 +11,7 @@ use rookery_delivery::NodeId;
 /// takes over, the outbox is *moving*: it asks the former owner to return its unprocessed stanzas,
 /// and holds all new ones back.
 #[derive(Debug)]
-pub struct HomeOutbox<T> {
+pub struct PerRecipientOutbox<T> {
     owner: NodeId,
     /// The sequence number of the last message sent to the node that owns the recipient.
     last: u64,
@@ -47,9 +47,9 @@ struct ResendOrderKey {
     was_returned: bool,
 }
 
-// === impl HomeOutbox ===
+// === impl PerRecipientOutbox ===
 
-impl<T> HomeOutbox<T> {
+impl<T> PerRecipientOutbox<T> {
     /// Creates an empty outbox that sends to `owner`.
     pub fn new(owner: NodeId) -> Self {
         Self {
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn one_recall_is_posted_and_only_its_answer_ends_the_wait() {
-        let mut outbox = HomeOutbox::<u8>::new(NodeId(1));
+        let mut outbox = PerRecipientOutbox::<u8>::new(NodeId(1));
         outbox.posted(5);
         assert!(!outbox.is_idle(4) && outbox.is_idle(5));
         assert!(outbox.recall() && !outbox.recall());
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_stanza_returned_after_the_recall_answer_needs_another_recall() {
-        let mut outbox = HomeOutbox::new(NodeId(1));
+        let mut outbox = PerRecipientOutbox::new(NodeId(1));
         assert!(outbox.recall());
         outbox.recall_answered(0);
         outbox.returned(1, 'a');
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn the_unsettled_part_of_a_batch_goes_before_its_returned_part() {
-        let mut outbox = HomeOutbox::new(NodeId(1));
+        let mut outbox = PerRecipientOutbox::new(NodeId(1));
         outbox.returned(7, 'c');
         outbox.unsettled(7, 'a');
         outbox.unsettled(7, 'b');
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_timeout_frees_room_and_keeps_the_order_of_the_rest() {
-        let mut outbox = HomeOutbox::new(NodeId(1));
+        let mut outbox = PerRecipientOutbox::new(NodeId(1));
         outbox.returned(1, 0);
         (1..=3).for_each(|item| outbox.hold(10, item));
         assert!(!outbox.has_room(10, 3, 100) && !outbox.has_room(10, 9, 39));
@@ -259,7 +259,7 @@ mod tests {
             back in Just((0..20_u64).collect::<Vec<_>>()).prop_shuffle(),
             is_returned in prop::collection::vec(any::<bool>(), 20),
         ) {
-            let mut outbox = HomeOutbox::new(NodeId(1));
+            let mut outbox = PerRecipientOutbox::new(NodeId(1));
             for ((number, is_returned), new) in back.into_iter().zip(is_returned).zip(20..) {
                 outbox.hold(1, new);
                 if is_returned {

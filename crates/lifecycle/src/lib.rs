@@ -28,5 +28,5 @@ pub use network::ClientIpPrefix;
 pub use scope::{TaskScope, TaskSpawnError};
 pub use settings::ReloadableSettings;
 pub use token_bucket::{RefillRate, TokenBucket};
-pub use wait_status::{PendingStartOrStopStep, StartStopProgressReporter};
+pub use wait_status::{StartStopProgressReporter, StartupOrShutdownWait};
 pub use watch::watch_files;

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 ///
 /// Start-up, drain and shutdown are sequences of steps, so there is one wait at a time.
 #[derive(Clone, Debug, Default)]
-pub struct StartStopProgressReporter(watch::Sender<Option<PendingStartOrStopStep>>);
+pub struct StartStopProgressReporter(watch::Sender<Option<StartupOrShutdownWait>>);
 
 /// A start-up, drain or shutdown step that the node is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PendingStartOrStopStep {
+pub struct StartupOrShutdownWait {
     /// The text that follows "waiting for" in the status, such as "the store".
     pub target: &'static str,
     /// Why the last attempt failed; empty if that is not known.
@@ -28,7 +28,7 @@ pub struct PendingStartOrStopStep {
 impl StartStopProgressReporter {
     /// Records that the node now waits for `target`, such as "the store". This replaces the previous wait.
     pub fn begin(&self, target: &'static str) {
-        self.0.send_replace(Some(PendingStartOrStopStep {
+        self.0.send_replace(Some(StartupOrShutdownWait {
             target,
             reason: String::new(),
             since: Instant::now(),
@@ -51,21 +51,21 @@ impl StartStopProgressReporter {
     }
 
     /// The start-up, drain or shutdown step that the node is waiting for, if any.
-    pub fn current(&self) -> Option<PendingStartOrStopStep> {
+    pub fn current(&self) -> Option<StartupOrShutdownWait> {
         self.0.borrow().clone()
     }
 }
 
-// === impl PendingStartOrStopStep ===
+// === impl StartupOrShutdownWait ===
 
-impl PendingStartOrStopStep {
+impl StartupOrShutdownWait {
     /// How long the node has been waiting for this step.
     pub fn elapsed(&self) -> Duration {
         self.since.elapsed()
     }
 }
 
-impl fmt::Display for PendingStartOrStopStep {
+impl fmt::Display for StartupOrShutdownWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

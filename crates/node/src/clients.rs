@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rookery_auth::Authenticator;
 use rookery_c2s::{BoundClientListeners, ClientConnectionLimits};
-use rookery_delivery::{AccountHomes, SessionTransfer};
+use rookery_delivery::{AccountActors, SessionTransfer};
 use rookery_extension::InstalledFeatures;
 use rookery_lifecycle::Lease;
 use rookery_tls::CertificateStore;
@@ -21,7 +21,7 @@ const RESERVED_FILES: u64 = 512;
 /// What client sessions need from the node: access to the accounts' actors, session transfer between nodes, and the
 /// node's lease (its time-limited permission to serve).
 pub(crate) type SessionDependencies = (
-    Arc<dyn AccountHomes>,
+    Arc<dyn AccountActors>,
     Option<Arc<dyn SessionTransfer>>,
     Lease,
 );

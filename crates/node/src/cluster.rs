@@ -11,7 +11,7 @@ use rookery_cluster::{
     AppliedRaftEntry, ClusterError, ClusterNode, ClusterNodeSettings, ClusterRouter, ClusterSecret,
     ClusterSessionBinder, ClusterSessionTransfer, ResourceConflictPolicy,
 };
-use rookery_delivery::{AccountHomes, ClusterPeerRouting, ComponentRouteRegistrar};
+use rookery_delivery::{AccountActors, ClusterPeerRouting, ComponentRouteRegistrar};
 use rookery_lifecycle::{Lease, TaskScope};
 use rookery_routing::{ClusterRoutingTable, RoutingCommand};
 use rookery_shards::AccountRouter;
@@ -166,7 +166,7 @@ impl ClusterMembership {
         router: &AccountRouter,
         events: AppliedRaftEntryReceiver,
         context: &NodeContext,
-    ) -> Result<Arc<dyn AccountHomes>, NodeError> {
+    ) -> Result<Arc<dyn AccountActors>, NodeError> {
         let handler = Arc::new(router.clone());
         let services = context.services.clone();
         self.view.open(handler, services, events, &self.scope)?;

@@ -8,7 +8,7 @@ use rookery_admin::AdminTokenError;
 use rookery_auth::AccountError;
 use rookery_cluster::ClusterError;
 use rookery_extension::FeatureConflictError;
-use rookery_lifecycle::{PendingStartOrStopStep, TaskSpawnError};
+use rookery_lifecycle::{StartupOrShutdownWait, TaskSpawnError};
 use rookery_storage::StoreError;
 use rookery_storage_embedded::EmbeddedOpenError;
 use rookery_storage_redis::RedisOpenError as RedisError;
@@ -140,7 +140,7 @@ pub enum NodeError {
          acknowledged data is lost",
         .0.as_ref().map(|wait| format!(", {wait}")).unwrap_or_default()
     )]
-    ShutdownTimeout(Option<PendingStartOrStopStep>),
+    ShutdownTimeout(Option<StartupOrShutdownWait>),
     /// A second shutdown signal interrupted the graceful shutdown.
     #[error("stopped at once by a second signal; no acknowledged data is lost")]
     ForcedShutdown,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_lifecycle::{PendingStartOrStopStep, StartStopProgressReporter};
+use rookery_lifecycle::{StartStopProgressReporter, StartupOrShutdownWait};
 use tokio::time::{Instant, sleep};
 
 use crate::systemd;
@@ -17,7 +17,7 @@ const MAX_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// When the slow start-up, drain or shutdown step began, and when its next log line is due.
 #[derive(Debug)]
-struct SlowStartOrStopLogTimer {
+struct ProgressLogTimer {
     since: Instant,
     next_line: Duration,
 }
@@ -46,16 +46,13 @@ pub(crate) async fn report(status: StartStopProgressReporter) {
     }
 }
 
-fn is_line_due(
-    reported: &mut Option<SlowStartOrStopLogTimer>,
-    wait: &PendingStartOrStopStep,
-) -> bool {
+fn is_line_due(reported: &mut Option<ProgressLogTimer>, wait: &StartupOrShutdownWait) -> bool {
     let elapsed = wait.elapsed();
-    let is_early = |it: &SlowStartOrStopLogTimer| it.since == wait.since && elapsed < it.next_line;
+    let is_early = |it: &ProgressLogTimer| it.since == wait.since && elapsed < it.next_line;
     if reported.as_ref().is_some_and(is_early) {
         return false;
     }
-    *reported = Some(SlowStartOrStopLogTimer {
+    *reported = Some(ProgressLogTimer {
         since: wait.since,
         next_line: elapsed + elapsed.min(MAX_LOG_INTERVAL),
     });

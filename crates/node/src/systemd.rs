@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_lifecycle::PendingStartOrStopStep;
+use rookery_lifecycle::StartupOrShutdownWait;
 use sd_notify::NotifyState;
 use tokio::time::sleep;
 
@@ -12,7 +12,7 @@ use crate::context::NodeContext;
 const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
 /// Shows a slow start-up or shutdown step in `systemctl status`, and extends systemd's timeout for it.
-pub(crate) fn waiting(wait: &PendingStartOrStopStep) {
+pub(crate) fn waiting(wait: &StartupOrShutdownWait) {
     // Replace control characters: in the notify protocol, a line break would start another variable assignment.
     let status = wait.to_string().replace(char::is_control, " ");
     send(&[NotifyState::Status(&status), extension(TIMEOUT_EXTENSION)]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use rookery_lifecycle::{Clock, TaskScope, boot_time};
-use rookery_telemetry::{DurationGauge, Histogram, MetricRegistry, MetricWithBoundedLabelValues};
+use rookery_telemetry::{CardinalityLimitedMetric, DurationGauge, Histogram, MetricRegistry};
 use rookery_web::ThreadHeartbeats;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
@@ -122,7 +122,7 @@ impl WorkerThreads {
             .take(arbiters.len())
             .map(String::as_str)
             .collect();
-        let busy: MetricWithBoundedLabelValues<DurationGauge, ()> = registry.by_name(
+        let busy: CardinalityLimitedMetric<DurationGauge, ()> = registry.by_name(
             "runtime_worker_busy_ratio",
             "Fraction of the last second that each worker thread was busy.",
             "worker",

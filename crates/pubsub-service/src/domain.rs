@@ -64,7 +64,7 @@ impl PubsubDomainAction {
     const NOTHING: Self = Self::Answer(Ok((None, Vec::new())));
 }
 
-impl rookery_homes::HomeWritesAndActions for PubsubDomainAction {
+impl rookery_homes::ActorInputOutcome for PubsubDomainAction {
     fn has_writes(&self) -> bool {
         !matches!(self, Self::Answer(_))
     }

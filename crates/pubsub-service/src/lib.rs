@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    DomainService, RejectedStanza, ServiceNodePlacement, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, ResponsibleClusterNode, ServiceStanza, UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
 use rookery_lifecycle::{Clock, ReloadableSettings};
@@ -120,8 +120,11 @@ impl DomainService for PubsubService {
         running.homes.deliver(&self.shared, domain, outward)
     }
 
-    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
-        domain_of(to).map_or(ServiceNodePlacement::AnyNode, ServiceNodePlacement::Home)
+    fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
+        domain_of(to).map_or(
+            ResponsibleClusterNode::AnyNode,
+            ResponsibleClusterNode::Home,
+        )
     }
 
     fn nodes_changed(&self) {

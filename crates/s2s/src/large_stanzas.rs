@@ -31,7 +31,7 @@ const REFUSAL_TTL: Duration = Duration::from_secs(600);
 
 /// The peer's stanza size limit, as far as it is known.
 #[derive(Debug, Default)]
-pub(crate) struct PeerStanzaSizeLimitEstimate {
+pub(crate) struct LearnedStanzaSizeLimit {
     /// Size of the largest stanza that was written without the peer refusing it.
     accepted: usize,
     /// Size of the largest recently sent stanza, while the peer may still reject it as too large.
@@ -42,7 +42,7 @@ pub(crate) struct PeerStanzaSizeLimitEstimate {
     refused: Option<(usize, Instant)>,
 }
 
-impl PeerStanzaSizeLimitEstimate {
+impl LearnedStanzaSizeLimit {
     /// Whether a stanza of this size is too large, because the peer recently rejected one of the same size or smaller.
     pub(crate) fn is_refused(&self, size: usize, now: Instant) -> bool {
         (self.refused).is_some_and(|(refused, until)| size >= refused && now < until)

@@ -10,7 +10,7 @@ use crate::config::FederationConfig;
 use crate::dialback::DialbackKeys;
 use crate::header;
 use crate::pubsub_block_lists::PubsubBlockLists;
-use crate::suspension::AccountEnumerationGuard;
+use crate::suspension::AccountEnumerationLimiter;
 
 /// The policy shared by all s2s streams.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct FederationPolicy {
     rules: ReloadableSettings<ReloadableFederationRules>,
     blocked: ReloadableSettings<BlockList>,
     pub(crate) pubsub_lists: PubsubBlockLists,
-    pub(crate) suspended: AccountEnumerationGuard,
+    pub(crate) suspended: AccountEnumerationLimiter,
 }
 
 /// The reloadable part of the policy.
@@ -50,7 +50,7 @@ impl FederationPolicy {
             rules: ReloadableSettings::new(ReloadableFederationRules::of(config)),
             blocked: ReloadableSettings::new(BlockList::default()),
             pubsub_lists: PubsubBlockLists::default(),
-            suspended: AccountEnumerationGuard::default(),
+            suspended: AccountEnumerationLimiter::default(),
         }
     }
 

@@ -180,18 +180,13 @@ impl PubsubBlockLists {
 fn apply_items(list: &mut BlockList, items: &[Element]) {
     for item in items {
         let id = item.attribute("id").unwrap_or_default();
-        let is_known = match item.name() {
-            "item" if list.len() >= MAX_ENTRIES => false,
-            "item" => list.add(id),
-            "retract" => list.remove(id),
-            _ => true,
+        let problem = match item.name() {
+            "item" if list.len() >= MAX_ENTRIES => "not added: the list is full",
+            "item" if !list.add(id) => "not added: it is malformed",
+            "retract" if !list.remove(id) => "not removed: it is not on the list",
+            _ => continue,
         };
-        if !is_known {
-            tracing::debug!(
-                id,
-                "block list entry not added (malformed, or list full) or not removed (not listed)"
-            );
-        }
+        tracing::debug!(id, "block list entry {problem}");
     }
 }
 

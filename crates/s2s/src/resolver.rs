@@ -21,7 +21,7 @@ use rookery_tls::TlsaRecord;
 use tokio::time::timeout;
 
 use crate::config::FederationConfig;
-use crate::targets::{AddressLookupRank, ConnectTargetQueue, PREFERRED_LOOKUP_WAIT};
+use crate::targets::{ConnectTargetPriority, ConnectTargetQueue, PREFERRED_LOOKUP_WAIT};
 
 /// The default s2s port (RFC 6120 §14.7).
 const PORT: u16 = 5269;
@@ -238,7 +238,7 @@ impl S2sResolver {
         for (record, service) in services.enumerate() {
             for is_ipv4 in [false, true] {
                 let lookup = self.addresses(service.clone(), is_ipv4);
-                targets.add(AddressLookupRank { record, is_ipv4 }, lookup);
+                targets.add(ConnectTargetPriority { record, is_ipv4 }, lookup);
             }
         }
         match (targets.refill().await, srv_failure) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    DomainService, FederationBlockUpdate, RejectedStanza, ServiceNodePlacement, ServiceStanza,
+    DomainService, FederationBlockUpdate, RejectedStanza, ResponsibleClusterNode, ServiceStanza,
     UnreachableReason,
 };
 use rookery_lifecycle::{DrainSignal, DrainTrigger, ReloadableSettings};
@@ -175,9 +175,11 @@ impl DomainService for FederationService {
 
     /// Chooses the cluster node that sends to a remote domain. All stanzas for that domain go
     /// through the same node, so that they stay in order.
-    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
-        BareJid::parse(to.domain())
-            .map_or(ServiceNodePlacement::AnyNode, ServiceNodePlacement::Home)
+    fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
+        BareJid::parse(to.domain()).map_or(
+            ResponsibleClusterNode::AnyNode,
+            ResponsibleClusterNode::Home,
+        )
     }
 
     fn reveals_unknown_account(&self, message: &Stanza) -> bool {

@@ -23,7 +23,7 @@ const MAX_TRACKED_SENDERS: usize = 10_000;
 
 /// Counts the nonexistent accounts that each remote user and server writes to, and remembers who exceeded the limit.
 #[derive(Debug, Default)]
-pub(crate) struct AccountEnumerationGuard {
+pub(crate) struct AccountEnumerationLimiter {
     attempts: Mutex<HashMap<String, RecentUnknownRecipients>>,
     until: Mutex<HashMap<String, Instant>>,
 }
@@ -35,9 +35,9 @@ struct RecentUnknownRecipients {
     accounts: HashSet<String>,
 }
 
-// === impl AccountEnumerationGuard ===
+// === impl AccountEnumerationLimiter ===
 
-impl AccountEnumerationGuard {
+impl AccountEnumerationLimiter {
     /// Whether the remote user is temporarily blocked for writing to too many nonexistent accounts.
     pub(crate) fn is_user_suspended(&self, somebody: &Jid) -> bool {
         somebody.local().is_some() && self.is_suspended(somebody.bare_str())
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn only_senders_that_probe_many_unknown_accounts_are_suspended() {
-        let (suspended, now) = (AccountEnumerationGuard::default(), Instant::now());
+        let (suspended, now) = (AccountEnumerationLimiter::default(), Instant::now());
         let jid = |text: &str| Jid::parse(text).unwrap();
         let tries = |by: &str, accounts: std::ops::Range<usize>, now| {
             let tried = accounts.flat_map(|number| {

@@ -24,7 +24,7 @@ const MAX_TARGETS: usize = 16;
 
 /// The priority of an address lookup: by the position of its SRV record, then IPv6 before IPv4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct AddressLookupRank {
+pub(crate) struct ConnectTargetPriority {
     pub(crate) record: usize,
     pub(crate) is_ipv4: bool,
 }
@@ -35,8 +35,8 @@ type AddressLookupResult = Result<Vec<ConnectTarget>, ServerLookupError>;
 #[derive(Default)]
 pub(crate) struct ConnectTargetQueue<'a> {
     pub(crate) ready: Vec<ConnectTarget>,
-    lookups: FuturesUnordered<BoxFuture<'a, (AddressLookupRank, AddressLookupResult)>>,
-    pending: BTreeSet<AddressLookupRank>,
+    lookups: FuturesUnordered<BoxFuture<'a, (ConnectTargetPriority, AddressLookupResult)>>,
+    pending: BTreeSet<ConnectTargetPriority>,
     yielded: usize,
 }
 
@@ -45,7 +45,7 @@ impl<'a> ConnectTargetQueue<'a> {
     /// empty list.
     pub(crate) fn add(
         &mut self,
-        rank: AddressLookupRank,
+        rank: ConnectTargetPriority,
         lookup: impl Future<Output = AddressLookupResult> + Send + 'a,
     ) {
         self.pending.insert(rank);
@@ -63,7 +63,7 @@ impl<'a> ConnectTargetQueue<'a> {
     /// When no remaining lookup yields an address. A DNS failure takes precedence over a negative
     /// answer, because the failure may be temporary.
     pub(crate) async fn refill(&mut self) -> Result<(), ServerLookupError> {
-        let mut found: BTreeMap<AddressLookupRank, Vec<ConnectTarget>> = BTreeMap::new();
+        let mut found: BTreeMap<ConnectTargetPriority, Vec<ConnectTarget>> = BTreeMap::new();
         let (mut failure, mut first_found_at) = (ServerLookupError::NoServer, None);
         loop {
             let next = match found.keys().next() {
@@ -93,7 +93,7 @@ impl<'a> ConnectTargetQueue<'a> {
         Ok(())
     }
 
-    fn wait_after(&self, best: AddressLookupRank) -> Duration {
+    fn wait_after(&self, best: ConnectTargetPriority) -> Duration {
         match self.pending.first() {
             Some(pending) if pending.record < best.record => PREFERRED_LOOKUP_WAIT,
             _ => SPARE_LOOKUP_WAIT,
@@ -124,7 +124,7 @@ mod tests {
     fn targets(delays: &[u64]) -> ConnectTargetQueue<'static> {
         let mut targets = ConnectTargetQueue::default();
         for (port, &delay) in (0_u16..).zip(delays) {
-            let rank = AddressLookupRank {
+            let rank = ConnectTargetPriority {
                 record: port.into(),
                 is_ipv4: true,
             };
@@ -165,7 +165,7 @@ mod tests {
     #[tokio::test]
     async fn a_dns_failure_outweighs_a_negative_answer() {
         let mut targets = ConnectTargetQueue::default();
-        let rank = |is_ipv4| AddressLookupRank { record: 0, is_ipv4 };
+        let rank = |is_ipv4| ConnectTargetPriority { record: 0, is_ipv4 };
         targets.add(rank(true), async {
             Err(ServerLookupError::Dns(NetError::Timeout))
         });

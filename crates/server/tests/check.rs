@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use rookery_testkit::{Authority, Cluster, NameServer, Server, ServerOptions};
+use rookery_testkit::{Cluster, NameServer, Server, ServerOptions, TestCertificateAuthority};
 use tokio::time::Instant;
 
 /// Runs `rookery check` against a cluster, with an accounts file and a CA file.
@@ -113,7 +113,7 @@ async fn checks_pass_on_a_healthy_cluster_and_fail_on_faults() {
         &mut check.ca,
         write(
             &directory.path().join("ca"),
-            &Authority::new("other").unwrap().pem(),
+            &TestCertificateAuthority::new("other").unwrap().pem(),
         ),
     );
     let (code, printed) = check.run("login", &clients[..1]);

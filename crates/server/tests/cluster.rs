@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use futures_util::future::try_join_all;
-use rookery_testkit::{Authority, Cluster, Redis, Server, ServerOptions};
+use rookery_testkit::{Cluster, Redis, Server, ServerOptions, TestCertificateAuthority};
 use tokio::time::{Duration, Instant, sleep};
 
 /// The identity that a node has saved on disk.
@@ -19,7 +19,7 @@ async fn refused(cluster: &mut Cluster) -> String {
 }
 
 /// TLS settings for a node with a certificate from this authority.
-fn certified(authority: &Authority, directory: &Path) -> String {
+fn certified(authority: &TestCertificateAuthority, directory: &Path) -> String {
     let issued = authority.issue("rookery-cluster").unwrap();
     let path = |name: &str, text: String| {
         let path = directory.join(name);
@@ -167,7 +167,8 @@ async fn pods_that_start_at_once_find_each_other_by_the_name_of_their_service() 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_untrusted_node_gets_an_error_that_names_the_ca_setting() {
     let files = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let [ours, theirs] = ["ours", "theirs"].map(|name| Authority::new(name).unwrap());
+    let [ours, theirs] =
+        ["ours", "theirs"].map(|name| TestCertificateAuthority::new(name).unwrap());
     let options = ServerOptions {
         extra: certified(&ours, files[0].path()),
         ..ServerOptions::default()

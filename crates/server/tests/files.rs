@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use rookery_testkit::{Client, Disk, Server, ServerOptions};
+use rookery_testkit::{Client, Server, ServerOptions, SimulatedDisk};
 use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_rookery");
@@ -116,7 +116,7 @@ fn importing_a_non_utf8_file_needs_the_encoding_option() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_stops_on_a_full_disk_and_can_be_resumed() {
-    let disk = Disk::new().unwrap();
+    let disk = SimulatedDisk::new().unwrap();
     let options = ServerOptions {
         accounts: vec!["a".to_owned()],
         data: Some(disk.seen()),

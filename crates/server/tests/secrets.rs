@@ -4,7 +4,7 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rookery_testkit::{Authority, CertificateAndKey, Server, ServerOptions};
+use rookery_testkit::{CertificateAndKey, Server, ServerOptions, TestCertificateAuthority};
 use tempfile::TempDir;
 
 /// Marker that stands for any secret or part of a secret.
@@ -22,7 +22,10 @@ struct SecretsDir {
 
 impl SecretsDir {
     fn new() -> Self {
-        let issued = Authority::new("Test").unwrap().issue("localhost").unwrap();
+        let issued = TestCertificateAuthority::new("Test")
+            .unwrap()
+            .issue("localhost")
+            .unwrap();
         let workdir = Self {
             folder: tempfile::tempdir().unwrap(),
             issued,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};
-use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
+use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_session::stream_management::{
     SmEnableRequest, StreamManagement, StreamManagementLimits,
 };
@@ -15,7 +15,7 @@ const MESSAGE: &[u8] = b"<message from='juliet@example.com/balcony' to='romeo@ex
 fn message() -> SessionDelivery {
     let stanza = Stanza::parse_trusted(Bytes::from_static(MESSAGE));
     let mut delivery = SessionDelivery::from(stanza.unwrap_or_else(|_| std::process::abort()));
-    delivery.recovery = StanzaRecoveryMode::Log(StoredMessageId::from_halves(1, 0));
+    delivery.recovery = UndeliveredStanzaRecovery::Log(StoredMessageId::from_halves(1, 0));
     delivery
 }
 

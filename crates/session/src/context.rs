@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_delivery::{AccountHomes, SessionTransfer};
+use rookery_delivery::{AccountActors, SessionTransfer};
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_telemetry::MetricRegistry;
 
@@ -16,7 +16,7 @@ use crate::stream_management;
 /// Settings, metrics and services that all sessions of a node share.
 pub struct SessionContext {
     /// Access to the actors of all accounts, which bind sessions and route their stanzas.
-    pub homes: Arc<dyn AccountHomes>,
+    pub homes: Arc<dyn AccountActors>,
     /// Moves sessions to other nodes, or saves them in the store when this node stops. `None` if neither is available.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
     /// The current `[session]` settings.
@@ -38,7 +38,7 @@ pub struct SessionContext {
 impl SessionContext {
     /// Creates the context and registers its metrics.
     pub fn new(
-        homes: Arc<dyn AccountHomes>,
+        homes: Arc<dyn AccountActors>,
         session_transfer: Option<Arc<dyn SessionTransfer>>,
         config: SessionConfig,
         clock: Clock,

@@ -3,7 +3,7 @@
 //! After a node crash, the node that takes over an account or room resends messages that may not have arrived. Stored
 //! messages come in order, so a resent one is a duplicate unless it is newer than the last one delivered.
 
-use rookery_delivery::{LastRoomMessageIds, SessionDelivery, StanzaRecoveryMode};
+use rookery_delivery::{LastRoomMessageIds, SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_stanza::StoredMessageId;
 
 /// The newest stored messages that one session has received, for detecting duplicates.
@@ -23,13 +23,13 @@ impl LastDeliveredMessageIds {
         has_rooms: impl Fn(&str) -> bool,
     ) -> bool {
         match delivery.recovery {
-            StanzaRecoveryMode::RepeatedCopy(row) if self.account >= Some(row) => true,
+            UndeliveredStanzaRecovery::RepeatedCopy(row) if self.account >= Some(row) => true,
             // Record the message id, but never drop the message, even if the id is old. It may just
             // be late: rerouted from another session, or overtaken by offline messages. An old id
             // proves a duplicate only for a carbon that was resent after a crash.
-            StanzaRecoveryMode::Log(row)
-            | StanzaRecoveryMode::Copy(Some(row))
-            | StanzaRecoveryMode::RepeatedCopy(row) => {
+            UndeliveredStanzaRecovery::Log(row)
+            | UndeliveredStanzaRecovery::Copy(Some(row))
+            | UndeliveredStanzaRecovery::RepeatedCopy(row) => {
                 self.account = self.account.max(Some(row));
                 false
             }
@@ -52,12 +52,12 @@ mod tests {
     fn a_repeated_carbon_is_dropped_after_its_message_and_an_older_message_is_not() {
         let mut positions = LastDeliveredMessageIds::default();
         let modes = [
-            StanzaRecoveryMode::Log(row(2)),
-            StanzaRecoveryMode::RepeatedCopy(row(2)),
-            StanzaRecoveryMode::Log(row(1)),
-            StanzaRecoveryMode::RepeatedCopy(row(3)),
-            StanzaRecoveryMode::RepeatedCopy(row(3)),
-            StanzaRecoveryMode::Copy(Some(row(1))),
+            UndeliveredStanzaRecovery::Log(row(2)),
+            UndeliveredStanzaRecovery::RepeatedCopy(row(2)),
+            UndeliveredStanzaRecovery::Log(row(1)),
+            UndeliveredStanzaRecovery::RepeatedCopy(row(3)),
+            UndeliveredStanzaRecovery::RepeatedCopy(row(3)),
+            UndeliveredStanzaRecovery::Copy(Some(row(1))),
         ];
         let dropped = modes.map(|recovery| {
             let delivery = SessionDelivery {

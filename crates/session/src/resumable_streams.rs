@@ -51,7 +51,7 @@ struct ResumableStreamIndex {
 
 /// Waits for a resumable stream to arrive from another node.
 #[derive(Debug)]
-pub(crate) struct MigratingStreamWaiter {
+pub(crate) struct SessionMigrationWaiter {
     registry: Arc<ResumableStreams>,
     id: ResumptionId,
     session: oneshot::Receiver<Addr<SessionActor>>,
@@ -163,11 +163,11 @@ impl ResumableStreams {
     }
 
     /// Starts waiting for a stream from another node.
-    pub(crate) fn expect(self: &Arc<Self>, id: &ResumptionId) -> MigratingStreamWaiter {
+    pub(crate) fn expect(self: &Arc<Self>, id: &ResumptionId) -> SessionMigrationWaiter {
         let (sender, session) = oneshot::channel();
         let mut known = self.index.lock();
         known.expected.entry(id.clone()).or_default().push(sender);
-        MigratingStreamWaiter {
+        SessionMigrationWaiter {
             registry: Arc::clone(self),
             id: id.clone(),
             session,
@@ -294,16 +294,16 @@ impl ResumableStreamIndex {
     }
 }
 
-// === impl MigratingStreamWaiter ===
+// === impl SessionMigrationWaiter ===
 
-impl MigratingStreamWaiter {
+impl SessionMigrationWaiter {
     /// Waits for the session; `None` if it will not arrive.
     pub(crate) async fn session(&mut self) -> Option<Addr<SessionActor>> {
         (&mut self.session).await.ok()
     }
 }
 
-impl Drop for MigratingStreamWaiter {
+impl Drop for SessionMigrationWaiter {
     fn drop(&mut self) {
         self.session.close();
         let mut known = self.registry.index.lock();

@@ -187,7 +187,7 @@ impl SavedSession {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rookery_delivery::StanzaRecoveryMode;
+    use rookery_delivery::UndeliveredStanzaRecovery;
     use rookery_stanza::{MessageType, PresenceType, Stanza};
 
     use super::*;
@@ -219,7 +219,8 @@ mod tests {
         for number in 1..=messages {
             let message = Stanza::message(MessageType::Chat).with_id(number.to_string());
             let mut delivery = SessionDelivery::from(message);
-            delivery.recovery = StanzaRecoveryMode::Log(StoredMessageId::from_halves(number, 9));
+            delivery.recovery =
+                UndeliveredStanzaRecovery::Log(StoredMessageId::from_halves(number, 9));
             management.sent(&delivery, 1000 + number);
         }
         management.detach(1_000_000);

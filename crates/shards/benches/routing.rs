@@ -12,7 +12,7 @@ use actix_rt::{Arbiter, System, SystemRunner};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
-    AccountHomes, BindParams, BindRequest, RejectedBatch, SenderCredit, SessionCloseReason,
+    AccountActors, BindParams, BindRequest, RejectedBatch, SenderCredit, SessionCloseReason,
     SessionDelivery, SessionDeliverySink, SessionId, SessionKey, StanzaAndByteCount,
 };
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::{RouterConfig, SharedAccountContext};
 use rookery_delivery::{
-    AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, ClusterPeerRouting,
+    AccountActors, AccountMailboxFull, BindRefused, BindRequest, BoundResource, ClusterPeerRouting,
     DomainServices, FlowControlPermit, InFlightCounter, LocalSessions, SessionCloseReason,
     SessionDelivery, SessionKey,
 };
@@ -254,7 +254,7 @@ fn service_router(
     }))
 }
 
-impl AccountHomes for AccountRouter {
+impl AccountActors for AccountRouter {
     fn has_rooms(&self, domain: &str) -> bool {
         self.shards.services.has_rooms(domain)
     }

@@ -4,10 +4,10 @@
 //! Every worker thread has one *shard*, an actor that runs the homes of its share of the accounts. A client's session
 //! runs on the thread of its home, so only the hop from the sender's home to the recipient's may cross threads.
 //!
-//! * `shard`: the actor that runs [`rookery_accounts::AccountHome`]s;
+//! * `shard`: the actor that runs [`rookery_accounts::AccountActorState`]s;
 //! * `saving`, `saved`: saves sessions across a restart of the node;
 //! * `service_sink`: the entry point for stanzas from services; `peers`: for messages from other nodes;
-//! * [`AccountRouter`]: the entry point for sessions ([`rookery_delivery::AccountHomes`]) and administration.
+//! * [`AccountRouter`]: the entry point for sessions ([`rookery_delivery::AccountActors`]) and administration.
 //!
 //! This crate knows nothing of connections, and reaches sessions only through a trait.
 

@@ -6,8 +6,8 @@ use rookery_delivery::StanzaKind;
 use rookery_extension::VirtualHosts;
 use rookery_stanza::StanzaType;
 use rookery_telemetry::{
-    Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, MaxGauge,
-    MetricRegistry, MetricWithBoundedLabelValues, label,
+    CardinalityLimitedMetric, Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily,
+    Histogram, MaxGauge, MetricRegistry, label,
 };
 
 const SESSIONS_HELP: &str = "Sessions with a bound resource. `inactive`: the client has declared itself \
@@ -113,7 +113,7 @@ label! {
 
 label! {
     /// The outcome of moving an account from one node to another.
-    pub(crate) enum HomeMoveOutcome("outcome") {
+    pub(crate) enum AccountMigrationOutcome("outcome") {
         /// An account moved away from this node.
         Left = "left",
         /// An account moved to this node, and received the state of all its sessions.
@@ -149,8 +149,8 @@ label! {
 /// second inside a shard.
 #[derive(Clone, Debug)]
 pub(crate) struct RouterMetrics {
-    pub(crate) sessions: MetricWithBoundedLabelValues<Gauge, (SessionStateLabel,)>,
-    pub(crate) users_online: MetricWithBoundedLabelValues<Gauge, ()>,
+    pub(crate) sessions: CardinalityLimitedMetric<Gauge, (SessionStateLabel,)>,
+    pub(crate) users_online: CardinalityLimitedMetric<Gauge, ()>,
     pub(crate) actors: GaugeFamily<StateMachineLabel>,
     pub(crate) waiting: GaugeFamily<QueueKindLabel>,
     /// The longest input queue of any account; sampled once a second.
@@ -160,7 +160,7 @@ pub(crate) struct RouterMetrics {
     pub(crate) routed: CounterFamily2<StanzaKind, RoutingOutcome>,
     pub(crate) shared: rookery_delivery::DeliveryMetrics,
     pub(crate) rejected: CounterFamily<FullQueueLabel>,
-    pub(crate) moves: CounterFamily<HomeMoveOutcome>,
+    pub(crate) moves: CounterFamily<AccountMigrationOutcome>,
     pub(crate) stale: CounterFamily<StaleRouteAction>,
     pub(crate) restarts: CounterFamily2<StateMachineLabel, RestartCause>,
     /// Messages that were forwarded without a copy in their sender's archive.

@@ -16,8 +16,8 @@ use futures_util::future::{BoxFuture, join_all, ready};
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterViewForSessionRestore, LocalSessions, NodeId, SessionCloseReason, SessionKey,
-    SessionMoveError, SessionMoveReason, SessionTransfer,
+    ClusterSessionRestore, LocalSessions, NodeId, SessionCloseReason, SessionKey, SessionMoveError,
+    SessionMoveReason, SessionTransfer,
 };
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_stanza::BareJid;
@@ -58,7 +58,7 @@ const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub struct SessionSaver {
     state: Arc<ShutdownSaveProgress>,
-    peers: Option<Arc<dyn ClusterViewForSessionRestore>>,
+    peers: Option<Arc<dyn ClusterSessionRestore>>,
     started: Instant,
 }
 
@@ -92,7 +92,7 @@ struct SavedSessionsFileReader(Bytes);
 
 impl SessionSaver {
     /// Creates the session saver. `others` is the rest of the cluster, or `None` on a single node.
-    pub fn new(others: Option<Arc<dyn ClusterViewForSessionRestore>>) -> Self {
+    pub fn new(others: Option<Arc<dyn ClusterSessionRestore>>) -> Self {
         let state = Arc::default();
         Self {
             state,
@@ -204,7 +204,7 @@ impl SessionTransfer for SessionSaver {
     /// Saves sessions only if this node owns their account, because the account holds part of a
     /// session's state.
     fn saves(&self, account: &BareJid) -> bool {
-        let is_home = |others: &Arc<dyn ClusterViewForSessionRestore>| others.is_home_here(account);
+        let is_home = |others: &Arc<dyn ClusterSessionRestore>| others.is_home_here(account);
         self.state.has_begun.load(Ordering::Acquire) && self.peers.as_ref().is_none_or(is_home)
     }
 

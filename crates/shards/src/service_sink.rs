@@ -8,8 +8,8 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::messages;
 use rookery_delivery::{
-    BindStatus, FlowControlPermit, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceStanza,
-    ServiceStanzaSink, UnreachableReason,
+    FlowControlPermit, FullJidBindStatus, RejectedStanza, RoutedPayload, RoutedStanzas,
+    ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 use rookery_homes::ServiceRouterCallbacks;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaType};
@@ -62,28 +62,28 @@ impl AccountRouter {
     }
 
     /// Looks up the session that is bound to a full JID.
-    async fn session_at(&self, client: Jid) -> BindStatus {
+    async fn session_at(&self, client: Jid) -> FullJidBindStatus {
         if !matches!(
             destination_of(&client, &self.hosts),
             StanzaDestination::Account
         ) {
-            return BindStatus::Unknown;
+            return FullJidBindStatus::Unknown;
         }
         if let Some(nodes) = &self.shards.nodes {
             let mut sessions = nodes.sessions(&client.bare()).into_iter();
             let session = sessions.find(|(session, _)| client.is_bare() || session.jid == client);
             return match session {
-                Some((session, _)) => BindStatus::Session(session.id),
-                None if nodes.is_any_serving() => BindStatus::Unbound,
-                None => BindStatus::Unknown,
+                Some((session, _)) => FullJidBindStatus::Session(session.id),
+                None if nodes.is_any_serving() => FullJidBindStatus::Unbound,
+                None => FullJidBindStatus::Unknown,
             };
         }
         let Some(shard) = self.shards.of(&client) else {
-            return BindStatus::Unknown;
+            return FullJidBindStatus::Unknown;
         };
         match shard.send(FindSessionByJid(client)).await {
-            Ok(session) => session.map_or(BindStatus::Unbound, BindStatus::Session),
-            Err(_) => BindStatus::Unknown,
+            Ok(session) => session.map_or(FullJidBindStatus::Unbound, FullJidBindStatus::Session),
+            Err(_) => FullJidBindStatus::Unknown,
         }
     }
 
@@ -91,11 +91,11 @@ impl AccountRouter {
     ///
     /// Gives up with `Unknown` if this node stops serving first. The room that asked could
     /// otherwise neither move to another node nor close.
-    async fn session_after_restore(&self, client: Jid) -> BindStatus {
+    async fn session_after_restore(&self, client: Jid) -> FullJidBindStatus {
         if self.until_restored().await {
             self.session_at(client).await
         } else {
-            BindStatus::Unknown
+            FullJidBindStatus::Unknown
         }
     }
 
@@ -303,13 +303,13 @@ impl ServiceStanzaSink for AccountRouter {
         (!is_over).then(|| self.clone().send_and_wait(refused).boxed())
     }
 
-    fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>> {
+    fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<FullJidBindStatus>> {
         let router = self.clone();
         async move {
             let mut bound = Vec::with_capacity(clients.len());
             for client in clients {
                 let mut session = router.session_at(client.clone()).await;
-                if session == BindStatus::Unbound {
+                if session == FullJidBindStatus::Unbound {
                     session = router.session_after_restore(client).await;
                 }
                 bound.push(session);

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use rookery_delivery::{BindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
+use rookery_delivery::{FullJidBindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    HomeWritesAndActions, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
+    ActorInputOutcome, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
     StoredServiceState,
 };
 use rookery_stanza::{PresenceType, StanzaType};
@@ -44,7 +44,7 @@ pub(crate) enum SipDomainActorInput {
 /// The result of handling one stanza or event: store writes, stanzas and SIP requests, and the SIP
 /// response to send once the writes are durable.
 #[derive(Default)]
-pub(crate) struct SipActionsAndResponse {
+pub(crate) struct SipDomainActorOutput {
     actions: PresenceActions,
     reply: Option<(oneshot::Sender<SipResponse>, SipResponse)>,
 }
@@ -60,9 +60,9 @@ pub(crate) struct SipDomainState {
     counted: [usize; 2],
 }
 
-// === impl SipActionsAndResponse ===
+// === impl SipDomainActorOutput ===
 
-impl HomeWritesAndActions for SipActionsAndResponse {
+impl ActorInputOutcome for SipDomainActorOutput {
     fn has_writes(&self) -> bool {
         !self.actions.writes.is_empty()
     }
@@ -128,7 +128,7 @@ impl SipDomainState {
 impl ServiceStateMachine for SipDomainState {
     type Service = SipGatewayContext;
     type Event = SipDomainActorInput;
-    type Step = SipActionsAndResponse;
+    type Step = SipDomainActorOutput;
     type Written = ();
 
     const KIND: StoredEntityKind = StoredEntityKind::SipDomain;
@@ -138,7 +138,7 @@ impl ServiceStateMachine for SipDomainState {
     fn open(
         context: Arc<SipGatewayContext>,
         stored: StoredServiceState,
-    ) -> StoreFuture<(Self, Vec<SipActionsAndResponse>)> {
+    ) -> StoreFuture<(Self, Vec<SipDomainActorOutput>)> {
         let limits = PresenceLimits {
             subscriptions: context.config.max_subscriptions,
             subscriptions_per_user: context.config.max_subscriptions_per_user,
@@ -161,16 +161,16 @@ impl ServiceStateMachine for SipDomainState {
             .boxed()
     }
 
-    fn handle(&mut self, arrived: &ServiceStanza) -> SipActionsAndResponse {
+    fn handle(&mut self, arrived: &ServiceStanza) -> SipDomainActorOutput {
         let mut actions = self.actions();
         self.presence.handle_stanza(&arrived.stanza, &mut actions);
-        SipActionsAndResponse {
+        SipDomainActorOutput {
             actions,
             reply: None,
         }
     }
 
-    fn handle_event(&mut self, event: SipDomainActorInput) -> Vec<SipActionsAndResponse> {
+    fn handle_event(&mut self, event: SipDomainActorInput) -> Vec<SipDomainActorOutput> {
         let (mut actions, mut answer) = (self.actions(), None);
         match event {
             SipDomainActorInput::Tick => self.presence.tick(&mut actions),
@@ -199,7 +199,7 @@ impl ServiceStateMachine for SipDomainState {
                 }
             }
         }
-        vec![SipActionsAndResponse {
+        vec![SipDomainActorOutput {
             actions,
             reply: answer,
         }]
@@ -207,7 +207,7 @@ impl ServiceStateMachine for SipDomainState {
 
     fn nodes_changed(&mut self, _: &mut ServiceOutput<Self>) {}
 
-    fn write(&mut self, steps: Vec<&mut SipActionsAndResponse>) -> StoreFuture<()> {
+    fn write(&mut self, steps: Vec<&mut SipDomainActorOutput>) -> StoreFuture<()> {
         let writes = steps
             .into_iter()
             .flat_map(|it| std::mem::take(&mut it.actions.writes));
@@ -221,17 +221,17 @@ impl ServiceStateMachine for SipDomainState {
         })
     }
 
-    fn written(&mut self, _: Vec<&mut SipActionsAndResponse>, (): ()) {
+    fn written(&mut self, _: Vec<&mut SipDomainActorOutput>, (): ()) {
         self.is_stored = true;
     }
 
     fn perform(
         &mut self,
-        step: SipActionsAndResponse,
+        step: SipDomainActorOutput,
         cause: Option<&ServiceStanza>,
         output: &mut ServiceOutput<Self>,
     ) {
-        let SipActionsAndResponse { actions, reply } = step;
+        let SipDomainActorOutput { actions, reply } = step;
         if let Some((reply, response)) = reply {
             // Ignore a send error: the task that waits for this SIP response may have timed out.
             drop(reply.send(response));
@@ -249,7 +249,9 @@ impl ServiceStateMachine for SipDomainState {
             let checks = actions.session_checks;
             let accounts = checks.iter().map(|users| users.xmpp.to_jid()).collect();
             output.spawn(self.context.router.bind_statuses(accounts).map(|statuses| {
-                let have_sessions = statuses.into_iter().map(|it| it != BindStatus::Unbound);
+                let have_sessions = statuses
+                    .into_iter()
+                    .map(|it| it != FullJidBindStatus::Unbound);
                 Some(SipDomainActorInput::SessionsChecked(
                     checks.into_iter().zip(have_sessions).collect(),
                 ))

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use rookery_delivery::{
-    DomainService, RejectedStanza, ServiceNodePlacement, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, ResponsibleClusterNode, ServiceStanza, UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
 use rookery_lifecycle::{ListenError, TaskScope};
@@ -225,10 +225,10 @@ impl DomainService for SipGateway {
         Ok(())
     }
 
-    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
+    fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
         let domain = self.domains.get_key_value(to.domain());
-        domain.map_or(ServiceNodePlacement::AnyNode, |(domain, _)| {
-            ServiceNodePlacement::Home(domain.clone())
+        domain.map_or(ResponsibleClusterNode::AnyNode, |(domain, _)| {
+            ResponsibleClusterNode::Home(domain.clone())
         })
     }
 

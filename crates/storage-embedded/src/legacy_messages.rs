@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use prost::Message;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{
-    MessageIdAssigner, MessageIdDigest, MessageLog, MessageLogPaging as _, MessageStoragePurpose,
-    MessageToStore, NewMessageRow, StanzaDedupId,
+    MessageIdAssigner, MessageIdDigest, MessageLog, MessageLogPagingExt as _,
+    MessageStoragePurpose, MessageToStore, NewMessageRow, StanzaDedupId,
 };
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_storage::{StoreError, WriteFencingToken};

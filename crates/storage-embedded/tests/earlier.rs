@@ -5,7 +5,7 @@
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
-    MessageLogPaging as _, MessageRow,
+    MessageLogPagingExt as _, MessageRow,
 };
 use rookery_storage::{AccountRecordStore, AccountStore};
 use rookery_storage_embedded::{

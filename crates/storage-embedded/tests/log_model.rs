@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
-    ArchivedMessagePage, MemoryMessageLog, MessageIdDigest, MessageLog, MessageLogPaging as _,
+    ArchivedMessagePage, MemoryMessageLog, MessageIdDigest, MessageLog, MessageLogPagingExt as _,
     MessageRetention, MessageRow, MessageRowHeader, MessageStoragePurpose, StanzaDedupId,
     StoredMessageId,
 };

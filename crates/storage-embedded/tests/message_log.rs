@@ -14,7 +14,7 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
-    LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _,
+    LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogPagingExt as _,
     MessageRetention, MessageRow, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
     AppendOutcome, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
-    MessageLogPaging as _, MessageRetention, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
+    MessageLogPagingExt as _, MessageRetention, MessageStoragePurpose, StanzaDedupId,
+    StoredMessageId,
 };
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig, check_log, repair_log,

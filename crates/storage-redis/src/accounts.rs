@@ -9,7 +9,7 @@ use rookery_storage::{
     AccountStore, EntityCreateOutcome, ScramCredentials, StoreError, StoredEntityKind,
 };
 
-use crate::directory::{self, HostKeyListKind};
+use crate::directory::{self, AccountListKind};
 use crate::queue::FullQueuePolicy;
 use crate::store::RedisStore;
 use crate::{reply, terms};
@@ -85,7 +85,7 @@ impl RedisStore {
             // Add the account to its host's account list before creating the account. If creation then fails, the
             // entry is harmless: readers skip listed accounts that do not exist.
             let listed = some.iter().map(|(account, _)| {
-                directory::add(&self.dispatcher, HostKeyListKind::Accounts, account)
+                directory::add(&self.dispatcher, AccountListKind::Accounts, account)
             });
             try_join_all(listed).await?;
             let made = some
@@ -162,10 +162,10 @@ impl RedisStore {
         // Clean up the search index and the host's account list even if the account does not exist: an earlier deletion
         // may have been interrupted before this cleanup.
         terms::reconcile(&self.dispatcher, account, &[]).await?;
-        directory::remove(&self.dispatcher, HostKeyListKind::Accounts, account).await?;
+        directory::remove(&self.dispatcher, AccountListKind::Accounts, account).await?;
         // If the account was created again in the meantime, put it back on the host's list.
         if self.exists(account).await? {
-            directory::add(&self.dispatcher, HostKeyListKind::Accounts, account).await?;
+            directory::add(&self.dispatcher, AccountListKind::Accounts, account).await?;
         }
         Ok(existed)
     }
@@ -221,7 +221,7 @@ impl RedisStore {
         while found.len() < limit {
             let page = directory::page(
                 &self.dispatcher,
-                HostKeyListKind::Accounts,
+                AccountListKind::Accounts,
                 host,
                 after.as_deref(),
                 limit,

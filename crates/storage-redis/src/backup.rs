@@ -15,7 +15,7 @@ use rookery_storage::{
 };
 
 use crate::connect;
-use crate::directory::{self, HostKeyListKind};
+use crate::directory::{self, AccountListKind};
 use crate::failure::RedisFailure;
 use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
@@ -174,7 +174,7 @@ impl RedisStore {
             let terms = SearchTermsProto::read(&encode_terms(terms))?;
             entries.extend(terms.entries(&datum.kind, &datum.name));
         }
-        directory::add(&self.dispatcher, HostKeyListKind::Accounts, account).await?;
+        directory::add(&self.dispatcher, AccountListKind::Accounts, account).await?;
         terms::add_entries(&self.dispatcher, account, &entries).await?;
         let request = format!("{:016x}", rand::random::<u64>());
         let command = import_command(&copy, &keys, &kinds, &request);

@@ -13,16 +13,16 @@ use crate::wire::RedisDispatcher;
 
 /// Selects one of the two lists kept for each XMPP host: its accounts, or its message logs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum HostKeyListKind {
+pub(crate) enum AccountListKind {
     /// The accounts of a host. May include accounts that do not exist.
     Accounts,
     /// The accounts that have a message log.
     Logs,
 }
 
-// === impl HostKeyListKind ===
+// === impl AccountListKind ===
 
-impl HostKeyListKind {
+impl AccountListKind {
     fn name(self) -> &'static str {
         match self {
             Self::Accounts => "accounts",
@@ -34,7 +34,7 @@ impl HostKeyListKind {
 /// Adds an account to its XMPP host's list of accounts or of message logs.
 pub(crate) async fn add(
     wire: &RedisDispatcher,
-    list: HostKeyListKind,
+    list: AccountListKind,
     account: &BareJid,
 ) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
@@ -49,7 +49,7 @@ pub(crate) async fn add(
 /// Removes an account from its XMPP host's list of accounts or of message logs.
 pub(crate) async fn remove(
     wire: &RedisDispatcher,
-    list: HostKeyListKind,
+    list: AccountListKind,
     account: &BareJid,
 ) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
@@ -65,7 +65,7 @@ pub(crate) async fn remove(
 /// after the localpart `after`.
 pub(crate) async fn page(
     wire: &RedisDispatcher,
-    list: HostKeyListKind,
+    list: AccountListKind,
     host: &str,
     after: Option<&str>,
     limit: usize,

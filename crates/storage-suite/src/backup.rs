@@ -13,7 +13,7 @@ use rookery_storage::backup::{
 };
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, LastIdAndUndeliveredCount, MessageIdDigest,
-    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageStoragePurpose, PAGE_BYTES,
+    MessageLog, MessageLogOpenOutcome, MessageLogPagingExt as _, MessageStoragePurpose, PAGE_BYTES,
     StanzaDedupId, StoredMessageId,
 };
 use rookery_storage::{AccountDataStore, WriteFencingToken};

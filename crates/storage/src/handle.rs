@@ -36,7 +36,7 @@ pub struct StoreAndMessageLog {
 
 /// Result of opening an account, room or pubsub service in the store, for the actor that takes it over.
 #[derive(Debug)]
-pub enum AccountOrServiceOpenResult {
+pub enum OpenForWritingResult {
     /// The account, room or pubsub service exists. Contains its roster, its records and a summary of its message log.
     /// Actors that owned it earlier can no longer change this data.
     Found(StoredAccountState, LastIdAndUndeliveredCount),
@@ -96,11 +96,11 @@ impl StoreAndMessageLog {
         entity: &BareJid,
         fence: WriteFencingToken,
         kinds: &[&'static str],
-    ) -> Result<AccountOrServiceOpenResult, StoreError> {
+    ) -> Result<OpenForWritingResult, StoreError> {
         // Opening a message log creates it, so check first that the address exists. Otherwise a stanza to any made-up
         // address would leave a message log behind.
         if fence != WriteFencingToken::NONE && !self.store.account_exists(entity).await? {
-            return Ok(AccountOrServiceOpenResult::Missing);
+            return Ok(OpenForWritingResult::Missing);
         }
         self.read(entity, fence, kinds).await
     }
@@ -110,7 +110,7 @@ impl StoreAndMessageLog {
         entity: &BareJid,
         fence: WriteFencingToken,
         kinds: &[&'static str],
-    ) -> Result<AccountOrServiceOpenResult, StoreError> {
+    ) -> Result<OpenForWritingResult, StoreError> {
         // Read the message log before knowing whether the account exists, so that existing and
         // missing accounts cause the same store calls.
         let tail = match fence.epoch() {
@@ -118,13 +118,13 @@ impl StoreAndMessageLog {
             Some(epoch) => match self.log.open(entity, epoch).await? {
                 MessageLogOpenOutcome::Home(tail) => tail,
                 MessageLogOpenOutcome::Fenced { epoch } => {
-                    return Ok(AccountOrServiceOpenResult::Fenced { epoch });
+                    return Ok(OpenForWritingResult::Fenced { epoch });
                 }
             },
         };
         let state = self.store.load_account(entity, kinds).await?;
-        Ok(state.map_or(AccountOrServiceOpenResult::Missing, |state| {
-            AccountOrServiceOpenResult::Found(state, tail)
+        Ok(state.map_or(OpenForWritingResult::Missing, |state| {
+            OpenForWritingResult::Found(state, tail)
         }))
     }
 }
@@ -145,14 +145,14 @@ impl FencedStoreWriter {
         records: &[&'static str],
     ) -> Result<(Self, Option<StoredAccountState>), StoreError> {
         let opening = match entities.store.entity(&entity).await? {
-            None => AccountOrServiceOpenResult::Missing,
+            None => OpenForWritingResult::Missing,
             Some(found) if found == kind => entities.read(&entity, fence, records).await?,
             Some(found) => return Err(StoreError::Corrupt(format!("it is {found}, not {kind}"))),
         };
         let (state, last) = match opening {
-            AccountOrServiceOpenResult::Found(state, tail) => (Some(state), tail.last),
-            AccountOrServiceOpenResult::Missing => (None, None),
-            AccountOrServiceOpenResult::Fenced { .. } => return Err(StoreError::Fenced),
+            OpenForWritingResult::Found(state, tail) => (Some(state), tail.last),
+            OpenForWritingResult::Missing => (None, None),
+            OpenForWritingResult::Fenced { .. } => return Err(StoreError::Fenced),
         };
         let inner = FencedStoreWriterState {
             entities,

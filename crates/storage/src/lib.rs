@@ -34,9 +34,7 @@ pub use data::{
 };
 pub use entity::StoredEntityKind;
 pub use error::StoreError;
-pub use handle::{
-    AccountOrServiceOpenResult, FencedStoreWriter, StoreAndMessageLog, WriteFencingToken,
-};
+pub use handle::{FencedStoreWriter, OpenForWritingResult, StoreAndMessageLog, WriteFencingToken};
 pub use measured::MeteredStore;
 pub use removal::RemovedAccountCleanup;
 pub use roster::{

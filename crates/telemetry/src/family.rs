@@ -28,7 +28,7 @@ pub struct LabeledMetric<M, L> {
 ///
 /// The first 32 values get their own series; the rest share the value `other`.
 #[derive(Clone, Debug)]
-pub struct MetricWithBoundedLabelValues<M, L> {
+pub struct CardinalityLimitedMetric<M, L> {
     families: Arc<HashMap<Box<str>, LabeledMetric<M, L>>>,
     other: LabeledMetric<M, L>,
 }
@@ -142,9 +142,9 @@ impl<A: MetricLabel> GaugeFamily<A> {
     }
 }
 
-// === impl MetricWithBoundedLabelValues ===
+// === impl CardinalityLimitedMetric ===
 
-impl<M: MetricHandle, L: MetricLabelSet> MetricWithBoundedLabelValues<M, L> {
+impl<M: MetricHandle, L: MetricLabelSet> CardinalityLimitedMetric<M, L> {
     pub(crate) fn new(names: &[&str]) -> Self {
         let named = |name: &&str| (Box::from(*name), LabeledMetric::new());
         Self {

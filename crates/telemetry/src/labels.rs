@@ -119,7 +119,7 @@ mod tests {
 
     crate::label! {
         /// Two values.
-        enum Two("two") {
+        enum YesOrNoTestLabel("two") {
             /// Yes.
             Yes = "yes",
             /// No.
@@ -129,7 +129,7 @@ mod tests {
 
     crate::label! {
         /// Three values.
-        enum Three("three") {
+        enum NumberTestLabel("three") {
             /// One.
             One = "1",
             /// Two.
@@ -141,13 +141,19 @@ mod tests {
 
     #[test]
     fn label_tuple_enumerates_each_combination_once_in_index_order() {
-        let all = <(Three, Two, Three)>::all();
+        let all = <(NumberTestLabel, YesOrNoTestLabel, NumberTestLabel)>::all();
         assert_eq!(all.len(), 18);
         for (index, combination) in all.into_iter().enumerate() {
             assert_eq!(combination.index(), index, "{combination:?}");
         }
-        assert_eq!(<(Two, Three)>::NAMES, ["two", "three"]);
-        assert_eq!((Two::No, Three::One).values(), ["no", "1"]);
+        assert_eq!(
+            <(YesOrNoTestLabel, NumberTestLabel)>::NAMES,
+            ["two", "three"]
+        );
+        assert_eq!(
+            (YesOrNoTestLabel::No, NumberTestLabel::One).values(),
+            ["no", "1"]
+        );
         assert_eq!(<()>::all().len(), 1);
     }
 }

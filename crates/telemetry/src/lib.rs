@@ -1,7 +1,7 @@
 //! Observability: the metric registry with typed labels, structured logging, and tracing.
 //!
 //! Every crate declares its metrics in its own `metrics.rs`, as a struct of handles created from a [`MetricRegistry`]. A
-//! label is an enum ([`label!`]) or a configured name ([`MetricWithBoundedLabelValues`]), never an untrusted string. So the number of series
+//! label is an enum ([`label!`]) or a configured name ([`CardinalityLimitedMetric`]), never an untrusted string. So the number of series
 //! is known at start-up, and each series exists at zero. Only the peers of a cluster are added at run time
 //! ([`DynamicLabelMetric`]), up to a limit.
 //!
@@ -27,9 +27,9 @@ mod tracer;
 pub use dynamic_labels::DynamicLabelMetric;
 pub use escape::escape;
 pub use family::{
-    CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, DurationGaugeFamily,
-    GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, LabeledMetric,
-    MetricWithBoundedLabelValues,
+    CardinalityLimitedMetric, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4,
+    DurationGaugeFamily, GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2,
+    LabeledMetric,
 };
 pub use labels::{MetricLabel, MetricLabelSet};
 pub use log::{

@@ -11,9 +11,9 @@ use prometheus::{Encoder, TextEncoder};
 
 use crate::dynamic_labels::DynamicLabelMetric;
 use crate::family::{
-    CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, DurationGaugeFamily,
-    GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, LabeledMetric, LabeledSeries,
-    MetricFamilyCollector, MetricWithBoundedLabelValues,
+    CardinalityLimitedMetric, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4,
+    DurationGaugeFamily, GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2,
+    LabeledMetric, LabeledSeries, MetricFamilyCollector,
 };
 use crate::labels::{MetricLabel, MetricLabelSet};
 use crate::measure::{Counter, Gauge, Histogram, MetricHandle};
@@ -177,8 +177,8 @@ impl MetricRegistry {
         help: &'static str,
         label: &'static str,
         values: &[&str],
-    ) -> MetricWithBoundedLabelValues<M, L> {
-        let by_name = MetricWithBoundedLabelValues::new(values);
+    ) -> CardinalityLimitedMetric<M, L> {
+        let by_name = CardinalityLimitedMetric::new(values);
         let mut labels = vec![(label, Vec::new())];
         labels.extend(described::<L>());
         self.add(name, help, labels, by_name.series(label));
@@ -339,7 +339,7 @@ mod tests {
 
     crate::label! {
         /// The node on which an event occurred.
-        enum TestNodeSideLabel("side") {
+        enum NearOrFarTestLabel("side") {
             /// This node.
             Near = "near",
             /// Another node.
@@ -367,13 +367,13 @@ mod tests {
     fn each_triple_of_label_values_has_its_own_counter_and_gauge() {
         let registry = MetricRegistry::new();
         let family =
-            registry.counters3::<Reason, Outcome, TestNodeSideLabel>("triples_total", "Triples?");
+            registry.counters3::<Reason, Outcome, NearOrFarTestLabel>("triples_total", "Triples?");
         family
-            .of(Reason::Timeout, Outcome::Ok, TestNodeSideLabel::Near)
+            .of(Reason::Timeout, Outcome::Ok, NearOrFarTestLabel::Near)
             .add(3);
-        let gauges = registry.gauges3::<Reason, Outcome, TestNodeSideLabel>("triples", "Triples?");
+        let gauges = registry.gauges3::<Reason, Outcome, NearOrFarTestLabel>("triples", "Triples?");
         gauges
-            .of(Reason::Client, Outcome::Ok, TestNodeSideLabel::Far)
+            .of(Reason::Client, Outcome::Ok, NearOrFarTestLabel::Far)
             .set(2);
         let text = registry.render();
         for (labels, count) in [
@@ -403,10 +403,10 @@ mod tests {
         let registry = MetricRegistry::new();
         let names: Vec<String> = (10..50).map(|number| format!("{number}.example")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let gauges: MetricWithBoundedLabelValues<Gauge, (TestNodeSideLabel,)> =
+        let gauges: CardinalityLimitedMetric<Gauge, (NearOrFarTestLabel,)> =
             registry.by_name("sessions", "Sessions?", "host", &names);
-        gauges.of("10.example").of(TestNodeSideLabel::Near).add(2);
-        gauges.of("49.example").of(TestNodeSideLabel::Far).add(3);
+        gauges.of("10.example").of(NearOrFarTestLabel::Near).add(2);
+        gauges.of("49.example").of(NearOrFarTestLabel::Far).add(3);
         let text = registry.render();
         let series = text.lines().filter(|line| !line.starts_with('#'));
         assert_eq!(series.count(), 33 * 2, "{text}");
@@ -445,13 +445,13 @@ mod tests {
     fn dynamic_label_values_are_capped() {
         let registry = MetricRegistry::new();
         let queues =
-            registry.dynamic_family::<Gauge, (TestNodeSideLabel,)>("queue", "How long?", "peer");
+            registry.dynamic_family::<Gauge, (NearOrFarTestLabel,)>("queue", "How long?", "peer");
         assert!(!registry.render().contains("rookery_queue{"));
         for number in 0..40 {
             let queue = queues.of(&format!("node-{number}"));
-            queue.of(TestNodeSideLabel::Near).add(number);
+            queue.of(NearOrFarTestLabel::Near).add(number);
         }
-        queues.of("node-3").of(TestNodeSideLabel::Near).add(10);
+        queues.of("node-3").of(NearOrFarTestLabel::Near).add(10);
         let text = registry.render();
         let series = text.lines().filter(|line| !line.starts_with('#'));
         assert_eq!(series.count(), 33 * 2, "{text}");

@@ -12,7 +12,7 @@ const XMPP_ADDRESS: [u64; 9] = [1, 3, 6, 1, 5, 5, 7, 8, 5];
 
 /// An authority that signs certificates.
 #[derive(Debug)]
-pub struct Authority {
+pub struct TestCertificateAuthority {
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
@@ -25,9 +25,9 @@ pub struct CertificateAndKey {
     pub key: String,
 }
 
-// === impl Authority ===
+// === impl TestCertificateAuthority ===
 
-impl Authority {
+impl TestCertificateAuthority {
     /// Creates an authority with this name.
     pub fn new(name: &str) -> Result<Self, rcgen::Error> {
         let mut params = CertificateParams::default();

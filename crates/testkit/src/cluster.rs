@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::balancer::Balancer;
 use crate::drain_loop::NodeDrainLoop;
-use crate::network::Network;
+use crate::network::NamespacedTestNetwork;
 use crate::redis::Redis;
 use crate::server::{Server, ServerOptions, free_address};
 
@@ -49,7 +49,7 @@ pub struct Cluster {
     /// The Redis that the next added node uses as its store.
     pub redis: Redis,
     /// The network between the nodes, if not loopback.
-    pub network: Option<Network>,
+    pub network: Option<NamespacedTestNetwork>,
 }
 
 /// Keeps the rest of a cluster running (the other nodes, Redis and the load balancers) while a test
@@ -78,13 +78,13 @@ impl Cluster {
     /// # Errors
     /// When one of them does not start.
     pub async fn start_in(
-        network: Option<Network>,
+        network: Option<NamespacedTestNetwork>,
         nodes: usize,
         options: ServerOptions,
     ) -> io::Result<Self> {
         let store = network
             .as_ref()
-            .map_or(Ipv4Addr::LOCALHOST.into(), Network::store);
+            .map_or(Ipv4Addr::LOCALHOST.into(), NamespacedTestNetwork::store);
         let mut cluster = Self {
             nodes: Vec::with_capacity(nodes),
             options,

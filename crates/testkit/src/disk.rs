@@ -20,7 +20,7 @@ const SECTOR: usize = 512;
 /// A simulated disk: the directory that the process uses, and a copy with only the synced data. The
 /// copy covers the directory and its direct subdirectories.
 #[derive(Debug)]
-pub struct Disk {
+pub struct SimulatedDisk {
     directory: TempDir,
     library: PathBuf,
     /// The injected disk faults, as environment variables for the library `synced.c`.
@@ -39,9 +39,9 @@ pub enum PowerLossWritePolicy {
     },
 }
 
-// === impl Disk ===
+// === impl SimulatedDisk ===
 
-impl Disk {
+impl SimulatedDisk {
     /// Creates an empty simulated disk. Needs a C compiler.
     pub fn new() -> io::Result<Self> {
         let directory = tempfile::tempdir()?;

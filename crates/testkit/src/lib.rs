@@ -19,13 +19,13 @@ mod redis;
 mod server;
 mod transport;
 
-pub use authority::{Authority, CertificateAndKey};
+pub use authority::{CertificateAndKey, TestCertificateAuthority};
 pub use client::{Client, ClientError, ServerEvent};
 pub use cluster::{Cluster, moves, nodes};
-pub use disk::{Disk, PowerLossWritePolicy};
+pub use disk::{PowerLossWritePolicy, SimulatedDisk};
 pub use faulty_proxy::FaultyTcpProxy;
 pub use name_server::NameServer;
-pub use network::Network;
+pub use network::NamespacedTestNetwork;
 pub use redis::Redis;
 pub use server::{Server, ServerOptions, free_address};
 pub use transport::{TestTlsConnector, TrustedCertsLoadError};

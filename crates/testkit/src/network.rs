@@ -15,7 +15,7 @@ const STORE: u8 = 253;
 
 /// A private network for one test. It is removed when it is dropped.
 #[derive(Debug)]
-pub struct Network {
+pub struct NamespacedTestNetwork {
     /// The prefix of the names of this network's namespaces and links.
     name: String,
     /// The first three bytes of this network's addresses, within the test range 198.18.0.0/15
@@ -24,9 +24,9 @@ pub struct Network {
     nodes: u8,
 }
 
-// === impl Network ===
+// === impl NamespacedTestNetwork ===
 
-impl Network {
+impl NamespacedTestNetwork {
     /// A network without nodes.
     ///
     /// # Errors
@@ -112,7 +112,7 @@ impl Network {
     }
 }
 
-impl Drop for Network {
+impl Drop for NamespacedTestNetwork {
     fn drop(&mut self) {
         // Deleting a namespace also deletes its links and their peers.
         for node in 1..=self.nodes {

@@ -23,7 +23,7 @@ pub(crate) struct FileContents(Vec<Zeroizing<Vec<u8>>>);
 
 /// A value loaded from files. The last valid value stays in use if the files change to invalid content.
 #[derive(Debug)]
-pub(crate) struct ReloadableFileValue<T> {
+pub(crate) struct ReloadableFromFiles<T> {
     paths: Vec<PathBuf>,
     /// The files' metadata at the last read. While it is unchanged, the files are not read again.
     ///
@@ -83,9 +83,9 @@ impl FileContents {
     }
 }
 
-// === impl ReloadableFileValue ===
+// === impl ReloadableFromFiles ===
 
-impl<T> ReloadableFileValue<T> {
+impl<T> ReloadableFromFiles<T> {
     /// Reads the files and builds the initial value.
     pub(crate) fn load(
         paths: Vec<PathBuf>,
@@ -196,7 +196,7 @@ mod tests {
         let path = directory.path().join("file");
         std::fs::write(&path, "one").unwrap();
         let changed = path.metadata().unwrap().ctime();
-        let mut kept = ReloadableFileValue::load(vec![path.clone()], text).unwrap();
+        let mut kept = ReloadableFromFiles::load(vec![path.clone()], text).unwrap();
         for now in [changed, changed + 10] {
             assert!(kept.refresh(now, text).is_none());
             assert!(kept.refresh(now, text).is_none());
@@ -216,7 +216,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         std::fs::write(&path, "one").unwrap();
-        let mut kept = ReloadableFileValue::load(vec![path.clone()], text).unwrap();
+        let mut kept = ReloadableFromFiles::load(vec![path.clone()], text).unwrap();
         std::fs::remove_file(&path).unwrap();
         assert!(matches!(kept.refresh(0, text), Some(Err(_))));
         assert!(kept.refresh(0, text).is_none());

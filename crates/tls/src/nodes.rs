@@ -24,7 +24,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use crate::certificate::{CertificateChainAndKey, CertificateFields};
 use crate::client_trust::{name_verifier, roots, trust_error};
 use crate::error::CertificateError;
-use crate::files::{FileContents, ReloadableFileValue};
+use crate::files::{FileContents, ReloadableFromFiles};
 use crate::source::to_ascii_host;
 use crate::warnings::{self, CertificateWarning};
 
@@ -61,7 +61,7 @@ pub type NodeTlsStream = server::TlsStream<TcpStream>;
 struct NodeTlsState {
     provider: Arc<CryptoProvider>,
     name: ServerName<'static>,
-    files: Mutex<ReloadableFileValue<Arc<NodeRustlsConfigs>>>,
+    files: Mutex<ReloadableFromFiles<Arc<NodeRustlsConfigs>>>,
     current: RwLock<Arc<NodeRustlsConfigs>>,
 }
 
@@ -124,7 +124,7 @@ impl NodeTls {
             name: config.name.clone(),
         })?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let files = ReloadableFileValue::load(paths.to_vec(), |paths, contents| {
+        let files = ReloadableFromFiles::load(paths.to_vec(), |paths, contents| {
             NodeRustlsConfigs::make(paths, contents, &name, &provider).map(Arc::new)
         })?;
         warnings::log(TABLE, &files.value.warnings);

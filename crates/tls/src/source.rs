@@ -7,7 +7,7 @@ use rustls::crypto::CryptoProvider;
 
 use crate::certificate::CertificateChainAndKey;
 use crate::error::CertificateError;
-use crate::files::ReloadableFileValue;
+use crate::files::ReloadableFromFiles;
 use crate::store::CertificateInfo;
 use crate::warnings::{self, CertificateWarning};
 
@@ -17,7 +17,7 @@ pub(crate) struct ConfiguredCertificate {
     pub(crate) table: String,
     /// The hosts that use the certificate, in lower-case ASCII.
     pub(crate) hosts: Vec<String>,
-    pub(crate) pair: ReloadableFileValue<Arc<CertificateChainAndKey>>,
+    pub(crate) pair: ReloadableFromFiles<Arc<CertificateChainAndKey>>,
 }
 
 // === impl ConfiguredCertificate ===
@@ -29,7 +29,7 @@ impl ConfiguredCertificate {
         paths: Vec<PathBuf>,
         provider: &CryptoProvider,
     ) -> Result<Self, CertificateError> {
-        let pair = ReloadableFileValue::load(paths, |paths, contents| {
+        let pair = ReloadableFromFiles::load(paths, |paths, contents| {
             CertificateChainAndKey::make(paths, contents, provider).map(Arc::new)
         })?;
         Ok(Self { table, hosts, pair })

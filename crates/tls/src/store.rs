@@ -17,7 +17,7 @@ use crate::certificate::CertificateChainAndKey;
 use crate::client_trust::{SharedClientCertVerifier, verifier};
 use crate::config::{HostTlsConfig, MinimumTlsVersion, TlsConfig};
 use crate::error::CertificateError;
-use crate::files::ReloadableFileValue;
+use crate::files::ReloadableFromFiles;
 use crate::metrics::{CertificateMetrics, CertificateReloadResult};
 use crate::nodes::{self, NodeTls};
 use crate::source::{ConfiguredCertificate, pair_paths, to_ascii_host};
@@ -84,7 +84,7 @@ struct CertificateFiles {
     configured: (TlsConfig, Vec<(String, HostTlsConfig)>),
     /// The configured certificates; never empty. The last one is the fallback for a missing or unknown SNI name.
     sources: Vec<ConfiguredCertificate>,
-    client_trust: Option<ReloadableFileValue<SharedClientCertVerifier>>,
+    client_trust: Option<ReloadableFromFiles<SharedClientCertVerifier>>,
     nodes: Option<NodeTls>,
     /// The configuration sections, such as `tls`, whose certificate files were invalid at the last reload.
     invalid_tables: BTreeSet<String>,
@@ -387,7 +387,7 @@ impl CertificateFiles {
         let client_trust = default.client_ca.as_ref().map(|ca| {
             let paths = [Some(ca), default.client_crl.as_ref()];
             let paths = paths.into_iter().flatten().cloned().collect();
-            ReloadableFileValue::load(paths, |paths, contents| verifier(paths, contents, provider))
+            ReloadableFromFiles::load(paths, |paths, contents| verifier(paths, contents, provider))
         });
         Ok(Self {
             configured: (default.clone(), hosts.to_vec()),

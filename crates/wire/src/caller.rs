@@ -32,7 +32,7 @@ pub struct RpcCallerIdentity {
 /// gRPC client interceptor that adds the caller's identity and the target's member id. A different node at the
 /// target's address then rejects the call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RpcTargetInterceptor {
+pub struct RpcIdentityInterceptor {
     /// The calling node.
     pub caller: RpcCallerIdentity,
     /// The target member id; 0 for any node.
@@ -132,9 +132,9 @@ pub fn traceparent(metadata: &MetadataMap) -> &str {
         .unwrap_or_default()
 }
 
-// === impl RpcTargetInterceptor ===
+// === impl RpcIdentityInterceptor ===
 
-impl RpcTargetInterceptor {
+impl RpcIdentityInterceptor {
     /// Checks that a call is addressed to `member`, or to any node.
     ///
     /// # Errors
@@ -151,7 +151,7 @@ impl RpcTargetInterceptor {
     }
 }
 
-impl Interceptor for RpcTargetInterceptor {
+impl Interceptor for RpcIdentityInterceptor {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let mut request = self.caller.call(request)?;
         request
@@ -220,19 +220,19 @@ mod tests {
         let caller = caller("verona");
         let call = |member| {
             let caller = caller.clone();
-            RpcTargetInterceptor { caller, member }
+            RpcIdentityInterceptor { caller, member }
                 .call(Request::new(()))
                 .unwrap()
         };
         assert_eq!(
-            RpcTargetInterceptor::check_target(9, call(9).metadata()),
+            RpcIdentityInterceptor::check_target(9, call(9).metadata()),
             Ok(())
         );
         assert_eq!(
-            RpcTargetInterceptor::check_target(9, call(0).metadata()),
+            RpcIdentityInterceptor::check_target(9, call(0).metadata()),
             Ok(())
         );
-        let refused = RpcTargetInterceptor::check_target(12, call(9).metadata()).unwrap_err();
+        let refused = RpcIdentityInterceptor::check_target(12, call(9).metadata()).unwrap_err();
         assert_eq!(
             refused.to_string(),
             "RPC refused: it is for cluster member 9, but this is member 12"

@@ -10,7 +10,7 @@ pub mod caller;
 mod tests;
 
 pub use caller::{
-    RpcCallerError, RpcCallerIdentity, RpcTargetInterceptor, SameClusterInterceptor, VERSION,
+    RpcCallerError, RpcCallerIdentity, RpcIdentityInterceptor, SameClusterInterceptor, VERSION,
 };
 
 /// Code generated from `proto/rookery/cluster/v1`: `raft.proto` (the replicated log), `forwarding.proto` (peer

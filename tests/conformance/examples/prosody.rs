@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use rookery_conformance::{Endpoint, Scene, SceneRunner, SceneSuite};
-use rookery_testkit::{Authority, Server, free_address};
+use rookery_testkit::{Server, TestCertificateAuthority, free_address};
 use tokio::net::TcpStream;
 
 /// Scene, stanza, verdict and reason of each known difference.
@@ -46,7 +46,7 @@ fn write_accounts(folder: &Path, scenes: &[Scene]) -> std::io::Result<()> {
 
 async fn start(
     folder: &Path,
-    authority: &Authority,
+    authority: &TestCertificateAuthority,
 ) -> Result<(Prosody, Endpoint), Box<dyn Error>> {
     let issued = authority.issue("localhost")?;
     fs::write(folder.join("localhost.crt"), issued.certificate)?;
@@ -107,7 +107,10 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenes");
     let mut scenes = SceneSuite::find(&folder, &[])?.into_scenes();
     scenes.retain(|scene| scene.name.starts_with("client_"));
-    let (folder, authority) = (tempfile::tempdir()?, Authority::new("Verona")?);
+    let (folder, authority) = (
+        tempfile::tempdir()?,
+        TestCertificateAuthority::new("Verona")?,
+    );
     write_accounts(folder.path(), &scenes)?;
     let (_prosody, endpoint) = start(folder.path(), &authority).await?;
     let (known, trust) = (known()?, authority.trust(&[])?);

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rookery_testkit::{Authority, CertificateAndKey};
+use rookery_testkit::{CertificateAndKey, TestCertificateAuthority};
 use tempfile::NamedTempFile;
 
 use crate::scene::CertificateKind;
@@ -13,8 +13,8 @@ const PLACEHOLDER: &str = "{authority}";
 /// One CA that the server trusts, and one that it does not.
 #[derive(Debug)]
 pub(crate) struct ClientAuthorities {
-    known: Authority,
-    unknown: Authority,
+    known: TestCertificateAuthority,
+    unknown: TestCertificateAuthority,
     file: NamedTempFile,
 }
 
@@ -26,12 +26,12 @@ impl ClientAuthorities {
         if !configuration.contains(PLACEHOLDER) {
             return Ok(None);
         }
-        let known = Authority::new("Verona").map_err(io::Error::other)?;
+        let known = TestCertificateAuthority::new("Verona").map_err(io::Error::other)?;
         let file = NamedTempFile::new()?;
         std::fs::write(file.path(), known.pem())?;
         Ok(Some(Self {
             known,
-            unknown: Authority::new("Verona").map_err(io::Error::other)?,
+            unknown: TestCertificateAuthority::new("Verona").map_err(io::Error::other)?,
             file,
         }))
     }

@@ -6,7 +6,8 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use rookery_testkit::{
-    Authority, CertificateAndKey, Client, ClientError, Server, ServerOptions, TestTlsConnector,
+    CertificateAndKey, Client, ClientError, Server, ServerOptions, TestCertificateAuthority,
+    TestTlsConnector,
 };
 use tempfile::TempDir;
 
@@ -69,7 +70,7 @@ async fn log_in(
 }
 
 /// Whether a handshake over direct TLS succeeds.
-async fn is_trusted(server: &Server, authority: &Authority) -> bool {
+async fn is_trusted(server: &Server, authority: &TestCertificateAuthority) -> bool {
     let trust = authority.trust(&["xmpp-client"]).unwrap();
     let client = Client::connect_tls(server.c2s_tls, &trust, "localhost").await;
     client.is_ok()
@@ -77,7 +78,7 @@ async fn is_trusted(server: &Server, authority: &Authority) -> bool {
 
 #[tokio::test]
 async fn certificate_rotation_applies_to_new_connections_and_keeps_existing_ones() {
-    let [old, new] = ["Old", "New"].map(|name| Authority::new(name).unwrap());
+    let [old, new] = ["Old", "New"].map(|name| TestCertificateAuthority::new(name).unwrap());
     let secret = SecretMount::mount(&old.issue("localhost").unwrap());
     let server = Server::start(secret.options()).await.unwrap();
     let mut before = log_in(&server, &old.trust(&[]).unwrap(), "before")
@@ -102,7 +103,7 @@ async fn certificate_rotation_applies_to_new_connections_and_keeps_existing_ones
 
 #[tokio::test]
 async fn an_invalid_certificate_is_rejected_and_the_current_one_is_kept() {
-    let authority = Authority::new("Ours").unwrap();
+    let authority = TestCertificateAuthority::new("Ours").unwrap();
     let first = authority.issue("localhost").unwrap();
     let second = authority.issue("localhost").unwrap();
     let secret = SecretMount::mount(&first);

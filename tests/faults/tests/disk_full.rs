@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rookery_testkit::{Authority, Client, Server, ServerOptions};
+use rookery_testkit::{Client, Server, ServerOptions, TestCertificateAuthority};
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
@@ -31,7 +31,7 @@ const MESSAGE_BYTES: usize = 12_000;
 /// A server on a small disk.
 struct SmallDisk {
     server: Server,
-    authority: Authority,
+    authority: TestCertificateAuthority,
     _folder: tempfile::TempDir,
 }
 
@@ -40,7 +40,7 @@ struct SmallDisk {
 impl SmallDisk {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let authority = Authority::new("Ours").unwrap();
+        let authority = TestCertificateAuthority::new("Ours").unwrap();
         let issued = authority.issue("localhost").unwrap();
         let path = |name: &str| folder.path().join(name);
         fs::write(path("chain.pem"), issued.certificate).unwrap();

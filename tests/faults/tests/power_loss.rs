@@ -3,7 +3,7 @@
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 
-use rookery_testkit::{Disk, PowerLossWritePolicy, Server, ServerOptions};
+use rookery_testkit::{PowerLossWritePolicy, Server, ServerOptions, SimulatedDisk};
 
 use crate::workload::{self, ConfirmedLog};
 
@@ -12,7 +12,7 @@ const ROUNDS: usize = 6;
 
 #[tokio::test]
 async fn confirmed_writes_survive_power_loss() {
-    let disk = Disk::new().unwrap();
+    let disk = SimulatedDisk::new().unwrap();
     let options = ServerOptions {
         environment: disk.environment(),
         data: Some(disk.seen()),

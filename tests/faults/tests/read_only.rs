@@ -1,7 +1,7 @@
 //! The disk turns read-only, as after a file system error. Messages that must be stored bounce, other traffic is
 //! unaffected, metrics and the log report the fault, and the server recovers once the disk is writable.
 
-use rookery_testkit::{Client, Disk, Server, ServerOptions};
+use rookery_testkit::{Client, Server, ServerOptions, SimulatedDisk};
 use rookery_xml::Element;
 
 use crate::managed::{SM, SmClient, count};
@@ -25,7 +25,7 @@ async fn value(server: &Server, metric: &str) -> f64 {
 
 #[tokio::test]
 async fn a_read_only_disk_bounces_messages_and_shows_in_metrics() {
-    let disk = Disk::new().unwrap();
+    let disk = SimulatedDisk::new().unwrap();
     let options = ServerOptions {
         environment: disk.environment(),
         data: Some(disk.seen()),

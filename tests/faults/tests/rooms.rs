@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 
 use futures_util::future::{join_all, select};
-use rookery_testkit::{Client, ClientError, Disk, PowerLossWritePolicy, Server, ServerOptions};
+use rookery_testkit::{
+    Client, ClientError, PowerLossWritePolicy, Server, ServerOptions, SimulatedDisk,
+};
 use rookery_xml::Element;
 
 use crate::support::with_accounts;
@@ -131,7 +133,7 @@ async fn create_rooms(server: &Server) {
 
 #[tokio::test]
 async fn reflected_room_messages_survive_power_loss() {
-    let disk = Disk::new().unwrap();
+    let disk = SimulatedDisk::new().unwrap();
     let names: Vec<String> = (0..USERS).map(|user| format!("user{user}")).collect();
     let options = ServerOptions {
         environment: disk.environment(),

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use rookery_testkit::{Authority, Server, ServerOptions, free_address};
+use rookery_testkit::{Server, ServerOptions, TestCertificateAuthority, free_address};
 use tempfile::TempDir;
 
 pub(crate) const ROMEO: &str = "romeo@localhost";
@@ -73,7 +73,7 @@ impl InteropFixture {
     /// Creates a CA that did not sign the server's certificate, and returns its path.
     pub(crate) fn other_authority(&self) -> PathBuf {
         let path = self.home.path().join("other.pem");
-        let other = Authority::new("Somebody else").unwrap();
+        let other = TestCertificateAuthority::new("Somebody else").unwrap();
         std::fs::write(&path, other.pem()).unwrap();
         path
     }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use rookery_testkit::{Authority, Client, Server, ServerOptions, TestTlsConnector, free_address};
+use rookery_testkit::{
+    Client, Server, ServerOptions, TestCertificateAuthority, TestTlsConnector, free_address,
+};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +22,7 @@ fn program(name: &str) -> PathBuf {
 
 /// Writes Pebble's configuration. It validates HTTP-01 challenges at `http_port`.
 fn configure(home: &Path, directory: &str, http_port: u16) {
-    let authority = Authority::new("the web").unwrap();
+    let authority = TestCertificateAuthority::new("the web").unwrap();
     let own = authority.issue("localhost").unwrap();
     std::fs::write(home.join("cert.pem"), own.certificate).unwrap();
     std::fs::write(home.join("key.pem"), own.key).unwrap();

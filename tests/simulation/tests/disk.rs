@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rookery_stanza::{BareJid, Stanza, StoredMessageId};
 use rookery_storage::message_log::{
     AppendOutcome, ArchivePageQuery, ArchivePageResult, MemoryMessageLog, MessageLog as _,
-    MessageLogPaging as _, MessageRow, NewMessageRow,
+    MessageLogPagingExt as _, MessageRow, NewMessageRow,
 };
 
 use crate::inspect;

@@ -6,7 +6,7 @@
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaError, StanzaType};
 use rookery_xml::Element;
 
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
@@ -26,7 +26,7 @@ impl Account {
     /// On a host with anonymous logins, every account that is not in the store counts as anonymous.
     /// The account's sessions are not checked, because a session's last messages can arrive after
     /// the account was unloaded.
-    fn is_federation_denied(&self, cx: &AccountContext<'_>) -> bool {
+    fn is_federation_denied(&self, cx: &AccountInputContext<'_>) -> bool {
         !self.is_stored()
             && self.jid.local().is_some()
             && (self.host(cx)).is_some_and(|host| host.anonymous && !host.anonymous_federation)
@@ -36,7 +36,7 @@ impl Account {
     pub(super) fn federation_error(
         &self,
         stanza: &Stanza,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> Option<StanzaError> {
         let leaves = || {
             stanza.to.as_ref().is_some_and(|to| is_remote(to, cx))
@@ -50,12 +50,12 @@ impl Account {
     }
 
     /// Whether a feature may send a stanza to `to` on behalf of the account.
-    pub(super) fn may_send_to(&self, to: &Jid, cx: &AccountContext<'_>) -> bool {
+    pub(super) fn may_send_to(&self, to: &Jid, cx: &AccountInputContext<'_>) -> bool {
         !(self.exists() && self.is_federation_denied(cx) && is_remote(to, cx))
     }
 
     /// Whether `stanza` is a request from another server to an anonymous login, which may not send an answer there.
-    pub(super) fn is_unanswerable(&self, stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
+    pub(super) fn is_unanswerable(&self, stanza: &Stanza, cx: &AccountInputContext<'_>) -> bool {
         let is_request = match stanza.kind {
             StanzaType::Iq(kind) => kind.is_request(),
             StanzaType::Presence(kind) => kind == PresenceType::Subscribe,
@@ -66,13 +66,13 @@ impl Account {
 }
 
 /// Whether `jid` is on another server and federation is on.
-fn is_remote(jid: &Jid, cx: &AccountContext<'_>) -> bool {
+fn is_remote(jid: &Jid, cx: &AccountInputContext<'_>) -> bool {
     let hosts = &cx.env.hosts;
     !hosts.is_local_domain(jid.domain()) && hosts.is_component(jid.domain())
 }
 
 /// Whether `stanza` asks a room to forward an invitation or a decline to another server (XEP-0045 §7.8.2).
-fn is_mediated_to_remote(stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
+fn is_mediated_to_remote(stanza: &Stanza, cx: &AccountInputContext<'_>) -> bool {
     if !stanza.has("x", MUC_USER) {
         return false;
     }
@@ -86,7 +86,7 @@ fn is_mediated_to_remote(stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
 
 /// Whether `stanza` gives a user of another server a room affiliation or a pubsub subscription. The room or pubsub
 /// node would then send stanzas to that server.
-fn enrolls_remote(stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
+fn enrolls_remote(stanza: &Stanza, cx: &AccountInputContext<'_>) -> bool {
     if stanza.kind != StanzaType::Iq(IqType::Set) {
         return false;
     }

@@ -12,8 +12,8 @@
 //! * the node is in a cluster, where another node may take over the account and redo the work.
 
 use bytes::Bytes;
-use rookery_archive::{CarbonEligibility, ConversationSide, MessageClassification, PushUrgency};
-use rookery_delivery::{ExceededLimit, SessionId, SessionKey, StanzaRecoveryMode};
+use rookery_archive::{CarbonEligibility, MessageClassification, PushUrgency, SenderOrRecipient};
+use rookery_delivery::{ExceededLimit, SessionId, SessionKey, UndeliveredStanzaRecovery};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StoredMessageId};
 use rookery_storage::message_log::{
@@ -22,13 +22,13 @@ use rookery_storage::message_log::{
 
 use super::carbons::MessageToCarbonCopy;
 use super::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation,
-    AccountWriteAndActions,
+    AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation,
+    StoreOperationWithEffects,
 };
 use super::notifications::is_call;
 use super::session::AccountSession;
 use super::store_requests::{ActionAfterLogAppend, PendingMessageAppend};
-use super::{Account, AccountContext, AccountExistence, AccountInput, durable};
+use super::{Account, AccountExistence, AccountInput, AccountInputContext, durable};
 use crate::labels::RoutingOutcome;
 
 /// Generates the deduplication ids of the messages that the account sends (see [`StanzaDedupId`]).
@@ -115,7 +115,7 @@ impl PendingMessageAppend {
     ///
     /// The message has had no effect here, so that node handles it again. The deduplication id keeps an inbound message
     /// from being stored twice.
-    pub(super) fn fenced(self, step: &mut AccountActionsAndWrites) {
+    pub(super) fn fenced(self, step: &mut AccountInputOutcome) {
         if let ActionAfterLogAppend::SendCarbons = self.next_action {
             // Retry the append here. The message was forwarded before it was stored, which happens
             // only without a cluster, so no other node can own the account. The log merely rejected
@@ -167,8 +167,8 @@ impl Account {
     fn treatment(
         &self,
         stanza: &Stanza,
-        side: ConversationSide,
-        cx: &AccountContext<'_>,
+        side: SenderOrRecipient,
+        cx: &AccountInputContext<'_>,
     ) -> MessageClassification {
         let treatment = MessageClassification::of(stanza, side);
         if treatment.archived && !self.archives(stanza, side, cx) {
@@ -178,10 +178,15 @@ impl Account {
     }
 
     /// Whether the account archives its conversation with the other party of this message.
-    fn archives(&self, stanza: &Stanza, side: ConversationSide, cx: &AccountContext<'_>) -> bool {
+    fn archives(
+        &self,
+        stanza: &Stanza,
+        side: SenderOrRecipient,
+        cx: &AccountInputContext<'_>,
+    ) -> bool {
         let contact = match side {
-            ConversationSide::Sender => &stanza.to,
-            ConversationSide::Recipient => &stanza.from,
+            SenderOrRecipient::Sender => &stanza.to,
+            SenderOrRecipient::Recipient => &stanza.from,
         };
         match (contact, self.host(cx)) {
             (Some(contact), Some(host)) if host.archive => {
@@ -197,11 +202,11 @@ impl Account {
         &mut self,
         session: SessionId,
         mut stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         StanzaId::remove_forged(&mut stanza, &self.jid);
-        let treatment = self.treatment(&stanza, ConversationSide::Sender, cx);
+        let treatment = self.treatment(&stanza, SenderOrRecipient::Sender, cx);
         let ingress = self.ingress.next_id();
         match &stanza.to {
             Some(to) if treatment.archived && self.existence == AccountExistence::Stored => {
@@ -229,10 +234,10 @@ impl Account {
                 self.send_carbons(
                     MessageToCarbonCopy {
                         message: &stanza,
-                        recovery: StanzaRecoveryMode::Copy(None),
+                        recovery: UndeliveredStanzaRecovery::Copy(None),
                     },
                     treatment,
-                    ConversationSide::Sender,
+                    SenderOrRecipient::Sender,
                     &[],
                     step.next_effects(),
                 );
@@ -248,10 +253,10 @@ impl Account {
         to: Vec<SessionId>,
         stanza: Stanza,
         ingress: Option<StanzaDedupId>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
-        let mut treatment = self.treatment(&stanza, ConversationSide::Recipient, cx);
+        let mut treatment = self.treatment(&stanza, SenderOrRecipient::Recipient, cx);
         if ingress.is_some_and(|id| id.redelivery_session().is_some()) {
             // Its carbons were sent when it was first routed.
             treatment.copies = CarbonEligibility::No;
@@ -268,7 +273,7 @@ impl Account {
         // offline delivery, so that it stays in order with the archived messages (RFC 6120 §10.1).
         let has_place = || {
             treatment.stored_until_delivered
-                && self.archives(&stanza, ConversationSide::Recipient, cx)
+                && self.archives(&stanza, SenderOrRecipient::Recipient, cx)
         };
         if !treatment.archived && !self.must_persist(&to, cx) && !has_place() {
             return self.deliver_unstored(&to, stanza, treatment, cx, step);
@@ -304,7 +309,7 @@ impl Account {
     }
 
     /// Whether the account's offline storage has room for this message.
-    fn has_room_for(&self, message: &Stanza, cx: &AccountContext<'_>) -> bool {
+    fn has_room_for(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
         let limit = cx.env.config.get().offline_limit();
         self.owed.has_room(message.size(), limit)
     }
@@ -314,7 +319,7 @@ impl Account {
     ///
     /// That is so in three cases: the sender may get an acknowledgement, none of those sessions is
     /// active, or one of them has older stored messages to receive first.
-    fn must_persist(&self, to: &[SessionId], cx: &AccountContext<'_>) -> bool {
+    fn must_persist(&self, to: &[SessionId], cx: &AccountInputContext<'_>) -> bool {
         let is_there = |id: &SessionId| {
             let session = self.sessions.get(*id);
             session.is_some_and(AccountSession::is_active)
@@ -358,7 +363,7 @@ impl Account {
     pub(super) fn append_with_new_id(
         &mut self,
         mut append: PendingMessageAppend,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
     ) {
         append.ingress = self.ingress.next_id();
         step.append_row(append);
@@ -371,8 +376,8 @@ impl Account {
         append: PendingMessageAppend,
         row: StoredMessageId,
         is_repeat: bool,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let PendingMessageAppend {
             stanza,
@@ -384,9 +389,9 @@ impl Account {
         } = append;
         self.owed.last = self.owed.last.max(Some(row));
         let recovery = if is_repeat {
-            StanzaRecoveryMode::RepeatedCopy(row)
+            UndeliveredStanzaRecovery::RepeatedCopy(row)
         } else {
-            StanzaRecoveryMode::Copy(Some(row))
+            UndeliveredStanzaRecovery::Copy(Some(row))
         };
         let own = |account: &Self| {
             let mut own = account.with_stanza_id(stanza.clone(), row, &purpose, cx);
@@ -399,7 +404,7 @@ impl Account {
             ActionAfterLogAppend::Forward(_) | ActionAfterLogAppend::SendCarbons => {
                 if self.wants_carbons() {
                     let message = &own(self);
-                    let (side, out) = (ConversationSide::Sender, step.next_effects());
+                    let (side, out) = (SenderOrRecipient::Sender, step.next_effects());
                     let source = MessageToCarbonCopy { message, recovery };
                     self.send_carbons(source, treatment, side, &[], out);
                 }
@@ -441,7 +446,7 @@ impl Account {
     }
 
     /// Whether a delivered message may still need a push notification.
-    fn may_need_push(&self, message: &Stanza, cx: &AccountContext<'_>) -> bool {
+    fn may_need_push(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
         is_call(message) || self.sessions.iter().any(|it| !it.is_attended(cx))
     }
 }
@@ -452,12 +457,12 @@ fn offline_storage_full() -> StanzaError {
     error.with_text("the recipient is offline and their offline storage is full")
 }
 
-// === impl AccountActionsAndWrites ===
+// === impl AccountInputOutcome ===
 
-impl AccountActionsAndWrites {
+impl AccountInputOutcome {
     fn append_row(&mut self, append: PendingMessageAppend) {
-        self.write(AccountWriteAndActions::new(AccountStoreOperation::Append(
-            Box::new(append),
-        )));
+        self.write(StoreOperationWithEffects::new(
+            AccountStoreOperation::Append(Box::new(append)),
+        ));
     }
 }

@@ -9,16 +9,16 @@
 
 use std::collections::BTreeMap;
 
-use rookery_delivery::{SessionDelivery, SessionId, StanzaRecoveryMode};
+use rookery_delivery::{SessionDelivery, SessionId, UndeliveredStanzaRecovery};
 use rookery_stanza::{Stanza, StoredMessageId, ns};
 use rookery_storage::message_log::{self, MessageRow};
 
 use super::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountStoreOperation, AccountWriteAndActions,
+    AccountEffect, AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
 };
 use super::session::AccountSession;
 use super::session_state::SessionBacklog;
-use super::{Account, AccountContext, AccountExistence, durable};
+use super::{Account, AccountExistence, AccountInputContext, durable};
 
 /// The number of stored messages that are read from the message log at once.
 pub(crate) const PAGE_ROWS: usize = 64;
@@ -105,7 +105,7 @@ impl AccountSession {
         &mut self,
         stanza: Stanza,
         row: StoredMessageId,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
     ) -> bool {
         if self.is_held() {
             return false;
@@ -119,7 +119,7 @@ impl AccountSession {
         }
         let delivery = SessionDelivery {
             stanza,
-            recovery: StanzaRecoveryMode::Log(row),
+            recovery: UndeliveredStanzaRecovery::Log(row),
             since: None,
         };
         self.deliver(delivery, step.next_effects());
@@ -132,7 +132,7 @@ impl AccountSession {
 impl Account {
     /// Starts to read the next page of stored messages for a session that has not received them
     /// all. Called after every stanza or event of the account; only one page is read at a time.
-    pub(super) fn read_next_page(&mut self, step: &mut AccountActionsAndWrites) {
+    pub(super) fn read_next_page(&mut self, step: &mut AccountInputOutcome) {
         if !self.is_any_behind() {
             return;
         }
@@ -148,7 +148,7 @@ impl Account {
         if let Some(session) = self.sessions.iter().find(is_due) {
             let after = session.backlog.as_ref().and_then(|backlog| backlog.after);
             self.owed.reading = Some(session.key.id);
-            step.write(AccountWriteAndActions::new(AccountStoreOperation::Read(
+            step.write(StoreOperationWithEffects::new(AccountStoreOperation::Read(
                 after,
             )));
         }
@@ -244,8 +244,8 @@ impl Account {
     pub(super) fn deliver_page(
         &mut self,
         rows: Vec<MessageRow>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Some(session) = self.owed.reading.take() else {
             return;
@@ -277,8 +277,8 @@ impl Account {
         &mut self,
         id: SessionId,
         row: MessageRow,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let is_left = self.is_missing(id, &row);
         let Some(session) = self.sessions.get_mut(id) else {
@@ -342,8 +342,8 @@ impl Account {
         &mut self,
         session: SessionId,
         row: MessageRow,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let (id, received) = (row.id, row.received);
         let stanza = match durable::read(row.payload) {
@@ -366,7 +366,7 @@ impl Account {
     }
 
     /// Marks a session as having received all stored messages, so that new messages are delivered to it immediately.
-    fn caught_up(&mut self, id: SessionId, step: &mut AccountActionsAndWrites) {
+    fn caught_up(&mut self, id: SessionId, step: &mut AccountInputOutcome) {
         if self.owed.offline_recipient == Some(id) {
             self.owed.offline_recipient = None;
             self.owed.reset_if_drained();
@@ -425,7 +425,7 @@ impl Account {
     pub(super) fn drop_backlog(
         &mut self,
         ended: &mut AccountSession,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
     ) {
         if self.owed.offline_recipient == Some(ended.key.id) {
             self.clear_offline_recipient(ended.key.id);
@@ -455,7 +455,7 @@ fn accepts_bare_jid_messages(session: &AccountSession) -> bool {
 /// Records as delivered those messages of a discarded backlog that another client of the account has received.
 fn confirm_received_by_others(
     own: BTreeMap<StoredMessageId, bool>,
-    step: &mut AccountActionsAndWrites,
+    step: &mut AccountInputOutcome,
 ) {
     let had = own.into_iter().filter(|(_, had)| *had);
     let had: Vec<StoredMessageId> = had.map(|(row, _)| row).collect();

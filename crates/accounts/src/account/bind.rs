@@ -6,8 +6,8 @@ use rookery_delivery::{
 };
 use rookery_stanza::{ClientId, Condition, Jid, StanzaError, StanzaErrorType, ns};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
-use super::{Account, AccountContext, AccountExistence, ResourceBindRequest};
+use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
+use super::{Account, AccountExistence, AccountInputContext, ResourceBindRequest};
 use crate::config::BindConflictPolicy;
 
 /// A bind request that waits for the resource's current session to end.
@@ -23,8 +23,8 @@ impl Account {
     pub(super) fn bind(
         &mut self,
         bind: ResourceBindRequest,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let (session, terms) = (bind.session, bind.params);
         // The bind request may be a duplicate, resent after the node that owned the account crashed.
@@ -61,7 +61,7 @@ impl Account {
     fn choose_resource(
         &mut self,
         bind: ResourceBindRequest,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) -> Result<(Jid, Option<SessionId>), StanzaError> {
         if !self.exists() {
@@ -116,8 +116,8 @@ impl Account {
         session: SessionId,
         jid: Jid,
         terms: BindParams,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         self.end_directed(cx, step);
         if self.sessions.is_empty() {
@@ -214,8 +214,8 @@ impl Account {
         &mut self,
         key: &SessionKey,
         undelivered: Vec<SessionDelivery>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let mut ended = self.sessions.remove(key.id);
         let mut returned = undelivered;
@@ -241,8 +241,8 @@ impl Account {
     fn bind_next_pending(
         &mut self,
         jid: &Jid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Some(at) = self.pending.iter().position(|pending| pending.jid == *jid) else {
             return;
@@ -265,8 +265,8 @@ impl Account {
         id: SessionId,
         why: BatchRejectReason,
         batch: Vec<SessionDelivery>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
             return self.reroute_all(batch, None, cx, step);
@@ -285,8 +285,8 @@ impl Account {
     pub(super) fn expired(
         &mut self,
         id: SessionId,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if let Some(session) = self.sessions.get(id) {
             let key = session.key.clone();

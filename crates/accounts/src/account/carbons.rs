@@ -4,14 +4,14 @@
 //! archive.
 
 use rookery_archive::copied::CarbonCopiedMessageHashes;
-use rookery_archive::{CarbonEligibility, ConversationSide, MessageClassification};
-use rookery_delivery::{SessionDelivery, SessionId, StanzaRecoveryMode};
+use rookery_archive::{CarbonEligibility, MessageClassification, SenderOrRecipient};
+use rookery_delivery::{SessionDelivery, SessionId, UndeliveredStanzaRecovery};
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::{Stanza, StanzaType, ns};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
+use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
 use super::session::AccountSession;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 /// How many carbon-copied messages an account remembers, so that error replies to them are copied too (XEP-0280 §6.1).
 pub(super) const MAX_COPIED_MESSAGES: usize = 64;
@@ -22,7 +22,7 @@ pub(super) struct MessageToCarbonCopy<'a> {
     pub(super) message: &'a Stanza,
     /// How the carbons are treated if they are not delivered: as copies that may be lost. Also
     /// records whether the original message was resent after a crash.
-    pub(super) recovery: StanzaRecoveryMode,
+    pub(super) recovery: UndeliveredStanzaRecovery,
 }
 
 impl Account {
@@ -38,14 +38,14 @@ impl Account {
     ///
     /// That happens if the session got the original as an offline message while the carbon was
     /// waiting for a read of the message log.
-    pub fn drop_redundant_carbons(&self, step: &mut AccountActionsAndWrites) {
+    pub fn drop_redundant_carbons(&self, step: &mut AccountInputOutcome) {
         let has = |session, row| {
             let session = self.sessions.get(session);
             session.is_some_and(|it| it.unconfirmed.contains(row))
         };
         step.effects.0.retain(|effect| match effect {
             AccountEffect::Deliver(session, delivery) => {
-                !matches!(delivery.recovery, StanzaRecoveryMode::Copy(Some(row)) if has(*session, row))
+                !matches!(delivery.recovery, UndeliveredStanzaRecovery::Copy(Some(row)) if has(*session, row))
             }
             _ => true,
         });
@@ -64,7 +64,7 @@ impl Account {
         source: MessageToCarbonCopy<'_>,
         treatment: MessageClassification,
         to: &[SessionId],
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         if treatment.copies == CarbonEligibility::No || !self.wants_carbons() {
@@ -72,13 +72,13 @@ impl Account {
         }
         let mut without = self.hidden_from(source.message, cx);
         if without.is_empty() {
-            return self.send_carbons(source, treatment, ConversationSide::Recipient, to, out);
+            return self.send_carbons(source, treatment, SenderOrRecipient::Recipient, to, out);
         }
         without.extend_from_slice(to);
         self.send_carbons(
             source,
             treatment,
-            ConversationSide::Recipient,
+            SenderOrRecipient::Recipient,
             &without,
             out,
         );
@@ -89,7 +89,7 @@ impl Account {
         &mut self,
         source: MessageToCarbonCopy<'_>,
         treatment: MessageClassification,
-        side: ConversationSide,
+        side: SenderOrRecipient,
         but: &[SessionId],
         out: &mut AccountEffects,
     ) {
@@ -112,8 +112,8 @@ impl Account {
             return;
         }
         let direction = match side {
-            ConversationSide::Sender => CarbonDirection::Sent,
-            ConversationSide::Recipient => CarbonDirection::Received,
+            SenderOrRecipient::Sender => CarbonDirection::Sent,
+            SenderOrRecipient::Recipient => CarbonDirection::Received,
         };
         let copy = CarbonPayload::new(direction, message).into_message(&self.jid, kind);
         for session in self.sessions.iter_mut().filter(|session| wants(session)) {
@@ -133,7 +133,7 @@ impl Account {
 pub(super) fn as_copy(stanza: Stanza) -> SessionDelivery {
     SessionDelivery {
         stanza,
-        recovery: StanzaRecoveryMode::Copy(None),
+        recovery: UndeliveredStanzaRecovery::Copy(None),
         since: None,
     }
 }

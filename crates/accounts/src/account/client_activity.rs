@@ -9,10 +9,10 @@ use rookery_delivery::SessionId;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Stanza, StoredMessageId, ns};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect};
+use super::effect::{AccountEffect, AccountInputOutcome};
 use super::session::AccountSession;
 use super::session_state::ClientActivityState;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 /// Payloads that show user activity. Clients send others, such as receipts, automatically.
 const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "displayed"];
@@ -21,7 +21,7 @@ const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "display
 
 impl ClientActivityState {
     /// Records user activity.
-    pub(super) fn record_activity(&mut self, cx: &AccountContext<'_>) {
+    pub(super) fn record_activity(&mut self, cx: &AccountInputContext<'_>) {
         let seconds = cx.env.config.get().attention_seconds;
         let until = cx.now.saturating_add(seconds.saturating_mul(1000));
         self.until = self.until.max(until);
@@ -32,7 +32,7 @@ impl ClientActivityState {
 
 impl AccountSession {
     /// Whether the user is actively using this session's client, and so sees its messages.
-    pub(super) fn is_attended(&self, cx: &AccountContext<'_>) -> bool {
+    pub(super) fn is_attended(&self, cx: &AccountInputContext<'_>) -> bool {
         let ClientActivityState {
             reports_state,
             until,
@@ -58,7 +58,7 @@ impl Account {
         &mut self,
         id: SessionId,
         message: &Stanza,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) {
         let mut children = message.names().iter();
         if children.any(|child| ACTIVITY_ELEMENTS.contains(&child.name()))
@@ -74,7 +74,7 @@ impl Account {
         &mut self,
         id: SessionId,
         rows: &[StoredMessageId],
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) {
         if self.owed.unseen.is_empty() {
             return;
@@ -92,8 +92,8 @@ impl Account {
         &mut self,
         id: SessionId,
         state: ClientState,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
             return;

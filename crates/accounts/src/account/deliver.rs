@@ -1,15 +1,15 @@
 //! Delivers messages to sessions, either immediately or once they are durable in the message log.
 
 use rookery_archive::{MessageClassification, MessageContentKind, PushUrgency};
-use rookery_delivery::{BatchRejectReason, SessionId, StanzaRecoveryMode};
+use rookery_delivery::{BatchRejectReason, SessionId, UndeliveredStanzaRecovery};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, MessageType, Stanza, StanzaType, StoredMessageId, ns};
 use rookery_storage::message_log::MessageStoragePurpose;
 
 use super::carbons::MessageToCarbonCopy;
-use super::effect::{AccountActionsAndWrites, AccountEffects};
+use super::effect::{AccountEffects, AccountInputOutcome};
 use super::session::AccountSession;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 use crate::labels::RoutingOutcome;
 
 impl Account {
@@ -19,8 +19,8 @@ impl Account {
         to: &[SessionId],
         stanza: Stanza,
         treatment: MessageClassification,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if self.is_any_behind() {
             // Start the delivery of offline messages first, so that this one does not overtake them.
@@ -29,7 +29,7 @@ impl Account {
         self.send_received_carbons(
             MessageToCarbonCopy {
                 message: &stanza,
-                recovery: StanzaRecoveryMode::Copy(None),
+                recovery: UndeliveredStanzaRecovery::Copy(None),
             },
             treatment,
             to,
@@ -66,7 +66,7 @@ impl Account {
     /// Whether all recipient sessions are connected, but the user is using none of their clients.
     ///
     /// False if a session has lost its connection, because such a session triggers push notifications itself.
-    fn is_unseen(&self, by: &[SessionId], cx: &AccountContext<'_>) -> bool {
+    fn is_unseen(&self, by: &[SessionId], cx: &AccountInputContext<'_>) -> bool {
         let mut sessions = by.iter().filter_map(|id| self.sessions.get(*id));
         sessions.all(|session| !session.is_detached() && !session.is_attended(cx))
     }
@@ -96,7 +96,7 @@ impl Account {
         mut message: Stanza,
         row: StoredMessageId,
         purpose: &MessageStoragePurpose,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> Stanza {
         if purpose.is_archived() || self.host(cx).is_none_or(|host| !host.archive) {
             StanzaId::add(&mut message, row, &self.jid);
@@ -111,8 +111,8 @@ impl Account {
         to: &[SessionId],
         stanza: &Stanza,
         row: StoredMessageId,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) -> RoutingOutcome {
         let (mut outcome, mut is_to_come) = (RoutingOutcome::Offline, false);
         for id in to {
@@ -145,7 +145,7 @@ impl Account {
     pub(super) fn deliver_from_log(
         &mut self,
         row: StoredMessageId,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
     ) -> Vec<SessionId> {
         self.release_undelivered(row);
         self.read_next_page(step);
@@ -161,7 +161,7 @@ impl Account {
         &mut self,
         to: &[SessionId],
         stanza: &Stanza,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
     ) -> RoutingOutcome {
         let mut outcome = RoutingOutcome::Offline;
         for id in to {

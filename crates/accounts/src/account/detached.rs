@@ -3,13 +3,13 @@
 //! A detached session stays bound and keeps receiving stanzas. But its messages count as pending, like offline
 //! messages, its resource is not protected in a conflict, and connected sessions are preferred.
 
-use rookery_archive::{ConversationSide, MessageClassification};
+use rookery_archive::{MessageClassification, SenderOrRecipient};
 use rookery_delivery::{SessionDelivery, SessionId};
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect};
+use super::effect::{AccountEffect, AccountInputOutcome};
 use super::session::AccountSession;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 impl Account {
     /// Marks a session as disconnected but resumable (XEP-0198 §5), and requests push notifications for its queued
@@ -18,8 +18,8 @@ impl Account {
         &mut self,
         id: SessionId,
         waiting: Vec<SessionDelivery>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
             // The session has already ended. Its unconfirmed messages became offline messages, so do nothing.
@@ -51,8 +51,8 @@ impl Account {
     pub(super) fn wake_to_rejoin(
         &mut self,
         ended: &AccountSession,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let is_replaced = self.pending.iter().any(|next| next.jid == ended.key.jid);
         if ended.is_detached() && !is_replaced && ended.directed_recipients.iter().any(Jid::is_full)
@@ -66,7 +66,7 @@ impl Account {
     }
 
     /// Whether a room message is from another occupant, and the user is not actively using any client in that room.
-    fn is_unseen_in_room(&self, message: &Stanza, cx: &AccountContext<'_>) -> bool {
+    fn is_unseen_in_room(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
         let Some(from) = &message.from else {
             return false;
         };
@@ -82,7 +82,7 @@ impl Account {
         &self,
         id: SessionId,
         message: &Stanza,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> bool {
         let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
         let session = self.sessions.get(id).filter(|_| to_bare);
@@ -90,7 +90,7 @@ impl Account {
             .into_iter()
             .flat_map(|it| self.sessions.covering(it));
         let is_owed =
-            MessageClassification::of(message, ConversationSide::Recipient).stored_until_delivered;
+            MessageClassification::of(message, SenderOrRecipient::Recipient).stored_until_delivered;
         is_owed && !others.any(|session| session.is_attended(cx))
     }
 }

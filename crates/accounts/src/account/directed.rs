@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::{AccountRecord, AccountRecordUpdate, AccountRecordWrite};
 
-use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWriteAndActions};
-use super::{Account, AccountContext, CrashedSessionPresence};
+use super::effect::{AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects};
+use super::{Account, AccountInputContext, CrashedSessionPresence};
 
 /// The store's record kind for directed presence. Each record has an empty value, and is named by the session's
 /// resource and the recipient's JID, separated by a line feed.
@@ -53,8 +53,8 @@ impl Account {
         &mut self,
         session: &Jid,
         to: &Jid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if !self.is_stored() || cx.env.hosts.is_local_domain(to.domain()) {
             return;
@@ -74,7 +74,7 @@ impl Account {
     }
 
     /// Deletes the directed-presence records of an ended session, after the recipients were sent unavailable presence.
-    pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut AccountActionsAndWrites) {
+    pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut AccountInputOutcome) {
         let writes = self.take_ended(session);
         if !writes.is_empty() {
             self.write_directed(writes, step);
@@ -85,8 +85,8 @@ impl Account {
     /// store but are no longer bound.
     pub(super) fn end_directed(
         &mut self,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let sessions = self.directed.0.iter().map(|(session, _)| session);
         let lost: BTreeSet<&Jid> = sessions
@@ -120,8 +120,8 @@ impl Account {
         writes
     }
 
-    fn write_directed(&self, writes: Vec<AccountRecordWrite>, step: &mut AccountActionsAndWrites) {
-        step.write(AccountWriteAndActions::new(AccountStoreOperation::Data(
+    fn write_directed(&self, writes: Vec<AccountRecordWrite>, step: &mut AccountInputOutcome) {
+        step.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
             AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes,

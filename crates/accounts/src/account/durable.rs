@@ -6,11 +6,11 @@ use rookery_stanza::{Stanza, StanzaParseError, StoredMessageId};
 use rookery_storage::message_log::MessageRow;
 
 use super::effect::{
-    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWriteAndActions,
+    AccountEffects, AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
 };
 use super::log_summary::MessageLogSummary;
 use super::store_requests::PendingMessageAppend;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 /// The store's result for one operation of an account.
 #[derive(Debug)]
@@ -39,12 +39,12 @@ impl Account {
     /// Applies the store's result for one operation, and adds the resulting actions to `step`.
     pub(crate) fn stored(
         &mut self,
-        write: AccountWriteAndActions,
+        write: StoreOperationWithEffects,
         answer: StoreOperationResult,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
-        let AccountWriteAndActions {
+        let StoreOperationWithEffects {
             change,
             on_success: then,
             on_refusal: refused,
@@ -95,8 +95,8 @@ impl Account {
         &mut self,
         append: PendingMessageAppend,
         answer: StoreOperationResult,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         match answer {
             StoreOperationResult::Duplicate(row) if append.is_distinct_from(row) => {
@@ -121,10 +121,10 @@ impl Account {
     /// the resulting actions.
     pub(crate) fn fail_writes(
         &mut self,
-        asked: AccountActionsAndWrites,
-        cx: &AccountContext<'_>,
+        asked: AccountInputOutcome,
+        cx: &AccountInputContext<'_>,
     ) -> AccountEffects {
-        let mut step = AccountActionsAndWrites {
+        let mut step = AccountInputOutcome {
             effects: asked.effects,
             writes: Vec::new(),
             redo: None,
@@ -138,7 +138,7 @@ impl Account {
     }
 }
 
-impl AccountActionsAndWrites {
+impl AccountInputOutcome {
     /// Adds actions that are performed once all store writes added so far have finished.
     pub fn append(&mut self, mut effects: AccountEffects) {
         self.next_effects().0.append(&mut effects.0);

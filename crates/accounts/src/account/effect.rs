@@ -96,7 +96,7 @@ pub struct AccountEffects(pub Vec<AccountEffect>);
 
 /// A store operation of an account, with the actions to perform if it succeeds, is refused or fails.
 #[derive(Debug)]
-pub struct AccountWriteAndActions {
+pub struct StoreOperationWithEffects {
     /// The store operation to run.
     pub(crate) change: AccountStoreOperation,
     /// The actions to perform once the write is durable.
@@ -139,11 +139,11 @@ pub(crate) struct PendingFeatureIq {
 /// The result of handling one input of an account: actions to perform at once, and store writes with the actions that
 /// must wait for them.
 #[derive(Debug, Default)]
-pub struct AccountActionsAndWrites {
+pub struct AccountInputOutcome {
     /// The actions that do not have to wait for any of the store writes in `writes`.
     pub effects: AccountEffects,
     /// The store writes in order, each with the actions that follow it.
-    pub writes: Vec<(AccountWriteAndActions, AccountEffects)>,
+    pub writes: Vec<(StoreOperationWithEffects, AccountEffects)>,
     /// A copy of the message that was just handled, in case it must be handled again. Kept only if
     /// the message caused no store write.
     ///
@@ -211,9 +211,9 @@ impl AccountEffects {
     }
 }
 
-// === impl AccountWriteAndActions ===
+// === impl StoreOperationWithEffects ===
 
-impl AccountWriteAndActions {
+impl StoreOperationWithEffects {
     /// Wraps a store operation that has no actions to perform afterwards.
     pub(crate) fn new(change: AccountStoreOperation) -> Self {
         Self {
@@ -281,9 +281,9 @@ impl AccountStoreOperation {
     }
 }
 
-// === impl AccountActionsAndWrites ===
+// === impl AccountInputOutcome ===
 
-impl AccountActionsAndWrites {
+impl AccountInputOutcome {
     /// Returns the list to which new actions are added. They are performed after all store writes added so far.
     pub fn next_effects(&mut self) -> &mut AccountEffects {
         match self.writes.last_mut() {
@@ -293,22 +293,22 @@ impl AccountActionsAndWrites {
     }
 
     /// Adds a store write. Actions that are added afterwards wait for it.
-    pub fn write(&mut self, write: AccountWriteAndActions) {
+    pub fn write(&mut self, write: StoreOperationWithEffects) {
         self.writes.push((write, AccountEffects::default()));
     }
 }
 
-impl rookery_homes::HomeWritesAndActions for AccountActionsAndWrites {
+impl rookery_homes::ActorInputOutcome for AccountInputOutcome {
     fn has_writes(&self) -> bool {
         !self.writes.is_empty()
     }
 
     fn sends(&self) -> bool {
-        let writes = |(write, after): &(AccountWriteAndActions, AccountEffects)| match &write.change
-        {
-            AccountStoreOperation::Append(append) => append.sends() || after.sends(),
-            _ => true,
-        };
+        let writes =
+            |(write, after): &(StoreOperationWithEffects, AccountEffects)| match &write.change {
+                AccountStoreOperation::Append(append) => append.sends() || after.sends(),
+                _ => true,
+            };
         self.effects.sends() || self.writes.iter().any(writes)
     }
 
@@ -363,13 +363,13 @@ impl AccountEffect {
     }
 }
 
-impl AccountActionsAndWrites {
+impl AccountInputOutcome {
     /// The number of messages that wait in these actions and store writes, for the in-flight
     /// messages metric.
     pub fn messages(&self) -> i64 {
         let of =
             |effects: &AccountEffects| effects.0.iter().map(AccountEffect::messages).sum::<i64>();
-        let written = |(write, after): &(AccountWriteAndActions, AccountEffects)| {
+        let written = |(write, after): &(StoreOperationWithEffects, AccountEffects)| {
             write.change.messages() + of(after)
         };
         of(&self.effects) + self.writes.iter().map(written).sum::<i64>()

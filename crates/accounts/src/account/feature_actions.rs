@@ -10,15 +10,15 @@ use rookery_storage::WriteFencingToken;
 use rookery_xml::Element;
 
 use super::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation,
-    AccountWriteAndActions,
+    AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation,
+    StoreOperationWithEffects,
 };
 use super::session::AccountSession;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 impl Account {
     /// The account, as features see it.
-    pub(super) fn view(&self, cx: &AccountContext<'_>) -> AccountView<'_> {
+    pub(super) fn view(&self, cx: &AccountInputContext<'_>) -> AccountView<'_> {
         AccountView {
             jid: &self.jid,
             fence: WriteFencingToken::at(self.epoch()),
@@ -34,8 +34,8 @@ impl Account {
     fn send(
         &mut self,
         stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         match (stanza.kind, stanza.to.clone()) {
             (_, Some(to)) if !self.may_send_to(&to, cx) => return,
@@ -50,7 +50,12 @@ impl Account {
 
     /// Removes the recipients to whom the account may not send this stanza, such as those it has blocked
     /// (XEP-0191 §3.3).
-    fn retain_allowed(&self, stanza: &Stanza, recipients: &mut Vec<Jid>, cx: &AccountContext<'_>) {
+    fn retain_allowed(
+        &self,
+        stanza: &Stanza,
+        recipients: &mut Vec<Jid>,
+        cx: &AccountInputContext<'_>,
+    ) {
         let mut copy = stanza.clone();
         recipients.retain(|to| {
             copy.to = Some(to.clone());
@@ -64,8 +69,8 @@ impl Account {
         &mut self,
         request: Stanza,
         outcome: IqAnswerWithActions,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let from = request.from.clone();
         let IqAnswerWithActions {
@@ -89,8 +94,8 @@ impl Account {
         &mut self,
         orders: Vec<FeatureAction>,
         asker: Option<&Jid>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         for order in orders {
             match order {
@@ -100,7 +105,7 @@ impl Account {
                 }
                 FeatureAction::Store(update) => {
                     let operation = AccountStoreOperation::Data(update);
-                    step.write(AccountWriteAndActions::new(operation));
+                    step.write(StoreOperationWithEffects::new(operation));
                 }
                 FeatureAction::SubscribeToPushes(topic) => {
                     self.with_requester(asker, |session| session.features().follow(topic));
@@ -205,8 +210,8 @@ impl Account {
     pub(super) fn handle_iq_reply(
         &mut self,
         stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         step.next_effects().ignore(&stanza);
         let (Some(from), Some(id)) = (&stanza.from, &stanza.id) else {
@@ -251,7 +256,7 @@ impl Account {
     }
 
     /// Sends the presence of every available resource to the subscribers that match `items`.
-    fn show_to(&mut self, items: &[Jid], cx: &AccountContext<'_>, out: &mut AccountEffects) {
+    fn show_to(&mut self, items: &[Jid], cx: &AccountInputContext<'_>, out: &mut AccountEffects) {
         for to in self.matching_subscribers(items) {
             if cx.env.features.shares_presence(&to, self.view(cx)) {
                 self.show_presence(&to, cx, out);

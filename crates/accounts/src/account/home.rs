@@ -1,46 +1,44 @@
-//! An account's *home*: its state machine, input queue and [`HomeScheduler`], on the node that owns the account.
+//! An account's *home*: its state machine, input queue and [`StoreJobScheduler`], on the node that owns the account.
 //!
 //! Picks the account's next input, and decides which actions need not wait for a pending store write.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rookery_extension::FeatureStateMap;
-use rookery_homes::HomeScheduler;
+use rookery_homes::StoreJobScheduler;
 use rookery_storage::StoredAccountState;
 use rookery_storage::message_log::LastIdAndUndeliveredCount;
 
-use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
+use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
 use super::subscription::removed_contacts;
 use super::{
-    Account, AccountContext, AccountInput, InputQueue, InputSourceAndPermit, QueuedInput,
+    Account, AccountInput, AccountInputContext, InputQueue, InputSourceAndPermit, QueuedInput,
     StoreJobResults, UnackedMessageSummary,
 };
 
 /// An account's actions that wait for store writes. There is one entry for each handled stanza or
 /// event, together with its origin.
-pub type ActionsAwaitingStore = Vec<(AccountActionsAndWrites, InputSourceAndPermit)>;
+pub type EffectsAwaitingStoreWrite = Vec<(AccountInputOutcome, InputSourceAndPermit)>;
 
 /// A batch of an account's inputs that are handled together.
 pub type AccountInputBatch =
-    rookery_homes::HomeInputBatch<(AccountActionsAndWrites, InputSourceAndPermit)>;
+    rookery_homes::ActorInputBatch<(AccountInputOutcome, InputSourceAndPermit)>;
 /// What to do after a batch of an account's inputs, such as starting a store write or loading the account.
-pub type NextWorkForAccountActor =
-    rookery_homes::SchedulerAction<(AccountActionsAndWrites, InputSourceAndPermit)>;
+pub type AccountSchedulerAction =
+    rookery_homes::SchedulerAction<(AccountInputOutcome, InputSourceAndPermit)>;
 /// A finished batch of an account's store reads and writes, with its results.
-pub type FinishedAccountJob = rookery_homes::FinishedStoreJob<
-    (AccountActionsAndWrites, InputSourceAndPermit),
-    StoreJobResults,
->;
+pub type FinishedAccountStoreJob =
+    rookery_homes::FinishedStoreJob<(AccountInputOutcome, InputSourceAndPermit), StoreJobResults>;
 
 /// An account with its queued inputs and pending writes.
 #[derive(Debug)]
-pub struct AccountHome {
+pub struct AccountActorState {
     /// The account's state machine.
     pub account: Account,
     /// The inputs that the account has not handled yet.
     pub queue: InputQueue,
     /// Tracks whether the account is loaded and still owned by this node, and its pending store writes.
-    pub scheduler: HomeScheduler<(AccountActionsAndWrites, InputSourceAndPermit), StoreJobResults>,
+    pub scheduler: StoreJobScheduler<(AccountInputOutcome, InputSourceAndPermit), StoreJobResults>,
 }
 
 /// The account's state machine has panicked.
@@ -51,16 +49,16 @@ pub struct AccountPanic;
 #[derive(Debug)]
 pub struct ActionsAfterStoreReply {
     /// The actions and further writes that follow from the store's results.
-    pub steps: ActionsAwaitingStore,
+    pub steps: EffectsAwaitingStoreWrite,
     /// Work that needs a further store operation. It runs before any writes in `steps`.
     pub turn: AccountInputBatch,
     /// The account's state machine has panicked.
     pub has_panicked: bool,
 }
 
-// === impl AccountHome ===
+// === impl AccountActorState ===
 
-impl AccountHome {
+impl AccountActorState {
     /// Wraps an account that has yet to be loaded from the store. A host's own domain, which is handled like an
     /// account, has nothing to load.
     pub fn new(mut account: Account) -> Self {
@@ -68,7 +66,7 @@ impl AccountHome {
         if is_host {
             account.load(None);
         }
-        let mut scheduler = HomeScheduler::default();
+        let mut scheduler = StoreJobScheduler::default();
         scheduler.is_stale = !is_host;
         Self {
             account,
@@ -113,7 +111,7 @@ impl AccountHome {
     /// result from handling the other inputs with the state in memory.
     pub fn load_failed(
         &mut self,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> (
         Vec<QueuedInput>,
         Vec<(AccountEffects, InputSourceAndPermit)>,
@@ -131,7 +129,7 @@ impl AccountHome {
                 self.queue.push_back((input, cause));
                 continue;
             }
-            let mut step = AccountActionsAndWrites::default();
+            let mut step = AccountInputOutcome::default();
             if catch_panic(|| self.account.handle(input, cx, &mut step)) {
                 handled.push((self.account.fail_writes(step, cx), cause));
             }
@@ -213,8 +211,8 @@ impl AccountHome {
         turn: &mut AccountInputBatch,
         input: AccountInput,
         cause: &InputSourceAndPermit,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) -> Result<(), AccountPanic> {
         let may_be_fenced = !cx.is_only_home && turn.is_waiting();
         let redo = may_be_fenced.then(|| input.clone_if_stanza()).flatten();
@@ -232,7 +230,7 @@ impl AccountHome {
     pub fn hold(
         &mut self,
         turn: &mut AccountInputBatch,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
         cause: &InputSourceAndPermit,
     ) {
         let (mut effects, redo) = (AccountEffects::default(), step.redo.take());
@@ -248,7 +246,7 @@ impl AccountHome {
         }
         if !step.writes.is_empty() || !effects.0.is_empty() {
             let writes = std::mem::take(&mut step.writes);
-            let held = AccountActionsAndWrites {
+            let held = AccountInputOutcome {
                 effects,
                 writes,
                 redo,
@@ -264,7 +262,7 @@ impl AccountHome {
         &mut self,
         turn: AccountInputBatch,
         first: Option<QueuedInput>,
-    ) -> NextWorkForAccountActor {
+    ) -> AccountSchedulerAction {
         if let Some(first) = first {
             self.queue.push_front(first);
         }
@@ -274,10 +272,10 @@ impl AccountHome {
     /// Applies the results of a finished store job to the account, and returns the work that follows from them.
     pub fn continue_after_job(
         &mut self,
-        done: FinishedAccountJob,
-        cx: &AccountContext<'_>,
+        done: FinishedAccountStoreJob,
+        cx: &AccountInputContext<'_>,
     ) -> ActionsAfterStoreReply {
-        let FinishedAccountJob {
+        let FinishedAccountStoreJob {
             steps,
             answer: mut answers,
             retries,
@@ -291,9 +289,10 @@ impl AccountHome {
             Some(_) => self.scheduler.is_fenced = true,
             None => {}
         }
-        let (mut next, mut is_broken) = (ActionsAwaitingStore::with_capacity(steps.len()), false);
+        let (mut next, mut is_broken) =
+            (EffectsAwaitingStoreWrite::with_capacity(steps.len()), false);
         for (step, cause) in steps {
-            let mut then = AccountActionsAndWrites::default();
+            let mut then = AccountInputOutcome::default();
             then.append(step.effects);
             then.redo = step.redo;
             for (write, after) in step.writes {
@@ -330,7 +329,7 @@ impl AccountHome {
 /// Delivery confirmations never wait, because later reads of the message log must see them.
 /// An outgoing message waits only behind an earlier stanza that has yet to be sent. `sends` is true
 /// if such a stanza is already waiting.
-fn take_unordered(step: &mut AccountActionsAndWrites, mut sends: bool) -> Vec<AccountEffect> {
+fn take_unordered(step: &mut AccountInputOutcome, mut sends: bool) -> Vec<AccountEffect> {
     let passes = |effect: &mut AccountEffect| match effect {
         AccountEffect::Confirm(_) => true,
         AccountEffect::Accepted | AccountEffect::Forward(..) => !sends,
@@ -356,7 +355,7 @@ mod tests {
 
     #[test]
     fn only_confirmations_bypass_pending_writes() {
-        let mut step = AccountActionsAndWrites::default();
+        let mut step = AccountInputOutcome::default();
         step.next_effects()
             .push(AccountEffect::Forget(SessionId(1)));
         let rows = vec![StoredMessageId::from_halves(1, 1)];

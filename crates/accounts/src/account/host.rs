@@ -4,9 +4,9 @@
 
 use rookery_stanza::{Condition, Jid, Stanza, StanzaType};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
+use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
 use super::outbound::reject_unhandled;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 use crate::labels::RoutingOutcome;
 
 impl Account {
@@ -14,8 +14,8 @@ impl Account {
     pub(super) fn received_at_host(
         &self,
         stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let StanzaType::Iq(kind) = stanza.kind else {
             return match self.send_for(&stanza, cx, step.next_effects()) {
@@ -40,7 +40,7 @@ impl Account {
 
     /// Lets the installed features handle a stanza that is addressed to the host's domain, and
     /// routes the messages that they send in response.
-    fn read_at_host(&self, stanza: Stanza, cx: &AccountContext<'_>, out: &mut AccountEffects) {
+    fn read_at_host(&self, stanza: Stanza, cx: &AccountInputContext<'_>, out: &mut AccountEffects) {
         let read = |host| {
             cx.env
                 .features

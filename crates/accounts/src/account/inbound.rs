@@ -4,15 +4,19 @@ use rookery_extension::FilterVerdict;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType};
 use rookery_storage::message_log::StanzaDedupId;
 
-use super::effect::AccountActionsAndWrites;
+use super::effect::AccountInputOutcome;
 use super::input::{is_departure, is_from_foreign_client};
 use super::subscription::removed_contact;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 impl Account {
     /// Whether a stanza that was received earlier may still be delivered. Its sender may have been blocked since
     /// (XEP-0191 §3.3).
-    pub(super) fn still_passes_filters(&self, stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
+    pub(super) fn still_passes_filters(
+        &self,
+        stanza: &Stanza,
+        cx: &AccountInputContext<'_>,
+    ) -> bool {
         let mut again = stanza.clone();
         let verdict = cx.env.features.inbound(&mut again, self.view(cx));
         verdict == FilterVerdict::Pass
@@ -23,8 +27,8 @@ impl Account {
     fn follow_contact(
         &mut self,
         stanza: &Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let is_of_interest = matches!(
             stanza.kind,
@@ -51,8 +55,8 @@ impl Account {
         &mut self,
         mut stanza: Stanza,
         ingress: Option<StanzaDedupId>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if self.jid.local().is_none() {
             return self.received_at_host(stanza, cx, step);

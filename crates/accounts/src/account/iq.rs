@@ -10,9 +10,9 @@ use rookery_extension::{
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaType, ns};
 
 use super::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWriteAndActions,
+    AccountEffect, AccountEffects, AccountInputOutcome, StoreOperationWithEffects,
 };
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 use crate::config::StrangerIqPolicy;
 
 impl Account {
@@ -21,8 +21,8 @@ impl Account {
         &mut self,
         stanza: Stanza,
         kind: IqType,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         match &stanza.to {
             Some(to) if to.is_full() => self.iq_to_full(stanza, kind, cx, step.next_effects()),
@@ -38,7 +38,7 @@ impl Account {
         &mut self,
         stanza: Stanza,
         kind: IqType,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         let allowed = match cx.env.config.get().iq_from_strangers {
@@ -70,8 +70,8 @@ impl Account {
     pub(super) fn iq_to_account(
         &mut self,
         stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if is_roster(&stanza) && self.exists() {
             return self.roster_request(stanza, cx, step);
@@ -91,8 +91,8 @@ impl Account {
         &mut self,
         request: Stanza,
         answer: IqAnswer,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         match answer {
             IqAnswer::Results(mut results) => {
@@ -111,8 +111,8 @@ impl Account {
         &self,
         request: Stanza,
         host: &Arc<VirtualHost>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let answer = query_features(&request, &IqAddressee::Host, host, self.view(cx), cx);
         reply(request, answer, step);
@@ -139,7 +139,7 @@ fn query_features(
     addressee: &IqAddressee,
     host: &Arc<VirtualHost>,
     account: AccountView<'_>,
-    cx: &AccountContext<'_>,
+    cx: &AccountInputContext<'_>,
 ) -> IqAnswer {
     let refusal = |condition: Condition| IqAnswer::Now(Err(condition.into()));
     let method = match request.kind {
@@ -169,14 +169,16 @@ fn query_features(
 
 /// Sends a feature's answer to an IQ request, now or once it is ready. Streamed query results and
 /// offline message lists are not supported here, and bounce with `service-unavailable`.
-fn reply(request: Stanza, answer: IqAnswer, step: &mut AccountActionsAndWrites) {
+fn reply(request: Stanza, answer: IqAnswer, step: &mut AccountInputOutcome) {
     match answer {
         IqAnswer::Now(result) => step.next_effects().answer(request, result),
         IqAnswer::Later(future) => step
             .next_effects()
             .push(AccountEffect::AnswerLater(Box::new(request), future)),
         IqAnswer::Ordered(future) => {
-            step.write(AccountWriteAndActions::for_feature_request(request, future));
+            step.write(StoreOperationWithEffects::for_feature_request(
+                request, future,
+            ));
         }
         IqAnswer::Results(_) | IqAnswer::Offline(_) => {
             step.next_effects()

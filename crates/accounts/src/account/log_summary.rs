@@ -9,9 +9,9 @@ use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::StoredMessageId;
 use rookery_storage::message_log::{ArchiveIdRange, LastIdAndUndeliveredCount, MessageRowHeader};
 
-use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWriteAndActions};
+use super::effect::{AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects};
 use super::session::AccountSession;
-use super::{Account, AccountContext, AccountExistence};
+use super::{Account, AccountExistence, AccountInputContext};
 
 /// The range of an account's archive, and its stored messages that no client has confirmed.
 #[derive(Debug)]
@@ -22,14 +22,14 @@ pub(crate) struct MessageLogSummary {
     pub(crate) owed: Vec<MessageRowHeader>,
 }
 
-// === impl AccountActionsAndWrites ===
+// === impl AccountInputOutcome ===
 
-impl AccountActionsAndWrites {
+impl AccountInputOutcome {
     /// Summarises the message log, and then answers the bind request. If the read fails, the bind still succeeds and
     /// all offline messages stay pending.
     pub(super) fn summarize_log(&mut self, session: SessionKey) {
         let mut write =
-            AccountWriteAndActions::new(AccountStoreOperation::SummarizeLog(session.clone()));
+            StoreOperationWithEffects::new(AccountStoreOperation::SummarizeLog(session.clone()));
         write.on_failure.bound(session, None);
         self.write(write);
     }
@@ -39,7 +39,7 @@ impl AccountActionsAndWrites {
 
 impl Account {
     /// Whether the account has a message archive.
-    pub(super) fn is_archived(&self, cx: &AccountContext<'_>) -> bool {
+    pub(super) fn is_archived(&self, cx: &AccountInputContext<'_>) -> bool {
         let host = self.host(cx);
         self.existence == AccountExistence::Stored && host.is_some_and(|host| host.archive)
     }
@@ -50,7 +50,7 @@ impl Account {
         &mut self,
         session: SessionKey,
         survey: MessageLogSummary,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
     ) {
         let MessageLogSummary { span, owed } = survey;
         if !self.sessions.iter().any(AccountSession::is_behind) {

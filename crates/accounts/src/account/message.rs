@@ -5,9 +5,9 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Jid, MessageType, Stanza};
 use rookery_storage::message_log::StanzaDedupId;
 
-use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
+use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
 use super::session::AccountSession;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 /// The recipients of a message, by its address and type.
 enum MessageRecipients {
@@ -26,8 +26,8 @@ impl Account {
         mut stanza: Stanza,
         kind: MessageType,
         ingress: Option<StanzaDedupId>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if !self.exists() {
             return no_such_user(stanza, kind, step.next_effects());
@@ -60,7 +60,7 @@ impl Account {
         &self,
         stanza: &Stanza,
         kind: MessageType,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> MessageRecipients {
         let Some(to) = &stanza.to else {
             return MessageRecipients::Ignored;
@@ -79,7 +79,7 @@ impl Account {
     }
 
     /// The resources with the highest non-negative priority, among those from which no filter hides the message.
-    fn most_available(&self, message: &Stanza, cx: &AccountContext<'_>) -> MessageRecipients {
+    fn most_available(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> MessageRecipients {
         let hidden = self.hidden_from(message, cx);
         let open = |session: &&AccountSession| !hidden.contains(&session.key.id);
         let priorities = self
@@ -97,7 +97,11 @@ impl Account {
     }
 
     /// All resources with a non-negative priority, which are the recipients of a headline to the bare JID.
-    fn all_non_negative(&self, message: &Stanza, cx: &AccountContext<'_>) -> MessageRecipients {
+    fn all_non_negative(
+        &self,
+        message: &Stanza,
+        cx: &AccountInputContext<'_>,
+    ) -> MessageRecipients {
         let hidden = self.hidden_from(message, cx);
         self.matching_sessions(|session| {
             session.takes_messages() && !hidden.contains(&session.key.id)
@@ -110,7 +114,11 @@ impl Account {
     }
 
     /// The sessions that must not get this stanza to the bare JID, because a filter of their own blocks it.
-    pub(super) fn hidden_from(&self, stanza: &Stanza, cx: &AccountContext<'_>) -> Vec<SessionId> {
+    pub(super) fn hidden_from(
+        &self,
+        stanza: &Stanza,
+        cx: &AccountInputContext<'_>,
+    ) -> Vec<SessionId> {
         let (features, account) = (&cx.env.features, self.view(cx));
         if !features.filters_per_session(stanza, account) {
             return Vec::new();
@@ -128,7 +136,7 @@ impl Account {
         &self,
         message: &Stanza,
         hidden: &[SessionId],
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> bool {
         let mut hidden = hidden.iter().filter_map(|id| self.sessions.get(*id));
         let (features, account) = (&cx.env.features, self.view(cx));

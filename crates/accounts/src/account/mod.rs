@@ -1,7 +1,7 @@
 //! The state machine of one account. It handles all stanzas from and to the account, in one order.
 //!
-//! [`Account`] does no I/O. [`Account::handle`] turns an input into an [`AccountActionsAndWrites`], in which every action waits
-//! until the writes that it depends on are durable. [`AccountHome`] runs it on the node that owns the account.
+//! [`Account`] does no I/O. [`Account::handle`] turns an input into an [`AccountInputOutcome`], in which every action waits
+//! until the writes that it depends on are durable. [`AccountActorState`] runs it on the node that owns the account.
 //!
 //! * `session_state`, `store_requests`, `input`, `effect`, `session`: the data that the modules below work on;
 //! * `outbound`: stanzas from the account's clients (RFC 6120 §10.3, RFC 6121 §4.6.3);
@@ -72,17 +72,17 @@ pub(crate) use directed::DIRECTED;
 pub(crate) use durable::StoreOperationResult;
 pub(crate) use effect::AccountStoreOperation;
 pub use effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountWriteAndActions, IqReplyPayload,
+    AccountEffect, AccountEffects, AccountInputOutcome, IqReplyPayload, StoreOperationWithEffects,
 };
 pub use home::{
-    AccountHome, AccountInputBatch, AccountPanic, ActionsAfterStoreReply, ActionsAwaitingStore,
-    FinishedAccountJob, NextWorkForAccountActor,
+    AccountActorState, AccountInputBatch, AccountPanic, AccountSchedulerAction,
+    ActionsAfterStoreReply, EffectsAwaitingStoreWrite, FinishedAccountStoreJob,
 };
 pub use input::{AccountInput, CrashedSessionPresence, ResourceBindRequest, messages};
 pub use inputs::{InputQueue, InputSourceAndPermit, QueuedInput};
 pub use offline_state::UnackedMessageSummary;
 pub use registration::decode_legacy_sessions;
-pub use session_state::UnconfirmedMessageIds;
+pub use session_state::ClientUnackedMessageIds;
 pub(crate) use store_requests::PendingMessageAppend;
 pub use store_results::StoreJobResults;
 
@@ -111,7 +111,7 @@ pub struct SharedAccountContext {
 
 /// The context in which an account handles one input.
 #[derive(Clone, Copy, Debug)]
-pub struct AccountContext<'a> {
+pub struct AccountInputContext<'a> {
     /// The shared settings, hosts, features and services.
     pub env: &'a SharedAccountContext,
     /// Wall time in unix milliseconds.
@@ -266,8 +266,8 @@ impl Account {
     pub fn handle(
         &mut self,
         input: AccountInput,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         #[cfg(test)]
         tests::mistake(&input);
@@ -305,7 +305,7 @@ impl Account {
                 // Before the session may move, wait until its client's delivery confirmations are
                 // in the message log. The account may follow the session to the other node, which
                 // would otherwise deliver those messages again.
-                step.write(AccountWriteAndActions::new(
+                step.write(StoreOperationWithEffects::new(
                     AccountStoreOperation::AwaitConfirmations,
                 ));
                 step.next_effects().push(AccountEffect::Suspended(id));
@@ -334,7 +334,7 @@ impl Account {
     }
 
     /// The host of the account.
-    fn host<'a>(&self, cx: &AccountContext<'a>) -> Option<&'a std::sync::Arc<VirtualHost>> {
+    fn host<'a>(&self, cx: &AccountInputContext<'a>) -> Option<&'a std::sync::Arc<VirtualHost>> {
         cx.env.hosts.get(self.jid.domain())
     }
 

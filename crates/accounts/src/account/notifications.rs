@@ -2,16 +2,16 @@
 
 use std::cell::LazyCell;
 
-use rookery_archive::{ConversationSide, MessageClassification, PushUrgency};
+use rookery_archive::{MessageClassification, PushUrgency, SenderOrRecipient};
 use rookery_extension::UndeliveredMessage;
 use rookery_stanza::{
     Condition, IqType, Jid, Stanza, StanzaError, StanzaType, StoredMessageId, ns,
 };
 use smallvec::SmallVec;
 
-use super::effect::AccountActionsAndWrites;
+use super::effect::AccountInputOutcome;
 use super::session::AccountSession;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 /// Maximum remembered messages whose push notification was skipped because a client in active use
 /// was about to get them. The notification is sent later if that client's session ends first. A few
@@ -27,8 +27,8 @@ impl Account {
     pub(super) fn report_pending(
         &mut self,
         messages: &[(Stanza, Option<StoredMessageId>)],
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let (quiet, readable): (SmallVec<[_; 1]>, SmallVec<[_; 1]>) =
             messages.iter().partition(|(stanza, _)| is_quiet(stanza));
@@ -80,8 +80,8 @@ impl Account {
     /// messages. Called when a session has ended or lost its connection.
     pub(super) fn notify_of_expected(
         &mut self,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let expected = std::mem::take(&mut self.owed.expected);
         if !expected.is_empty() {
@@ -90,7 +90,7 @@ impl Account {
     }
 
     /// Whether a client that the user is actively using has this stored message, or is about to get it.
-    fn reaches_attended_client(&self, row: StoredMessageId, cx: &AccountContext<'_>) -> bool {
+    fn reaches_attended_client(&self, row: StoredMessageId, cx: &AccountInputContext<'_>) -> bool {
         let takes = |session: &AccountSession| session.takes_messages() && !session.is_held();
         let mut reached = self.sessions.iter().filter(|it| it.is_attended(cx));
         if self.sessions.have_row(row) {
@@ -125,8 +125,8 @@ impl Account {
         stanza: &Stanza,
         from: &Jid,
         id: &str,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let error = match stanza.kind {
             StanzaType::Iq(IqType::Result) => None,
@@ -145,12 +145,13 @@ impl Account {
 
 /// Whether a message has no readable content, such as a receipt, marker or reaction.
 pub(super) fn is_quiet(message: &Stanza) -> bool {
-    MessageClassification::of(message, ConversationSide::Recipient).push == PushUrgency::No
+    MessageClassification::of(message, SenderOrRecipient::Recipient).push == PushUrgency::No
 }
 
 /// Whether the message is an incoming call to the bare JID.
 pub(super) fn is_call(message: &Stanza) -> bool {
     let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
     to_bare
-        && MessageClassification::of(message, ConversationSide::Recipient).push == PushUrgency::Call
+        && MessageClassification::of(message, SenderOrRecipient::Recipient).push
+            == PushUrgency::Call
 }

@@ -9,20 +9,21 @@ use rookery_extension::OfflineMessagesCallback;
 use rookery_stanza::{Condition, Stanza};
 use rookery_storage::message_log::MessageRowHeader;
 
-use super::effect::{AccountActionsAndWrites, AccountStoreOperation, AccountWriteAndActions};
+use super::effect::{AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects};
 use super::store_requests::OfflineMessagesRequest;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
-// === impl AccountActionsAndWrites ===
+// === impl AccountInputOutcome ===
 
-impl AccountActionsAndWrites {
+impl AccountInputOutcome {
     /// Lists the unconfirmed stored messages, so that the request can be answered from that list.
     pub(super) fn list_offline(&mut self, request: Stanza, answer: OfflineMessagesCallback) {
-        let write =
-            AccountWriteAndActions::new(AccountStoreOperation::Offline(OfflineMessagesRequest {
+        let write = StoreOperationWithEffects::new(AccountStoreOperation::Offline(
+            OfflineMessagesRequest {
                 request: Box::new(request.clone()),
                 answer,
-            }));
+            },
+        ));
         self.write(write.or_bounce(request, Condition::ResourceConstraint));
     }
 }
@@ -35,8 +36,8 @@ impl Account {
         &mut self,
         OfflineMessagesRequest { request, answer }: OfflineMessagesRequest,
         mut owed: Vec<MessageRowHeader>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         owed.retain(|row| !self.sessions.have_row(row.id) && !self.owed.is_unpersisted(row.id));
         self.apply_answer(*request, answer(owed), cx, step);

@@ -9,7 +9,7 @@ use rookery_delivery::SessionId;
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageRow};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect};
+use super::effect::{AccountEffect, AccountInputOutcome};
 use super::session::AccountSession;
 use super::sessions::AccountSessions;
 use super::{Account, durable, notifications};
@@ -258,7 +258,7 @@ impl Account {
     pub(super) fn release_rows(
         &mut self,
         ended: &mut AccountSession,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
     ) {
         self.drop_backlog(ended, step);
         for row in ended.unconfirmed.iter() {
@@ -302,7 +302,7 @@ impl Account {
     pub(super) fn confirmed(
         &mut self,
         mut rows: Vec<StoredMessageId>,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
     ) {
         for row in &rows {
             self.owed.quiet.remove(row);

@@ -7,8 +7,8 @@ use rookery_extension::{FilterVerdict, VirtualHost};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType, ns};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
-use super::{Account, AccountContext, iq};
+use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
+use super::{Account, AccountInputContext, iq};
 use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
 
@@ -18,8 +18,8 @@ impl Account {
         &mut self,
         session: &SessionKey,
         mut stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         match stanza.kind {
             StanzaType::Message(_) => {
@@ -43,8 +43,8 @@ impl Account {
         &mut self,
         session: &SessionKey,
         mut stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let verdict = match self.federation_error(&stanza, cx) {
             Some(error) => FilterVerdict::Refuse(error),
@@ -66,8 +66,8 @@ impl Account {
         &mut self,
         session: &SessionKey,
         stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Some(to) = stanza.to.clone() else {
             return self.sent_without_to(session, stanza, cx, step);
@@ -85,8 +85,8 @@ impl Account {
         &mut self,
         session: &SessionKey,
         mut stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         match stanza.kind {
             StanzaType::Message(_) => {
@@ -104,8 +104,8 @@ impl Account {
         session: &SessionKey,
         stanza: Stanza,
         to: &Jid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         match stanza.kind {
             StanzaType::Message(_) => {
@@ -163,8 +163,8 @@ impl Account {
         session: SessionId,
         stanza: Stanza,
         to: &Jid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if cx.env.hosts.is_component(to.domain()) {
             let presence = AccountEffect::SendSessionPresence(stanza, session);
@@ -181,8 +181,8 @@ impl Account {
         session: &SessionKey,
         stanza: Stanza,
         to: &Jid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if !cx.env.hosts.is_local_domain(to.domain()) {
             let orders = cx.env.features.on_send_to_remote(&stanza, self.view(cx));
@@ -202,8 +202,8 @@ impl Account {
         &mut self,
         stanza: Stanza,
         to: &Jid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if self.is_own(to) {
             self.received(stanza, None, cx, step);
@@ -219,8 +219,8 @@ impl Account {
         session: &SessionKey,
         stanza: Stanza,
         host: &Arc<VirtualHost>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if let StanzaType::Iq(kind) = stanza.kind {
             let is_host = stanza.to.as_ref().is_some_and(Jid::is_bare);
@@ -251,8 +251,8 @@ impl Account {
         &mut self,
         session: &SessionKey,
         copy: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let copy = copy.with_from(session.jid.clone());
         if let StanzaType::Message(_) = copy.kind {
@@ -273,8 +273,8 @@ impl Account {
         &mut self,
         stanza: Stanza,
         to: &Jid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if let StanzaType::Presence(
             kind @ (PresenceType::Subscribed
@@ -304,7 +304,7 @@ pub(super) fn reject_unhandled(stanza: Stanza, out: &mut AccountEffects) {
 }
 
 /// Removes delay stamps that claim to come from this server (XEP-0203, security considerations).
-fn without_forged_delay(stanza: Stanza, cx: &AccountContext<'_>) -> Stanza {
+fn without_forged_delay(stanza: Stanza, cx: &AccountInputContext<'_>) -> Stanza {
     if !stanza.has(DelayedDelivery::NAME, ns::DELAY) {
         return stanza;
     }

@@ -7,9 +7,9 @@ use rookery_extension::{FeatureStateMap, PresenceEvent, SessionView};
 use rookery_stanza::payload::room_status;
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaType, ns};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect, AccountEffects};
+use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
 use super::session::AccountSession;
-use super::{Account, AccountContext, CrashedSessionPresence};
+use super::{Account, AccountInputContext, CrashedSessionPresence};
 use crate::labels::RoutingOutcome;
 
 /// The presence state of a session that has become unavailable.
@@ -45,8 +45,8 @@ impl Account {
         session: &SessionKey,
         stanza: Stanza,
         kind: PresenceType,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         match kind {
             PresenceType::Available => self.available(session, stanza, cx, step),
@@ -67,8 +67,8 @@ impl Account {
         &mut self,
         key: &SessionKey,
         stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Ok(priority) = priority(&stanza) else {
             return step.next_effects().bounce(stanza, Condition::BadRequest);
@@ -89,7 +89,7 @@ impl Account {
     fn send_initial_presence(
         &mut self,
         key: &SessionKey,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         let others: Vec<Stanza> = self
@@ -126,8 +126,8 @@ impl Account {
         &mut self,
         key: &SessionKey,
         stanza: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Some(session) = self.sessions.get_mut(key.id) else {
             return;
@@ -146,8 +146,8 @@ impl Account {
     pub(super) fn gone_offline(
         &mut self,
         session: &mut AccountSession,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let stanza = Stanza::presence(PresenceType::Unavailable);
         let mut ended = UnavailableSessionState::of(session);
@@ -182,8 +182,8 @@ impl Account {
     pub(super) fn announce_lost_sessions(
         &mut self,
         sessions: Vec<CrashedSessionPresence>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         for CrashedSessionPresence {
             jid,
@@ -218,8 +218,8 @@ impl Account {
     pub(super) fn announce_crashed_resource(
         &mut self,
         jid: Jid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let crashed = CrashedSessionPresence {
             jid,
@@ -236,8 +236,8 @@ impl Account {
         session: &Jid,
         stanza: Stanza,
         ended: UnavailableSessionState,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let mut shared = ended.directed_recipients;
         if let Some(id) = ended.id {
@@ -281,7 +281,7 @@ impl Account {
         &mut self,
         stanza: Stanza,
         kept: &FeatureStateMap,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         out.settled(stanza.kind, RoutingOutcome::Local);
@@ -320,7 +320,7 @@ impl Account {
     fn sharing(
         &self,
         contacts: impl Iterator<Item = Jid>,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> impl Iterator<Item = Jid> {
         let view = self.view(cx);
         contacts.filter(move |jid| cx.env.features.shares_presence(jid, view))
@@ -332,8 +332,8 @@ impl Account {
         session: &Jid,
         stanza: &Stanza,
         initial: bool,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let event = PresenceEvent {
             session,
@@ -348,7 +348,7 @@ impl Account {
     pub(super) fn greet_subscriber(
         &self,
         contact: &Jid,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         self.show_presence(contact, cx, out);
@@ -366,7 +366,7 @@ impl Account {
     pub(super) fn show_presence(
         &self,
         to: &Jid,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         let (features, account) = (&cx.env.features, self.view(cx));
@@ -391,7 +391,7 @@ impl Account {
     pub(super) fn presence_received(
         &mut self,
         stanza: &Stanza,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         let Some(to) = &stanza.to else {

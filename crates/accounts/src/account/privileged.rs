@@ -8,7 +8,7 @@ use rookery_xml::Element;
 
 use super::effect::{AccountEffect, AccountEffects};
 use super::roster::item;
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 
 /// The namespace of component streams (XEP-0114).
 const COMPONENT_NS: &str = "jabber:component:accept";
@@ -19,7 +19,7 @@ impl Account {
         &self,
         from: &Jid,
         kind: StanzaType,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> bool {
         let privileges = self.host(cx).and_then(|host| host.privileges(from));
         privileges.is_some_and(|it| match kind {
@@ -53,7 +53,7 @@ impl Account {
     pub(super) fn push_to_components(
         &mut self,
         update: &RosterUpdate,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         let Some(host) = self.host(cx).filter(|host| !host.privileged.is_empty()) else {
@@ -83,7 +83,7 @@ impl Account {
     pub(super) fn send_for(
         &self,
         stanza: &Stanza,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) -> Option<Result<(), Condition>> {
         let wrapped = stanza.child("privilege", PRIVILEGE).ok()??;

@@ -2,13 +2,18 @@
 
 use rookery_stanza::{Jid, PresenceType, Stanza};
 
-use super::effect::{AccountActionsAndWrites, AccountEffects};
-use super::{Account, AccountContext};
+use super::effect::{AccountEffects, AccountInputOutcome};
+use super::{Account, AccountInputContext};
 use crate::labels::RoutingOutcome;
 
 impl Account {
     /// Answers a presence probe from a local contact that became available. Sends nothing if the account is offline.
-    pub(super) fn probed(&mut self, from: &Jid, cx: &AccountContext<'_>, out: &mut AccountEffects) {
+    pub(super) fn probed(
+        &mut self,
+        from: &Jid,
+        cx: &AccountInputContext<'_>,
+        out: &mut AccountEffects,
+    ) {
         let features = &cx.env.features;
         if !self.exists() || !features.shares_presence(from, self.view(cx)) {
             return;
@@ -24,8 +29,8 @@ impl Account {
     pub(super) fn probe(
         &mut self,
         stanza: &Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let is_plain = stanza.names().is_empty() || !self.exists();
         let asked = || cx.env.features.on_probe(stanza, self.view(cx));
@@ -43,7 +48,7 @@ impl Account {
     fn probe_received(
         &mut self,
         stanza: &Stanza,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rookery_delivery::{SessionDelivery, SessionKey, StanzaRecoveryMode};
+use rookery_delivery::{SessionDelivery, SessionKey, UndeliveredStanzaRecovery};
 use rookery_extension::{FeatureStateMap, FeatureStateUpdate, SessionView};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{ClientId, Jid, Stanza, StanzaType, StoredMessageId};
 
 use super::effect::{AccountEffect, AccountEffects};
-use super::session_state::{ClientActivityState, SessionBacklog, UnconfirmedMessageIds};
+use super::session_state::{ClientActivityState, ClientUnackedMessageIds, SessionBacklog};
 use crate::labels::{RoutingOutcome, SessionStateLabel};
 
 /// Maximum recipients of one session's directed presence. Presence to further recipients bounces, because the server
@@ -62,7 +62,7 @@ pub(crate) struct AccountSession {
     /// routed to this session.
     pub(super) after: Option<StoredMessageId>,
     /// Stored messages that were delivered to the session and that its client has not confirmed.
-    pub(super) unconfirmed: UnconfirmedMessageIds,
+    pub(super) unconfirmed: ClientUnackedMessageIds,
     /// Stored messages that the session has yet to receive from the message log.
     pub(super) backlog: Option<Box<SessionBacklog>>,
 }
@@ -120,7 +120,7 @@ impl AccountSession {
             suspended: false,
             features: None,
             after: None,
-            unconfirmed: UnconfirmedMessageIds::default(),
+            unconfirmed: ClientUnackedMessageIds::default(),
             backlog: None,
         }
     }
@@ -137,7 +137,7 @@ impl AccountSession {
             return;
         };
         match delivery.stanza.kind {
-            _ if delivery.recovery != StanzaRecoveryMode::Session => {}
+            _ if delivery.recovery != UndeliveredStanzaRecovery::Session => {}
             StanzaType::Iq(kind) if kind.is_request() => refuse_request(delivery.stanza, out),
             StanzaType::Message(_) | StanzaType::Iq(_) if held.has_room(&delivery) => {
                 held.bytes += delivery.stanza.size();

@@ -48,7 +48,7 @@ pub(super) struct UnstoredMessageQueue {
 
 /// Ids of the stored messages that were delivered to a session and not confirmed by its client, in log order.
 #[derive(Debug, Default)]
-pub struct UnconfirmedMessageIds(pub(super) VecDeque<StoredMessageId>);
+pub struct ClientUnackedMessageIds(pub(super) VecDeque<StoredMessageId>);
 
 // === impl UnstoredMessageQueue ===
 
@@ -97,9 +97,9 @@ impl UnstoredMessageQueue {
     }
 }
 
-// === impl UnconfirmedMessageIds ===
+// === impl ClientUnackedMessageIds ===
 
-impl UnconfirmedMessageIds {
+impl ClientUnackedMessageIds {
     /// Iterates over the ids of the unconfirmed messages, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = StoredMessageId> {
         self.0.iter().copied()

@@ -1,13 +1,13 @@
 //! Reroutes the stanzas that a session had not delivered to its client when it ended.
 
-use rookery_archive::{ConversationSide, MessageClassification};
-use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
+use rookery_archive::{MessageClassification, SenderOrRecipient};
+use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect};
+use super::effect::{AccountEffect, AccountInputOutcome};
 use super::session::{AccountSession, refuse_request};
-use super::{Account, AccountContext};
+use super::{Account, AccountInputContext};
 use crate::labels::RoutingOutcome;
 
 impl Account {
@@ -16,8 +16,8 @@ impl Account {
         &mut self,
         returned: Vec<SessionDelivery>,
         ended: Option<&AccountSession>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         // Skip a stored message that the client of another session has confirmed in the meantime.
         let is_owed = |row: &StoredMessageId| ended.is_none_or(|it| it.unconfirmed.contains(*row));
@@ -41,18 +41,20 @@ impl Account {
         &mut self,
         delivery: SessionDelivery,
         ended: Option<&AccountSession>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let stanza = delivery.stanza;
         match delivery.recovery {
-            StanzaRecoveryMode::Session => {}
+            UndeliveredStanzaRecovery::Session => {}
             // The message is still in the message log, and will be read from there again.
-            StanzaRecoveryMode::Log(row) => {
+            UndeliveredStanzaRecovery::Log(row) => {
                 self.release_undelivered(row);
                 return self.returned_before(row);
             }
-            StanzaRecoveryMode::Copy(_) | StanzaRecoveryMode::RepeatedCopy(_) => return,
+            UndeliveredStanzaRecovery::Copy(_) | UndeliveredStanzaRecovery::RepeatedCopy(_) => {
+                return;
+            }
         }
         match stanza.kind {
             StanzaType::Message(kind) => {
@@ -72,8 +74,8 @@ impl Account {
         mut stanza: Stanza,
         kind: MessageType,
         ended: Option<&AccountSession>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let to_bare = stanza.to.as_ref().is_some_and(Jid::is_bare);
         if to_bare && ended.is_some_and(|ended| self.sessions.cover(ended)) {
@@ -144,7 +146,7 @@ pub fn stamp_resent_message(message: &mut Stanza, received: u64) {
     if !is_for_user || message.has(DelayedDelivery::NAME, ns::DELAY) {
         return;
     }
-    let handling = MessageClassification::of(message, ConversationSide::Recipient);
+    let handling = MessageClassification::of(message, SenderOrRecipient::Recipient);
     if !handling.stored_until_delivered && !handling.archived {
         let delay = DelayedDelivery {
             from: None,

@@ -2,7 +2,7 @@
 //! pushed.
 //!
 //! A message is classified by its type and the names of its payloads, without parsing them. The highest-ranking
-//! payload determines its [`MessageContentKind`], `ContentHandlingRule::of` maps that to a rule, and processing hints
+//! payload determines its [`MessageContentKind`], `MessageStorageAndPushRule::of` maps that to a rule, and processing hints
 //! (XEP-0334) override the rule.
 
 #[cfg(test)]
@@ -14,7 +14,7 @@ use rookery_stanza::{Jid, MessageType, PayloadName, Stanza, StanzaType, ns};
 
 /// Whether a message is classified for its sender's account or for its recipient's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConversationSide {
+pub enum SenderOrRecipient {
     /// Classify the message for the account that sends it.
     Sender,
     /// Classify the message for the account that receives it.
@@ -95,7 +95,7 @@ pub enum MessageContentKind {
 
 /// Whether a `normal` or `chat` message with a given kind of content is archived, stored offline,
 /// carbon-copied and pushed.
-struct ContentHandlingRule {
+struct MessageStorageAndPushRule {
     archived: bool,
     stored_until_delivered: bool,
     /// Whether a `normal` message is carbon-copied. A `chat` message always is.
@@ -124,9 +124,9 @@ const CALLS: &str = "urn:xmpp:jingle-message:0";
 const DIRECT_INVITATION: &str = "jabber:x:conference";
 const ROOM_USER: &str = "http://jabber.org/protocol/muc#user";
 
-// === impl ContentHandlingRule ===
+// === impl MessageStorageAndPushRule ===
 
-impl ContentHandlingRule {
+impl MessageStorageAndPushRule {
     /// Returns the handling rule for a kind of content.
     #[rustfmt::skip]
     #[expect(clippy::match_same_arms, reason = "each row of the table stands by itself")]
@@ -176,7 +176,7 @@ impl MessageContentKind {
 
     /// Whether a person is expected to read this content, so that the sender should be told of a failed delivery.
     pub fn is_for_a_person(self) -> bool {
-        ContentHandlingRule::of(self).push != PushUrgency::No
+        MessageStorageAndPushRule::of(self).push != PushUrgency::No
     }
 
     /// Classifies one payload by its name.
@@ -301,7 +301,7 @@ impl MessageClassification {
     }
 
     /// Classifies a message for its sender or its recipient. Returns [`NONE`](Self::NONE) for other stanzas.
-    pub fn of(stanza: &Stanza, side: ConversationSide) -> Self {
+    pub fn of(stanza: &Stanza, side: SenderOrRecipient) -> Self {
         let StanzaType::Message(kind) = stanza.kind else {
             return Self::NONE;
         };
@@ -338,8 +338,8 @@ impl MessageClassification {
             }
         };
         match side {
-            ConversationSide::Recipient => treatment,
-            ConversationSide::Sender => Self {
+            SenderOrRecipient::Recipient => treatment,
+            SenderOrRecipient::Sender => Self {
                 stored_until_delivered: false,
                 push: PushUrgency::No,
                 ..treatment
@@ -350,7 +350,7 @@ impl MessageClassification {
     /// Classifies a message by its content alone, without hints. Headlines are never stored
     /// (XEP-0160 §3, XEP-0313 §6.1.1).
     fn of_content(kind: MessageType, marks: &MessagePayloadFlags) -> Self {
-        let row = ContentHandlingRule::of(marks.content);
+        let row = MessageStorageAndPushRule::of(marks.content);
         let copied = match kind {
             MessageType::Chat => true,
             MessageType::Normal => row.copied || marks.conversational,
@@ -375,19 +375,19 @@ impl MessageClassification {
         self,
         stanza: &Stanza,
         marks: &MessagePayloadFlags,
-        side: ConversationSide,
+        side: SenderOrRecipient,
     ) -> Self {
         let occupant = match side {
-            ConversationSide::Sender => &stanza.to,
-            ConversationSide::Recipient => &stanza.from,
+            SenderOrRecipient::Sender => &stanza.to,
+            SenderOrRecipient::Recipient => &stanza.from,
         };
         let is_private = marks.room
             && marks.content != MessageContentKind::Invitation
             && occupant.as_ref().is_some_and(Jid::is_full);
         let copies = match side {
             _ if !is_private => self.copies,
-            ConversationSide::Sender => CarbonEligibility::Yes,
-            ConversationSide::Recipient => CarbonEligibility::No,
+            SenderOrRecipient::Sender => CarbonEligibility::Yes,
+            SenderOrRecipient::Recipient => CarbonEligibility::No,
         };
         Self { copies, ..self }
     }

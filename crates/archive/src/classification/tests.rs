@@ -43,8 +43,8 @@ fn letters(treatment: MessageClassification) -> String {
 fn both(stanza: &Stanza) -> (String, String) {
     let of = |side| letters(MessageClassification::of(stanza, side));
     (
-        of(ConversationSide::Sender),
-        of(ConversationSide::Recipient),
+        of(SenderOrRecipient::Sender),
+        of(SenderOrRecipient::Recipient),
     )
 }
 
@@ -283,11 +283,11 @@ fn presence_and_iq_get_no_treatment() {
     let presence = Stanza::presence(rookery_stanza::PresenceType::Available);
     let iq = Stanza::iq(rookery_stanza::IqType::Get, "1");
     assert_eq!(
-        MessageClassification::of(&presence, ConversationSide::Recipient),
+        MessageClassification::of(&presence, SenderOrRecipient::Recipient),
         MessageClassification::NONE
     );
     assert_eq!(
-        MessageClassification::of(&iq, ConversationSide::Sender),
+        MessageClassification::of(&iq, SenderOrRecipient::Sender),
         MessageClassification::NONE
     );
 }
@@ -332,7 +332,7 @@ proptest! {
         chosen in prop::sample::subsequence(PAYLOADS, 0..=6),
         kind in prop::sample::select(&[CHAT, NORMAL, HEADLINE, GROUPCHAT, ERROR][..]),
     ) {
-        let treatment = MessageClassification::of(&message(kind, &chosen.concat()), ConversationSide::Recipient);
+        let treatment = MessageClassification::of(&message(kind, &chosen.concat()), SenderOrRecipient::Recipient);
         // A room message waits in the queue of the session that it wakes.
         prop_assert!(treatment.push == PushUrgency::No || treatment.stored_until_delivered || kind == GROUPCHAT);
     }

@@ -71,9 +71,9 @@ enum ArchiveQueryState {
 /// A read of the account's message log that the caller must perform for an archive query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArchiveStoreRead {
-    /// Read the stored messages with these ids (`MessageLogPaging::rows`).
+    /// Read the stored messages with these ids (`MessageLogPagingExt::rows`).
     Rows(Vec<StoredMessageId>),
-    /// Read a page of stored messages (`MessageLogPaging::page`).
+    /// Read a page of stored messages (`MessageLogPagingExt::page`).
     Page(ArchivePageQuery),
     /// Count the matching messages up to a limit (`MessageLog::count`).
     Count(ArchiveFilter, usize),

@@ -19,7 +19,7 @@ pub(crate) use self::failure::LoginFailure;
 use self::failure::require_offered_mechanism;
 use crate::clients::ClientRegistry;
 use crate::config::{AuthConfig, HostAuthConfig};
-use crate::decoy::DecoyKeyGenerator;
+use crate::decoy::FakeScramKeyGenerator;
 use crate::exchange::{
     SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslStepOutcome, ScramKeyLookupResult,
     ScramKeyRequest,
@@ -48,7 +48,7 @@ pub(crate) struct AuthenticatorState {
     pub(crate) clients: ClientRegistry,
     hashing: PasswordHashingPool,
     clock: Clock,
-    decoys: DecoyKeyGenerator,
+    decoys: FakeScramKeyGenerator,
     pub(crate) iterations: u32,
     failures: Mutex<IpRateLimiter>,
     settings: ReloadableSettings<AuthConfig>,
@@ -115,7 +115,7 @@ impl Authenticator {
                 queue,
             ),
             clock: services.clock,
-            decoys: DecoyKeyGenerator::new(services.secret, config.iterations),
+            decoys: FakeScramKeyGenerator::new(services.secret, config.iterations),
             iterations: config.iterations,
             failures: Mutex::new(failures),
             settings,

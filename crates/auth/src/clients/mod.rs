@@ -75,7 +75,7 @@ pub(crate) struct FastTokenCandidate {
 }
 
 /// A successful login without a FAST token, to be saved in the client's record.
-pub(crate) struct NonTokenLogin<'a> {
+pub(crate) struct LoginWithoutFastToken<'a> {
     /// The account that the client logged in to.
     pub(crate) account: &'a BareJid,
     /// The salt of the account's password at the time of the login. A different salt later reveals a password change.
@@ -226,7 +226,10 @@ impl ClientRegistry {
 
     /// Updates a client's record after a login without a FAST token. If the store fails, the login still succeeds, but
     /// the client is issued no token.
-    pub(crate) async fn record_login(&self, arrival: NonTokenLogin<'_>) -> Sasl2SuccessDetails {
+    pub(crate) async fn record_login(
+        &self,
+        arrival: LoginWithoutFastToken<'_>,
+    ) -> Sasl2SuccessDetails {
         let Some(agent) = arrival.sasl2_options.agent.as_deref() else {
             return Sasl2SuccessDetails::default();
         };
@@ -248,7 +251,7 @@ impl ClientRegistry {
 
     async fn store_client_record(
         &self,
-        arrival: &NonTokenLogin<'_>,
+        arrival: &LoginWithoutFastToken<'_>,
         id: ClientId,
         salt: &[u8],
     ) -> Result<Option<GrantedFastToken>, StoreError> {

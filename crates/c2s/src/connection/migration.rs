@@ -12,14 +12,14 @@ use super::{C2sConnection, ClientConnectionInfo, ConnectionActorContext, Connect
 use crate::context::ClientConnectionContext;
 use crate::outgoing::ClientOutputQueue;
 use crate::throttle::ReadThrottle;
-use crate::transport::UnregisteredTransport;
+use crate::transport::TransportWithoutEventLoop;
 
 /// A connection in transit between two worker threads. It has authenticated and has no session yet.
 #[derive(Debug)]
 struct MigratingConnection {
     context: Arc<ClientConnectionContext>,
     info: ClientConnectionInfo,
-    transport: UnregisteredTransport,
+    transport: TransportWithoutEventLoop,
     negotiation: StreamNegotiation,
     outgoing: ClientOutputQueue,
     throttle: ReadThrottle,

@@ -38,12 +38,12 @@ use tokio::time::Instant;
 
 use crate::admission::ClientConnectionSlot;
 use crate::context::ClientConnectionContext;
-use crate::handshakes::WaitForHandshakeCpu;
+use crate::handshakes::HandshakeThrottleFuture;
 use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
 use crate::outgoing::{ClientOutputItem, ClientOutputQueue};
 use crate::security::LoginSecurityLabels;
 use crate::throttle::ReadThrottle;
-use crate::transport::{ClientTransport, UnregisteredTransport};
+use crate::transport::{ClientTransport, TransportWithoutEventLoop};
 use actor::ClientConnectionActor;
 pub(crate) use actor::accept;
 use binding::AttachedSession;
@@ -55,7 +55,7 @@ type ConnectionActorContext = Context<ClientConnectionActor>;
 #[derive(Debug)]
 pub(crate) struct AcceptedConnection {
     pub(crate) listener: ClientListenerKind,
-    pub(crate) transport: UnregisteredTransport,
+    pub(crate) transport: TransportWithoutEventLoop,
     /// Whether the connection arrived over HTTPS.
     pub(crate) is_https: bool,
     pub(crate) peer: SocketAddr,
@@ -91,7 +91,7 @@ struct PendingLogin {
     /// TLS details for the authenticator.
     tls: Option<rookery_auth::TlsAuthDetails>,
     /// Completes when this unauthenticated connection may read again. Such connections take turns, to limit CPU use.
-    turn: Option<WaitForHandshakeCpu>,
+    turn: Option<HandshakeThrottleFuture>,
 }
 
 /// A connection's peer address, its slot in the connection limits, and its data for metrics and tracing.

@@ -22,7 +22,7 @@ use rookery_c2s::{
     StartTlsListenerConfig,
 };
 use rookery_delivery::{
-    AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, FlowControlPermit,
+    AccountActors, AccountMailboxFull, BindRefused, BindRequest, BoundResource, FlowControlPermit,
     LocalSessions, SessionDelivery, SessionDeliverySink, SessionKey, SessionTransfer,
 };
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
@@ -103,7 +103,7 @@ impl FakeHomes {
     }
 }
 
-impl AccountHomes for FakeHomes {
+impl AccountActors for FakeHomes {
     fn arbiter(&self, _: &BareJid) -> usize {
         1
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fixture::{Event, Fixture};
 use rookery_delivery::{
-    BatchRejectReason, SessionCloseReason, SessionDelivery, StanzaRecoveryMode,
+    BatchRejectReason, SessionCloseReason, SessionDelivery, UndeliveredStanzaRecovery,
 };
 use rookery_stanza::{MessageType, Stanza, StoredMessageId};
 use rookery_xml::Element;
@@ -266,7 +266,7 @@ fn logged_messages_are_confirmed_once_written_to_the_socket() {
     let port = fixture.port();
     let rows = [3, 4].map(|order| StoredMessageId::from_halves(order, 0));
     let deliveries = rows.map(|row| SessionDelivery {
-        recovery: StanzaRecoveryMode::Log(row),
+        recovery: UndeliveredStanzaRecovery::Log(row),
         ..chat("m", 5)
     });
     port.deliver(deliveries.into()).unwrap();

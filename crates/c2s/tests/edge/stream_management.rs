@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    SessionCloseReason, SessionDelivery, SessionDeliverySink, StanzaRecoveryMode,
+    SessionCloseReason, SessionDelivery, SessionDeliverySink, UndeliveredStanzaRecovery,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Condition, MessageType, Stanza, StanzaType, StoredMessageId};
@@ -28,7 +28,7 @@ pub(crate) fn row(order: u64) -> StoredMessageId {
 
 pub(crate) fn owed(id: &str, order: u64) -> SessionDelivery {
     SessionDelivery {
-        recovery: StanzaRecoveryMode::Log(row(order)),
+        recovery: UndeliveredStanzaRecovery::Log(row(order)),
         ..message(id)
     }
 }

@@ -23,7 +23,7 @@ use rookery_storage::StoreError;
 
 use crate::exit::CliError;
 use crate::output;
-use crate::target::ServerOrDirectStore;
+use crate::target::AdminRequestTarget;
 use crate::user::unexpected;
 use list::ImportParseOptions;
 use progress::ImportProgress;
@@ -63,7 +63,7 @@ enum PasswordWhitespacePolicy {
 
 /// The state of an import.
 struct AccountImport {
-    target: ServerOrDirectStore,
+    target: AdminRequestTarget,
     progress: ImportProgress,
     created: usize,
     /// Accounts that already existed.
@@ -92,7 +92,7 @@ pub(crate) fn execute(config: &RookeryConfig, command: &ImportCommand) -> Result
     };
     let lines = list::read(&text, &options);
     let mut import = AccountImport {
-        target: ServerOrDirectStore::open(config)?,
+        target: AdminRequestTarget::open(config)?,
         progress: ImportProgress::new(lines.len()),
         created: 0,
         existing: 0,

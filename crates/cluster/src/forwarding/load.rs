@@ -1,8 +1,8 @@
 //! Size estimates and queue limits of peer messages.
 
 use rookery_delivery::{
-    FederationBlockUpdate, HomeToSessionMessage, PeerEnvelope, PeerMessage, RoutedPayload,
-    SessionDelivery, SessionToHomeMessage,
+    AccountToSessionMessage, FederationBlockUpdate, PeerEnvelope, PeerMessage, RoutedPayload,
+    SessionDelivery, SessionToAccountMessage,
 };
 use rookery_stanza::StanzaType;
 
@@ -33,7 +33,7 @@ pub(super) fn limit_factor(envelope: &PeerEnvelope) -> Option<usize> {
         // A full queue may refuse a client's batch only if every stanza in it can be bounced.
         // Responses and presence cannot be bounced, so refusing would lose them. They cannot pile
         // up, because each session has a limit on stanzas in flight.
-        PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => {
+        PeerMessage::FromSession(_, SessionToAccountMessage::Submit(batch)) => {
             let is_answerable = batch.iter().all(|sent| sent.stanza.kind.gets_error_reply());
             is_answerable.then_some(1)
         }
@@ -49,20 +49,20 @@ pub(super) fn bytes(message: &PeerMessage) -> usize {
         PeerMessage::ForService(stanza, _)
         | PeerMessage::Notice(FederationBlockUpdate::BlockList(stanza)) => stanza.size(),
         PeerMessage::FromSession(_, said) => match said {
-            SessionToHomeMessage::Submit(batch) => {
+            SessionToAccountMessage::Submit(batch) => {
                 batch.iter().map(|sent| sent.stanza.size()).sum()
             }
-            SessionToHomeMessage::Unbind(batch)
-            | SessionToHomeMessage::Detached(batch)
-            | SessionToHomeMessage::Refused(_, batch) => deliveries(batch),
-            SessionToHomeMessage::Confirmed(rows) => size_of_val(&**rows),
-            SessionToHomeMessage::Bind(_)
-            | SessionToHomeMessage::Connected(_)
-            | SessionToHomeMessage::Queued(_)
-            | SessionToHomeMessage::Suspend => 0,
+            SessionToAccountMessage::Unbind(batch)
+            | SessionToAccountMessage::Detached(batch)
+            | SessionToAccountMessage::Refused(_, batch) => deliveries(batch),
+            SessionToAccountMessage::Confirmed(rows) => size_of_val(&**rows),
+            SessionToAccountMessage::Bind(_)
+            | SessionToAccountMessage::Connected(_)
+            | SessionToAccountMessage::Queued(_)
+            | SessionToAccountMessage::Suspend => 0,
         },
-        PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch)) => deliveries(batch),
-        PeerMessage::ToSession(_, HomeToSessionMessage::State(state)) => state.len(),
+        PeerMessage::ToSession(_, AccountToSessionMessage::Deliver(batch)) => deliveries(batch),
+        PeerMessage::ToSession(_, AccountToSessionMessage::State(state)) => state.len(),
         PeerMessage::Register(_, sessions) => sessions.iter().map(|it| it.state.len()).sum(),
         _ => 0,
     };
@@ -74,14 +74,14 @@ pub(super) fn stanzas(message: &PeerMessage) -> u64 {
     let count = match message {
         PeerMessage::Stanzas(RoutedPayload::One(..) | RoutedPayload::Many(..))
         | PeerMessage::ForService(..) => 1,
-        PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => batch.len(),
+        PeerMessage::FromSession(_, SessionToAccountMessage::Submit(batch)) => batch.len(),
         PeerMessage::FromSession(
             _,
-            SessionToHomeMessage::Unbind(batch)
-            | SessionToHomeMessage::Detached(batch)
-            | SessionToHomeMessage::Refused(_, batch),
+            SessionToAccountMessage::Unbind(batch)
+            | SessionToAccountMessage::Detached(batch)
+            | SessionToAccountMessage::Refused(_, batch),
         )
-        | PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch)) => batch.len(),
+        | PeerMessage::ToSession(_, AccountToSessionMessage::Deliver(batch)) => batch.len(),
         _ => 0,
     };
     u64::try_from(count).unwrap_or(u64::MAX)

@@ -7,7 +7,7 @@ use rookery_lifecycle::boot_time;
 use rookery_routing::{MemberId, NodeProcessId};
 use rookery_wire::leases::leases_server::Leases;
 use rookery_wire::leases::{InquireRequest, InquireResponse, RenewRequest, RenewResponse};
-use rookery_wire::{RpcCallerIdentity, RpcTargetInterceptor};
+use rookery_wire::{RpcCallerIdentity, RpcIdentityInterceptor};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -24,7 +24,7 @@ pub(crate) struct LeaseService(pub(crate) Arc<RaftMember>);
 impl LeaseService {
     /// Rejects an RPC that is addressed to another member id, such as a former member at this node's address.
     fn check_target<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        Ok(RpcTargetInterceptor::check_target(
+        Ok(RpcIdentityInterceptor::check_target(
             self.0.identity.member,
             request.metadata(),
         )?)

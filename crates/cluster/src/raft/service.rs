@@ -7,7 +7,7 @@ use rookery_wire::raft::append_response::Result as Appended;
 use rookery_wire::raft::directory_server::Directory as DirectoryService;
 use rookery_wire::raft::raft_server::Raft as RaftService;
 use rookery_wire::raft::{self as wire};
-use rookery_wire::{RpcCallerIdentity, RpcTargetInterceptor, caller};
+use rookery_wire::{RpcCallerIdentity, RpcIdentityInterceptor, caller};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::appends::{AppendEntriesLimiter, stopped};
@@ -30,7 +30,7 @@ impl RaftRpcService {
     /// A node that lost its disk keeps its address but gets a new member id. It must not answer Raft RPCs for the old
     /// id.
     fn check_caller<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        RpcTargetInterceptor::check_target(self.member.identity.member, request.metadata())?;
+        RpcIdentityInterceptor::check_target(self.member.identity.member, request.metadata())?;
         if let Some(caller) = request.extensions().get::<RpcCallerIdentity>() {
             self.member
                 .peers

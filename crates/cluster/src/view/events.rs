@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{
-    ClusterEventHandler, ClusterPeerRouting as _, DomainServices, HomeToSessionMessage,
+    AccountToSessionMessage, ClusterEventHandler, ClusterPeerRouting as _, DomainServices,
     PeerMessage, SessionCloseReason, SessionKey,
 };
 use rookery_routing::{ClusterRoutingTable, NodeProcessId, RoutingEvent, SessionRef};
@@ -172,7 +172,7 @@ impl ClusterRouter {
         };
         let close = PeerMessage::ToSession(
             session,
-            HomeToSessionMessage::Close(SessionCloseReason::Conflict),
+            AccountToSessionMessage::Close(SessionCloseReason::Conflict),
         );
         let node = node_id(route.hosting_run());
         if node == self.own_id() {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    AccountHomes, AccountMailboxFull, BindRefused, BindRequest, BoundResource, FlowControlPermit,
+    AccountActors, AccountMailboxFull, BindRefused, BindRequest, BoundResource, FlowControlPermit,
     SessionCloseReason, SessionDelivery, SessionKey,
 };
 use rookery_lifecycle::TaskScope;
@@ -45,7 +45,7 @@ pub enum ResourceConflictPolicy {
 pub struct ClusterSessionBinder {
     view: Arc<ClusterRouter>,
     /// Access to the accounts' actors. A call for an account on another node is forwarded there.
-    shards: Arc<dyn AccountHomes>,
+    shards: Arc<dyn AccountActors>,
     conflict_policy: ResourceConflictPolicy,
     scope: TaskScope,
 }
@@ -58,7 +58,7 @@ impl ClusterSessionBinder {
     /// Binds run on tasks of `scope`, and complete even if the client disconnects.
     pub fn new(
         view: Arc<ClusterRouter>,
-        shards: Arc<dyn AccountHomes>,
+        shards: Arc<dyn AccountActors>,
         contest: ResourceConflictPolicy,
         scope: TaskScope,
     ) -> Self {
@@ -175,7 +175,7 @@ fn random_resource(account: &BareJid) -> Result<Jid, StanzaError> {
     account.with_resource(&resource).map_err(|_| failed())
 }
 
-impl AccountHomes for ClusterSessionBinder {
+impl AccountActors for ClusterSessionBinder {
     fn has_rooms(&self, domain: &str) -> bool {
         self.shards.has_rooms(domain)
     }

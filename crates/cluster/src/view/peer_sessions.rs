@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
-    ClusterPeerRouting as _, ClusterViewForSessionRestore, ForwardedBoshHandler, NodeId, SessionId,
+    ClusterPeerRouting as _, ClusterSessionRestore, ForwardedBoshHandler, NodeId, SessionId,
     SessionKey, SessionMoveError, SessionTransfer,
 };
 use rookery_routing::{
@@ -221,7 +221,7 @@ impl ClusterSessionTransfer {
     }
 }
 
-impl ClusterViewForSessionRestore for ClusterSessionTransfer {
+impl ClusterSessionRestore for ClusterSessionTransfer {
     fn is_any_alive(&self) -> bool {
         !self.view.alive_peers().is_empty()
     }

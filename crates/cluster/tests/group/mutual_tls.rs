@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rookery_cluster::ClusterError;
 use rookery_routing::RouteChangeOutcome;
-use rookery_testkit::Authority;
+use rookery_testkit::TestCertificateAuthority;
 use rookery_tls::{NodeTls, NodeTlsConfig};
 
 use crate::running::{GroupNode, NodeBuilder};
@@ -12,7 +12,7 @@ use crate::running::{GroupNode, NodeBuilder};
 const CLUSTER: &str = "verona.example";
 
 /// TLS settings with a certificate from this authority.
-fn tls(authority: &Authority, directory: &Path) -> Option<NodeTls> {
+fn tls(authority: &TestCertificateAuthority, directory: &Path) -> Option<NodeTls> {
     let issued = authority.issue(CLUSTER).unwrap();
     let write = |name: &str, text: String| {
         let path = directory.join(name);
@@ -28,7 +28,10 @@ fn tls(authority: &Authority, directory: &Path) -> Option<NodeTls> {
     NodeTls::load(&config).unwrap()
 }
 
-async fn start(authority: Option<&Authority>, peers: &[&str]) -> Result<GroupNode, ClusterError> {
+async fn start(
+    authority: Option<&TestCertificateAuthority>,
+    peers: &[&str],
+) -> Result<GroupNode, ClusterError> {
     let files = tempfile::tempdir().unwrap();
     let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), peers).await;
     plan.settings.tls = authority.and_then(|authority| tls(authority, files.path()));
@@ -38,8 +41,8 @@ async fn start(authority: Option<&Authority>, peers: &[&str]) -> Result<GroupNod
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_nodes_with_certificates_of_the_same_authority_can_join() {
     let (ours, theirs) = (
-        Authority::new("ours").unwrap(),
-        Authority::new("theirs").unwrap(),
+        TestCertificateAuthority::new("ours").unwrap(),
+        TestCertificateAuthority::new("theirs").unwrap(),
     );
     let first = start(Some(&ours), &[]).await.unwrap();
     let second = start(Some(&ours), &[&first.address]).await.unwrap();

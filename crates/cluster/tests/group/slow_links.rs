@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_cluster::{PeerForwarder, PeerQueueLimits};
 use rookery_delivery::{
-    ClusterEventHandler, HomeToSessionMessage, NodeId, PeerEnvelope, PeerMessage, SessionId,
+    AccountToSessionMessage, ClusterEventHandler, NodeId, PeerEnvelope, PeerMessage, SessionId,
     SessionKey,
 };
 use rookery_routing::{
@@ -100,7 +100,7 @@ async fn heartbeats_arrive_during_large_transfers_over_a_slow_link() {
         jid: "juliet@example.com/balcony".parse().unwrap(),
         id: SessionId(1),
     };
-    let state = HomeToSessionMessage::State(vec![7; 60_000].into());
+    let state = AccountToSessionMessage::State(vec![7; 60_000].into());
     let to = NodeId(third.node.run_id().0.into());
     let message = PeerMessage::ToSession(session, state);
     from.post(to, message.into()).unwrap();

@@ -16,7 +16,7 @@ use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery, form};
 use rookery_stanza::{BareJid, Condition, StanzaError, ns};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{MessageLog, MessageLogPaging as _};
+use rookery_storage::message_log::{MessageLog, MessageLogPagingExt as _};
 use rookery_telemetry::{Counter, CounterFamily, Histogram, label};
 use rookery_xml::Element;
 

@@ -9,7 +9,7 @@ use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageLog, MessageLogPaging as _, MessageRetention, RetentionOutcome, StoredMessageId,
+    MessageLog, MessageLogPagingExt as _, MessageRetention, RetentionOutcome, StoredMessageId,
 };
 use rookery_telemetry::{Counter, CounterFamily, Gauge, MetricRegistry, label};
 use tokio::time::sleep;

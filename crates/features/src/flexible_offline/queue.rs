@@ -6,7 +6,7 @@ use rookery_extension::ResultMessageSink;
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, StoredMessageId, ns};
-use rookery_storage::message_log::{MessageLog, MessageLogPaging as _, MessageRow};
+use rookery_storage::message_log::{MessageLog, MessageLogPagingExt as _, MessageRow};
 use rookery_storage::records::to_stanza_error;
 use rookery_xml::Element;
 

@@ -5,7 +5,7 @@ use rookery_extension::{FeatureAction, SenderRelationToAccount};
 use rookery_stanza::{Condition, Stanza, StoredMessageId, ns};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, MessageLogPaging as _, MessageRow, MessageStoragePurpose, StanzaDedupId,
+    AppendOutcome, MessageLogPagingExt as _, MessageRow, MessageStoragePurpose, StanzaDedupId,
 };
 use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_xml::Element;

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use self::command::InviteCommand;
 pub(crate) use self::records::RegistrationInvitation;
-use self::records::{OpenInvitations, PendingInviterSubscription};
+use self::records::{OpenInvitations, PendingSubscriptionToInviter};
 use crate::FeaturesConfigError;
 
 /// The element that holds a token (XEP-0379 §3.4).
@@ -114,7 +114,7 @@ impl Feature for InvitationsFeature {
 
     fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.account_data::<OpenInvitations>();
-        registry.account_data::<PendingInviterSubscription>();
+        registry.account_data::<PendingSubscriptionToInviter>();
         registry.session_events(InvitationEventHandler(self.records.clone()));
         registry.command(InviteCommand(*self));
     }
@@ -125,10 +125,12 @@ impl Feature for InvitationsFeature {
 impl InvitationEventHandler {
     fn forget_inviter(&self, account: AccountView<'_>) -> Vec<FeatureAction> {
         vec![
-            FeatureAction::UpdateState(FeatureStateUpdate::new(None::<PendingInviterSubscription>)),
+            FeatureAction::UpdateState(FeatureStateUpdate::new(
+                None::<PendingSubscriptionToInviter>,
+            )),
             FeatureAction::Store(
                 self.0
-                    .update(account.jid, vec![PendingInviterSubscription::removal()]),
+                    .update(account.jid, vec![PendingSubscriptionToInviter::removal()]),
             ),
         ]
     }
@@ -157,7 +159,7 @@ impl SessionEventHandler for InvitationEventHandler {
         event: PresenceEvent<'_>,
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
-        let Some(PendingInviterSubscription { inviter, token }) =
+        let Some(PendingSubscriptionToInviter { inviter, token }) =
             account.feature_state.get().filter(|_| event.initial)
         else {
             return Vec::new();
@@ -177,7 +179,7 @@ impl SessionEventHandler for InvitationEventHandler {
         account: AccountView<'_>,
     ) -> Vec<FeatureAction> {
         match account.feature_state.get() {
-            Some(PendingInviterSubscription { inviter, .. }) if inviter == somebody => {
+            Some(PendingSubscriptionToInviter { inviter, .. }) if inviter == somebody => {
                 self.forget_inviter(account)
             }
             _ => Vec::new(),

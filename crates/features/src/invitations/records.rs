@@ -38,7 +38,7 @@ pub(crate) struct ContactInvitation {
 pub(super) struct OpenInvitations(pub(super) Vec<ContactInvitation>);
 
 /// The subscription request that a newly registered account will send to its inviter when it first comes online.
-pub(super) struct PendingInviterSubscription {
+pub(super) struct PendingSubscriptionToInviter {
     pub(super) inviter: BareJid,
     /// The `<preauth/>` element with the invitation token, to include in the subscription request.
     pub(super) token: Element,
@@ -161,23 +161,23 @@ impl AccountData for OpenInvitations {
     }
 }
 
-// === impl PendingInviterSubscription ===
+// === impl PendingSubscriptionToInviter ===
 
-impl PendingInviterSubscription {
+impl PendingSubscriptionToInviter {
     pub(super) fn removal() -> AccountRecordWrite {
         AccountRecordWrite::Clear { kind: INVITED_BY }
     }
 }
 
-impl std::fmt::Debug for PendingInviterSubscription {
+impl std::fmt::Debug for PendingSubscriptionToInviter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PendingInviterSubscription")
+        f.debug_struct("PendingSubscriptionToInviter")
             .field("inviter", &self.inviter)
             .finish_non_exhaustive()
     }
 }
 
-impl AccountData for PendingInviterSubscription {
+impl AccountData for PendingSubscriptionToInviter {
     const KIND: &'static str = INVITED_BY;
 
     fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {

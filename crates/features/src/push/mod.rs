@@ -6,7 +6,7 @@ mod services;
 mod tests;
 
 use futures_util::FutureExt;
-use rookery_archive::{ConversationSide, MessageClassification, PushUrgency};
+use rookery_archive::{MessageClassification, PushUrgency, SenderOrRecipient};
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
     FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope,
@@ -395,7 +395,7 @@ impl UndeliveredMessageHandler for PushNotifier {
                 let is_for_device = stanza.kind != StanzaType::Message(MessageType::Groupchat)
                     || stanza.to.as_ref().is_some_and(|to| device.has_session(to));
                 is_for_device
-                    && MessageClassification::of(stanza, ConversationSide::Recipient).push
+                    && MessageClassification::of(stanza, SenderOrRecipient::Recipient).push
                         != PushUrgency::No
                     && chat_notifications::allows_push(stanza, account)
             })?;

@@ -7,7 +7,7 @@ use rookery_stanza::payload::command::{
 };
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 
-use super::PasswordAndRemovalHandler;
+use super::AccountManagementIqHandler;
 use super::form::RegistrationFields;
 use crate::commands::command_reply;
 
@@ -15,7 +15,7 @@ const PASSWORD: &str = "password";
 const PASSWORD_VERIFY: &str = "password-verify";
 
 /// Changes the requester's password.
-pub(super) struct ChangePasswordCommand(pub(super) PasswordAndRemovalHandler);
+pub(super) struct ChangePasswordCommand(pub(super) AccountManagementIqHandler);
 
 impl AdHocCommand for ChangePasswordCommand {
     fn node(&self) -> &'static str {

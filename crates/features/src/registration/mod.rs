@@ -86,13 +86,13 @@ pub struct RegistrationConfig {
 /// Creates, changes and removes accounts.
 #[derive(Debug)]
 pub struct RegistrationFeature {
-    changes: PasswordAndRemovalHandler,
+    changes: AccountManagementIqHandler,
     signup: SignupHandler,
 }
 
 /// Handles password changes and account removal for authenticated users.
 #[derive(Clone, Debug)]
-struct PasswordAndRemovalHandler {
+struct AccountManagementIqHandler {
     settings: ReloadableSettings<crate::FeaturesConfig>,
     accounts: AccountManager,
     store: Arc<dyn AccountDataStore>,
@@ -186,7 +186,7 @@ impl RegistrationFeature {
         );
         Self {
             signup: SignupHandler::new(settings, records, parts, counted.clone()),
-            changes: PasswordAndRemovalHandler {
+            changes: AccountManagementIqHandler {
                 settings: settings.clone(),
                 accounts: parts.accounts.clone(),
                 store: parts.store.clone(),
@@ -207,9 +207,9 @@ fn requesting_client(context: &IqContext<'_>) -> Option<ClientId> {
     client
 }
 
-// === impl PasswordAndRemovalHandler ===
+// === impl AccountManagementIqHandler ===
 
-impl PasswordAndRemovalHandler {
+impl AccountManagementIqHandler {
     /// Changes the password (§3.3) and ends all other sessions. An account's requests run one at a time, so one
     /// user cannot fill the password hashing queue.
     fn change_password(&self, context: &IqContext<'_>, submission: RegistrationFields) -> IqAnswer {
@@ -377,9 +377,9 @@ impl Feature for RegistrationFeature {
     }
 }
 
-// === impl PasswordAndRemovalHandler ===
+// === impl AccountManagementIqHandler ===
 
-impl IqHandler for PasswordAndRemovalHandler {
+impl IqHandler for AccountManagementIqHandler {
     type Request = RegistrationRequest;
     // XEP-0077 §3.2: a client sends the request either to the host, or without `to` and so to its
     // own account.

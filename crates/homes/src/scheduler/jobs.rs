@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::{FinishedStoreJob, HomeWritesAndActions};
+use super::{ActorInputOutcome, FinishedStoreJob};
 
 /// Maximum concurrent store jobs of one account or room. Later stanzas and events wait, and their
 /// writes are then batched into one job.
@@ -35,7 +35,7 @@ struct RunningStoreJob<S, A> {
     answer: Option<A>,
 }
 
-impl<S: HomeWritesAndActions, A> RunningStoreJobs<S, A> {
+impl<S: ActorInputOutcome, A> RunningStoreJobs<S, A> {
     pub(super) fn new() -> Self {
         Self {
             // Allocate room for one store job, the usual case. A `VecDeque` would otherwise

@@ -3,14 +3,14 @@
 //!
 //! The actor that owns the scheduler handles its inputs in batches:
 //!
-//! 1. Start a batch with [`HomeScheduler::begin`].
-//! 2. Handle inputs while the scheduler [`admits`](HomeScheduler::admits) them. Each input yields
+//! 1. Start a batch with [`StoreJobScheduler::begin`].
+//! 2. Handle inputs while the scheduler [`admits`](StoreJobScheduler::admits) them. Each input yields
 //!    store writes and actions, together called a *step*. Perform a step at once if it has no
-//!    writes and no earlier step [waits](HomeInputBatch::is_waiting) for the store. Otherwise pass
-//!    it to [`HomeInputBatch::hold`].
-//! 3. Call [`HomeScheduler::end`], and do what the returned [`SchedulerAction`] says.
-//! 4. When the store has [`answered`](HomeScheduler::answered), perform the steps that
-//!    [`HomeScheduler::take_done`] returns, and start the next batch.
+//!    writes and no earlier step [waits](ActorInputBatch::is_waiting) for the store. Otherwise pass
+//!    it to [`ActorInputBatch::hold`].
+//! 3. Call [`StoreJobScheduler::end`], and do what the returned [`SchedulerAction`] says.
+//! 4. When the store has [`answered`](StoreJobScheduler::answered), perform the steps that
+//!    [`StoreJobScheduler::take_done`] returns, and start the next batch.
 
 mod jobs;
 #[cfg(test)]
@@ -24,7 +24,7 @@ const MAX_BATCH: usize = 256;
 
 /// The result of handling one stanza or event of an account or room: store writes, and the actions
 /// that follow them.
-pub trait HomeWritesAndActions {
+pub trait ActorInputOutcome {
     /// Whether this work includes a store read or write.
     fn has_writes(&self) -> bool;
 
@@ -43,7 +43,7 @@ pub trait HomeWritesAndActions {
 /// Tracks the lifecycle and store jobs of one account, room or pubsub service. `S` holds the writes
 /// and actions that one stanza or event causes; `A` is the store's result for a job.
 #[derive(Debug)]
-pub struct HomeScheduler<S, A> {
+pub struct StoreJobScheduler<S, A> {
     phase: StoreActivityState<S, A>,
     /// The account or room must be loaded before the next input: it never was, or memory may differ from the store.
     pub is_stale: bool,
@@ -63,7 +63,7 @@ enum StoreActivityState<S, A> {
 
 /// A batch of inputs that are handled together.
 #[derive(Debug)]
-pub struct HomeInputBatch<S> {
+pub struct ActorInputBatch<S> {
     /// The writes and actions of the batch's inputs that wait for the store.
     pub steps: Vec<S>,
     /// Whether store jobs of earlier batches of inputs are still running.
@@ -77,7 +77,7 @@ pub struct HomeInputBatch<S> {
 /// What the actor of an account or room must do after handling a batch of stanzas and events.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SchedulerAction<S> {
-    /// Start one store job for these writes, and record it with [`HomeScheduler::start_job`].
+    /// Start one store job for these writes, and record it with [`StoreJobScheduler::start_job`].
     Write(Vec<S>),
     /// Wait for the store.
     Wait,
@@ -103,7 +103,7 @@ pub struct FinishedStoreJob<S, A> {
     pub unblocked: Vec<S>,
 }
 
-impl<S: HomeWritesAndActions, C> HomeWritesAndActions for (S, C) {
+impl<S: ActorInputOutcome, C> ActorInputOutcome for (S, C) {
     fn has_writes(&self) -> bool {
         self.0.has_writes()
     }
@@ -121,9 +121,9 @@ impl<S: HomeWritesAndActions, C> HomeWritesAndActions for (S, C) {
     }
 }
 
-// === impl HomeScheduler ===
+// === impl StoreJobScheduler ===
 
-impl<S: HomeWritesAndActions, A> Default for HomeScheduler<S, A> {
+impl<S: ActorInputOutcome, A> Default for StoreJobScheduler<S, A> {
     fn default() -> Self {
         Self {
             phase: StoreActivityState::Idle,
@@ -134,7 +134,7 @@ impl<S: HomeWritesAndActions, A> Default for HomeScheduler<S, A> {
     }
 }
 
-impl<S: HomeWritesAndActions, A> HomeScheduler<S, A> {
+impl<S: ActorInputOutcome, A> StoreJobScheduler<S, A> {
     /// Records that the account or room is being loaded from the store.
     pub fn begin_opening(&mut self) {
         self.phase = StoreActivityState::Opening;
@@ -149,11 +149,11 @@ impl<S: HomeWritesAndActions, A> HomeScheduler<S, A> {
     /// earlier inputs, and accepts no new input if `is_paused`.
     ///
     /// Returns `None` if the running store jobs must finish first. `steps` are then kept for later.
-    pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<HomeInputBatch<S>> {
+    pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<ActorInputBatch<S>> {
         let is_closed = is_paused || self.is_fenced || self.is_leaving;
         let takes_more = steps.is_empty() && !is_paused && self.admits_concurrent_inputs();
         match &mut self.phase {
-            StoreActivityState::Writing(jobs) if takes_more => Some(HomeInputBatch {
+            StoreActivityState::Writing(jobs) if takes_more => Some(ActorInputBatch {
                 steps,
                 is_writing: true,
                 sends: jobs.sends(),
@@ -163,20 +163,20 @@ impl<S: HomeWritesAndActions, A> HomeScheduler<S, A> {
                 jobs.retry_later(steps);
                 None
             }
-            StoreActivityState::Idle | StoreActivityState::Opening => Some(HomeInputBatch {
+            StoreActivityState::Idle | StoreActivityState::Opening => Some(ActorInputBatch {
                 is_closed: is_closed || steps.iter().any(S::ends_batch),
-                ..HomeInputBatch::closed(steps)
+                ..ActorInputBatch::closed(steps)
             }),
         }
     }
 
     /// Whether the account or room may handle another stanza or event in the current batch.
-    pub fn admits(&self, turn: &HomeInputBatch<S>) -> bool {
+    pub fn admits(&self, turn: &ActorInputBatch<S>) -> bool {
         !turn.is_closed && !self.is_stale && turn.steps.len() < MAX_BATCH
     }
 
     /// Ends a batch of inputs, and returns what the caller must do next.
-    pub fn end(&mut self, turn: HomeInputBatch<S>) -> SchedulerAction<S> {
+    pub fn end(&mut self, turn: ActorInputBatch<S>) -> SchedulerAction<S> {
         if !turn.steps.is_empty() {
             let steps = match &mut self.phase {
                 StoreActivityState::Writing(jobs) => jobs.join(turn.steps),
@@ -252,9 +252,9 @@ impl<S: HomeWritesAndActions, A> HomeScheduler<S, A> {
     }
 }
 
-// === impl HomeInputBatch ===
+// === impl ActorInputBatch ===
 
-impl<S: HomeWritesAndActions> HomeInputBatch<S> {
+impl<S: ActorInputOutcome> ActorInputBatch<S> {
     /// Creates a batch that accepts no new input and holds only `steps`: the writes and actions
     /// that are left to do after a store job has finished.
     pub fn closed(steps: Vec<S>) -> Self {

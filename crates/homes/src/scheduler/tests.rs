@@ -14,7 +14,7 @@ enum StoreAccess {
     Read,
 }
 
-impl HomeWritesAndActions for StoreAccess {
+impl ActorInputOutcome for StoreAccess {
     fn has_writes(&self) -> bool {
         *self != Self::Nothing
     }
@@ -35,7 +35,7 @@ impl HomeWritesAndActions for StoreAccess {
 /// A shell whose inputs are numbered steps.
 #[derive(Default)]
 struct FakeShell {
-    scheduler: HomeScheduler<(StoreAccess, usize), ()>,
+    scheduler: StoreJobScheduler<(StoreAccess, usize), ()>,
     queue: VecDeque<(StoreAccess, usize)>,
     /// The running jobs, each with whether it only appends.
     jobs: Vec<(u64, bool)>,
@@ -75,7 +75,7 @@ impl FakeShell {
             then => return Some(then),
         };
         self.started += 1;
-        let only_appends = steps.iter().all(HomeWritesAndActions::only_appends);
+        let only_appends = steps.iter().all(ActorInputOutcome::only_appends);
         self.jobs.push((self.started, only_appends));
         self.scheduler.start_job(self.started, steps, false);
         None
@@ -83,7 +83,7 @@ impl FakeShell {
 
     fn take(
         &mut self,
-        turn: &mut HomeInputBatch<(StoreAccess, usize)>,
+        turn: &mut ActorInputBatch<(StoreAccess, usize)>,
         step: (StoreAccess, usize),
     ) {
         if step.has_writes() || turn.is_waiting() {
@@ -99,7 +99,7 @@ impl FakeShell {
         let mut then = None;
         while let Some(done) = self.scheduler.take_done() {
             self.performed.extend(done.steps.iter().map(|it| it.1));
-            let mut turn = HomeInputBatch::closed(done.retries);
+            let mut turn = ActorInputBatch::closed(done.retries);
             for step in done.unblocked {
                 self.take(&mut turn, step);
             }

@@ -1,4 +1,4 @@
-//! The actor of one room or pubsub service: it runs a [`ServiceStateMachine`] on the [`HomeScheduler`], and does the I/O.
+//! The actor of one room or pubsub service: it runs a [`ServiceStateMachine`] on the [`StoreJobScheduler`], and does the I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::{
     ServiceActors, ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine,
     StoredServiceState,
 };
-use crate::{HomeInputBatch, HomeScheduler, HomeWritesAndActions, SchedulerAction};
+use crate::{ActorInputBatch, ActorInputOutcome, SchedulerAction, StoreJobScheduler};
 
 /// How often the actor of an unused room or pubsub service checks for activity. It stops after a whole interval
 /// without input.
@@ -43,7 +43,7 @@ pub(super) struct ServiceActor<E: ServiceStateMachine> {
     service: Arc<E::Service>,
     key: BareJid,
     entity: Option<E>,
-    scheduler: HomeScheduler<ActionsWithCausingStanza<E>, Result<E::Written, StoreError>>,
+    scheduler: StoreJobScheduler<ActionsWithCausingStanza<E>, Result<E::Written, StoreError>>,
     queue: VecDeque<ServiceActorInput<E::Event>>,
     /// Stanzas that must not be bounced during a store failure, and so wait until the store works again.
     deferred: Vec<ServiceStanza>,
@@ -70,7 +70,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
             service,
             key,
             entity: None,
-            scheduler: HomeScheduler::default(),
+            scheduler: StoreJobScheduler::default(),
             queue: VecDeque::new(),
             deferred: Vec::new(),
             output: ServiceOutput::default(),
@@ -114,7 +114,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
 
     fn handle_input(
         &mut self,
-        turn: &mut HomeInputBatch<ActionsWithCausingStanza<E>>,
+        turn: &mut ActorInputBatch<ActionsWithCausingStanza<E>>,
         input: ServiceActorInput<E::Event>,
     ) {
         let Some(entity) = &mut self.entity else {
@@ -138,7 +138,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
 
     fn perform_or_hold(
         &mut self,
-        turn: &mut HomeInputBatch<ActionsWithCausingStanza<E>>,
+        turn: &mut ActorInputBatch<ActionsWithCausingStanza<E>>,
         step: ActionsWithCausingStanza<E>,
     ) {
         if step.has_writes() || turn.is_waiting() {

@@ -11,7 +11,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::{FencedStoreWriter, StoreError, StoredAccountState};
 use tokio::time::{Instant, sleep};
 
-use crate::HomeWritesAndActions;
+use crate::ActorInputOutcome;
 
 /// A store operation in progress.
 pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
@@ -27,7 +27,7 @@ pub trait ServiceStateMachine: Sized + Unpin + 'static {
     /// The value that one of the entity's timers or background tasks produces.
     type Event: Unpin + 'static;
     /// The store writes, and the actions that follow them, that result from one input.
-    type Step: HomeWritesAndActions + Unpin + 'static;
+    type Step: ActorInputOutcome + Unpin + 'static;
     /// The store's result for a successful write.
     type Written: Unpin + 'static;
 

@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
     ClusterPeerRouting, DomainServices, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope,
-    PeerMessage, RejectedStanza, SenderCredit, ServiceNodePlacement, ServiceStanza,
+    PeerMessage, RejectedStanza, ResponsibleClusterNode, SenderCredit, ServiceStanza,
     StanzaAndByteCount, StanzaSourceNode, UnreachableReason,
 };
 use rookery_lifecycle::{Clock, TaskScope};
@@ -23,7 +23,7 @@ use rookery_stanza::{BareJid, Jid, StanzaType};
 use rookery_telemetry::{Counter, Gauge};
 use tokio::time::Instant;
 
-use crate::{HomeOutbox, PeerMessagesToReturn};
+use crate::{PeerMessagesToReturn, PerRecipientOutbox};
 
 /// The router drops idle outboxes only once it has this many. There is one outbox for each
 /// recipient room or domain.
@@ -97,7 +97,7 @@ struct ServiceRouterState {
 
 #[derive(Debug)]
 struct ServiceRoute {
-    outbox: HomeOutbox<HeldStanza>,
+    outbox: PerRecipientOutbox<HeldStanza>,
     /// Counts the stanzas that the owner node has neither acknowledged nor returned.
     in_flight: InFlightCounter,
 }
@@ -113,7 +113,7 @@ struct HeldStanza {
 impl ServiceRoute {
     fn new(owner: NodeId) -> Self {
         Self {
-            outbox: HomeOutbox::new(owner),
+            outbox: PerRecipientOutbox::new(owner),
             in_flight: InFlightCounter::default(),
         }
     }
@@ -164,9 +164,9 @@ impl ServiceRouter {
     fn key_of(&self, stanza: &ServiceStanza) -> Option<BareJid> {
         let to = stanza.stanza.to.as_ref()?;
         match self.deps.services.placement(to) {
-            ServiceNodePlacement::AnyNode => None,
-            ServiceNodePlacement::Home(key) => Some(key),
-            ServiceNodePlacement::Connection { .. } => BareJid::parse(to.domain()).ok(),
+            ResponsibleClusterNode::AnyNode => None,
+            ResponsibleClusterNode::Home(key) => Some(key),
+            ResponsibleClusterNode::Connection { .. } => BareJid::parse(to.domain()).ok(),
         }
     }
 
@@ -175,11 +175,10 @@ impl ServiceRouter {
     fn owner(&self, key: &BareJid) -> NodeId {
         let (nodes, jid): (_, &Jid) = (&self.deps.nodes, key.as_jid());
         let other = match self.deps.services.placement(jid) {
-            ServiceNodePlacement::AnyNode | ServiceNodePlacement::Connection { is_here: true } => {
-                None
-            }
-            ServiceNodePlacement::Connection { is_here: false } => nodes.component(key.domain()),
-            ServiceNodePlacement::Home(_) => nodes.home(key),
+            ResponsibleClusterNode::AnyNode
+            | ResponsibleClusterNode::Connection { is_here: true } => None,
+            ResponsibleClusterNode::Connection { is_here: false } => nodes.component(key.domain()),
+            ResponsibleClusterNode::Home(_) => nodes.home(key),
         };
         other.unwrap_or_else(|| nodes.own_id())
     }
@@ -238,7 +237,7 @@ impl ServiceRouter {
 
     fn post(
         &self,
-        outbox: &mut HomeOutbox<HeldStanza>,
+        outbox: &mut PerRecipientOutbox<HeldStanza>,
         stanza: ServiceStanza,
     ) -> Result<(), Box<RejectedStanza>> {
         let kind = stanza.stanza.kind;

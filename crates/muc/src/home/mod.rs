@@ -7,7 +7,7 @@
 //! The timestamps (`room_time`) are unix milliseconds, made strictly increasing.
 
 use rookery_delivery::InFlightCounter;
-use rookery_homes::HomeWritesAndActions as _;
+use rookery_homes::ActorInputOutcome as _;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Jid, Stanza, StanzaDedupId, StoredMessageId};
 use rookery_storage::AccountRecordWrite;
@@ -134,7 +134,7 @@ impl RoomWritesAndActions {
     }
 }
 
-impl rookery_homes::HomeWritesAndActions for RoomWritesAndActions {
+impl rookery_homes::ActorInputOutcome for RoomWritesAndActions {
     fn has_writes(&self) -> bool {
         !self.write.messages.is_empty() || !self.only_appends()
     }

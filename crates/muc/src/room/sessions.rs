@@ -4,7 +4,7 @@
 //! join of the session that replaced it. Session ids are unordered, so they do not show which
 //! session is newer.
 
-use rookery_delivery::BindStatus;
+use rookery_delivery::FullJidBindStatus;
 use rookery_stanza::Jid;
 
 use super::join::{RESENT_JOIN_WINDOW_MS, write_occupant};
@@ -36,11 +36,11 @@ pub(super) struct LateUnavailablePresence {
 impl Room {
     /// Whether the session with which `client` joined has ended or been replaced. `now` tells which
     /// session, if any, is currently bound to that JID.
-    pub(crate) fn is_stale_session(&self, client: &Jid, now: BindStatus) -> bool {
+    pub(crate) fn is_stale_session(&self, client: &Jid, now: FullJidBindStatus) -> bool {
         match now {
-            BindStatus::Unbound => true,
-            BindStatus::Session(id) => self.other_session(client, id.0).is_some(),
-            BindStatus::Unknown => false,
+            FullJidBindStatus::Unbound => true,
+            FullJidBindStatus::Session(id) => self.other_session(client, id.0).is_some(),
+            FullJidBindStatus::Unknown => false,
         }
     }
 

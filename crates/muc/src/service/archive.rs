@@ -10,7 +10,8 @@ use rookery_stanza::payload::archive::{MamQuery, form};
 use rookery_stanza::{BareJid, Condition, IqType, Stanza, StanzaError, StanzaType, ns as names};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchivePageDirection, ArchivePageResult, ArchivedMessagePage, MessageLogPaging as _, MessageRow,
+    ArchivePageDirection, ArchivePageResult, ArchivedMessagePage, MessageLogPagingExt as _,
+    MessageRow,
 };
 use rookery_xml::Element;
 

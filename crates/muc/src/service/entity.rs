@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_delivery::{BindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
+use rookery_delivery::{FullJidBindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
     ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
     StoredServiceState,
@@ -51,7 +51,7 @@ pub(super) struct RoomActorState {
 pub(super) enum RoomActorEvent {
     CheckpointDue,
     /// The result of a session lookup: the clients in the room, and the session now bound to each of their JIDs.
-    Sessions(Vec<Jid>, Vec<BindStatus>),
+    Sessions(Vec<Jid>, Vec<FullJidBindStatus>),
     /// A moderator's retraction has finished; false if the message was not found.
     Moderated(
         StoredMessageId,

@@ -2,7 +2,7 @@
 
 use rookery_stanza::{BareJid, Condition, MessageType, Stanza, StoredMessageId, ns as names};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPaging as _};
+use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPagingExt as _};
 use rookery_xml::Element;
 
 use super::store::RoomStore;

@@ -14,8 +14,8 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterPeerRouting, DomainService, FlowControlPermit, RejectedStanza, SenderCredit,
-    ServiceNodePlacement, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount, UnreachableReason,
+    ClusterPeerRouting, DomainService, FlowControlPermit, RejectedStanza, ResponsibleClusterNode,
+    SenderCredit, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount, UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
@@ -200,10 +200,10 @@ impl DomainService for MucService {
         running.homes.deliver(&running.context, to.bare(), outward)
     }
 
-    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
+    fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
         match to.local() {
-            Some(_) => ServiceNodePlacement::Home(to.bare()),
-            None => ServiceNodePlacement::AnyNode,
+            Some(_) => ResponsibleClusterNode::Home(to.bare()),
+            None => ResponsibleClusterNode::AnyNode,
         }
     }
 

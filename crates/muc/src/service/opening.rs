@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{BindStatus, NodeId};
+use rookery_delivery::{FullJidBindStatus, NodeId};
 use rookery_homes::StoredServiceState;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
@@ -66,7 +66,11 @@ pub(super) async fn reopen(
 
 /// Returns the `clients` whose sessions have ended or been replaced. For each client, `bound` tells
 /// which session, if any, is now bound to its JID.
-pub(super) fn lost_clients(room: &Room, clients: Vec<Jid>, bound: Vec<BindStatus>) -> Vec<Jid> {
+pub(super) fn lost_clients(
+    room: &Room,
+    clients: Vec<Jid>,
+    bound: Vec<FullJidBindStatus>,
+) -> Vec<Jid> {
     let clients = clients.into_iter().zip(bound);
     let lost = clients.filter(|(client, now)| room.is_stale_session(client, *now));
     lost.map(|(client, _)| client).collect()

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Stanza, StanzaDedupId, StoredMessageId, ns as names};
 use rookery_storage::message_log::{
-    ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _,
-    MessageRow, MessageStoragePurpose, MessageToStore,
+    ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageLog,
+    MessageLogPagingExt as _, MessageRow, MessageStoragePurpose, MessageToStore,
 };
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{AccountDataStore, FencedStoreWriter, RecordUpdateOutcome, StoreError};

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use rookery_admin::{AdminOperations, SessionControl};
 use rookery_c2s::RunningClientListeners;
 use rookery_cluster::ClusterSessionTransfer;
-use rookery_delivery::{AccountHomes, ClusterViewForSessionRestore};
+use rookery_delivery::{AccountActors, ClusterSessionRestore};
 use rookery_lifecycle::{DrainTrigger, StartStopProgressReporter};
 use rookery_shards::{AccountRouter, SessionSaver};
 use rookery_stanza::{BareJid, Stanza};
@@ -54,7 +54,7 @@ pub(crate) struct ServerNode {
 }
 
 /// The subsystems that are started before a node joins its cluster.
-struct SubsystemsBeforeClusterJoin {
+struct EarlyStartupSubsystems {
     context: NodeContext,
     drain: DrainTrigger,
     stopwatch: StartupStopwatch,
@@ -95,7 +95,7 @@ impl ServerNode {
         let joined = ClusterMembership::join(&context, &stores, &certificates).await?;
         let (cluster, events) = joined.unzip();
         watch.lap(StartupPhase::Cluster);
-        let base = SubsystemsBeforeClusterJoin {
+        let base = EarlyStartupSubsystems {
             context,
             drain,
             stopwatch: watch,
@@ -118,11 +118,11 @@ impl ServerNode {
     /// Starts the account actors, the services such as rooms, and the listeners. The node must have joined its
     /// cluster, unless it is standalone.
     async fn open(
-        mut base: SubsystemsBeforeClusterJoin,
+        mut base: EarlyStartupSubsystems,
         cluster: Option<ClusterMembership>,
         events: Option<AppliedRaftEntryReceiver>,
     ) -> Result<Self, NodeError> {
-        let SubsystemsBeforeClusterJoin {
+        let EarlyStartupSubsystems {
             context,
             stopwatch: watch,
             certificates,
@@ -264,7 +264,7 @@ impl ServerNode {
     }
 }
 
-fn peers(others: ClusterSessionTransfer) -> Arc<dyn ClusterViewForSessionRestore> {
+fn peers(others: ClusterSessionTransfer) -> Arc<dyn ClusterSessionRestore> {
     Arc::new(others)
 }
 
@@ -273,7 +273,7 @@ fn homes(
     router: &AccountRouter,
     joined: Option<(&ClusterMembership, AppliedRaftEntryReceiver)>,
     context: &NodeContext,
-) -> Result<Arc<dyn AccountHomes>, NodeError> {
+) -> Result<Arc<dyn AccountActors>, NodeError> {
     match joined {
         Some((cluster, events)) => cluster.open(router, events, context),
         None => Ok(Arc::new(router.clone())),

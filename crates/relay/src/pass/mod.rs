@@ -18,7 +18,7 @@ use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use rookery_delivery::{
     ClientIpsByJid, ClusterPeerRouting, DomainService, FlowControlPermit, RejectedStanza,
-    RoutedPayload, RoutedStanzas, ServiceNodePlacement, ServiceStanza, ServiceStanzaSink,
+    ResponsibleClusterNode, RoutedPayload, RoutedStanzas, ServiceStanza, ServiceStanzaSink,
     UnreachableReason,
 };
 use rookery_lifecycle::TaskScope;
@@ -142,9 +142,11 @@ impl DomainService for ProxyAcceptSocketService {
         Ok(())
     }
 
-    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
-        BareJid::parse(to.domain())
-            .map_or(ServiceNodePlacement::AnyNode, ServiceNodePlacement::Home)
+    fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
+        BareJid::parse(to.domain()).map_or(
+            ResponsibleClusterNode::AnyNode,
+            ResponsibleClusterNode::Home,
+        )
     }
 
     /// Answers another cluster node's request for the IP address of a client that is connected to

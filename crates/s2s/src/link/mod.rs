@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant as Moment;
 
 use crate::header;
-use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, PeerStanzaSizeLimitEstimate};
+use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, LearnedStanzaSizeLimit};
 use crate::received::ReceivedStanzaCounts;
 
 /// Approximate size of one write.
@@ -94,7 +94,7 @@ pub(crate) struct RemoteServerQueue {
     /// Number of stanzas at the front of `sent` that are completely written to the socket. They are
     /// kept only in case the peer rejects one as too large.
     flushed: usize,
-    large: PeerStanzaSizeLimitEstimate,
+    large: LearnedStanzaSizeLimit,
     /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
     pub(crate) ascii_domain: Option<String>,
 }
@@ -123,7 +123,7 @@ impl RemoteServerQueue {
             suspect_count: 0,
             has_stream_management: false,
             flushed: 0,
-            large: PeerStanzaSizeLimitEstimate::default(),
+            large: LearnedStanzaSizeLimit::default(),
             ascii_domain: None,
         }
     }

@@ -19,13 +19,13 @@ pub(super) enum CsiStanzaUrgency {
     /// The stanza may be held back, but must be delivered eventually.
     Low,
     /// The stanza may be held back. A later presence or chat state of the same sender replaces it.
-    Latest(PresenceOrChatStateKey),
+    Latest(StanzaCoalescingKey),
 }
 
 /// Identifies one sender's presence or chat state. An inactive client is sent only the latest
 /// stanza for each key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum PresenceOrChatStateKey {
+pub(super) enum StanzaCoalescingKey {
     /// The sender's presence.
     Presence(Jid),
     /// The sender's chat state, in a room or in a one-to-one chat.
@@ -64,7 +64,7 @@ impl CsiStanzaUrgency {
     /// at once, because the client may be waiting for it.
     fn of_presence(stanza: &Stanza, from: &Jid) -> Self {
         if !stanza.has("x", ROOM_USER) {
-            Self::Latest(PresenceOrChatStateKey::Presence(from.clone()))
+            Self::Latest(StanzaCoalescingKey::Presence(from.clone()))
         } else if room_status::has(stanza, room_status::SELF) {
             Self::High
         } else {
@@ -74,7 +74,7 @@ impl CsiStanzaUrgency {
 
     fn of_message(stanza: &Stanza, from: &Jid, kind: MessageType) -> Self {
         if is_chat_state(stanza.names()) {
-            return Self::Latest(PresenceOrChatStateKey::ChatState(from.clone(), kind));
+            return Self::Latest(StanzaCoalescingKey::ChatState(from.clone(), kind));
         }
         let momentary = MessageContentKind::of(stanza.names()) == MessageContentKind::Ephemeral
             || is_transient_carbon(stanza);

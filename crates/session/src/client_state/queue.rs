@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use rookery_delivery::SessionDelivery;
 
 use super::config::ClientStateConfig;
-use super::importance::PresenceOrChatStateKey;
+use super::importance::StanzaCoalescingKey;
 
 /// The stanzas held back from one inactive client.
 #[derive(Debug, Default)]
@@ -13,7 +13,7 @@ pub(super) struct HeldStanzaQueue {
     /// The held stanzas, keyed by arrival number.
     deliveries: BTreeMap<u64, SessionDelivery>,
     /// For each sender's presence and chat state, the key in `deliveries` of the latest such stanza.
-    latest: HashMap<PresenceOrChatStateKey, u64>,
+    latest: HashMap<StanzaCoalescingKey, u64>,
     /// The arrival number that the next held stanza gets.
     next_number: u64,
     /// Total size of the held stanzas.
@@ -43,7 +43,7 @@ impl HeldStanzaQueue {
     /// Appends a presence or chat state. Removes and returns the same sender's earlier one, which it supersedes.
     pub(super) fn replace(
         &mut self,
-        topic: PresenceOrChatStateKey,
+        topic: StanzaCoalescingKey,
         delivery: SessionDelivery,
     ) -> Option<SessionDelivery> {
         let earlier = self.latest.insert(topic, self.next_number);

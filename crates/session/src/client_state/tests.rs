@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
+use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{
@@ -126,7 +126,7 @@ fn stanzas_are_important_unless_known_to_be_deferrable() {
 #[test]
 fn owed_messages_are_never_buffered() {
     let mut chat_state = delivery(COMPOSING);
-    chat_state.recovery = StanzaRecoveryMode::Log(StoredMessageId::from_halves(7, 7));
+    chat_state.recovery = UndeliveredStanzaRecovery::Log(StoredMessageId::from_halves(7, 7));
     let passed = inactive().deliver(vec![chat_state], &ClientStateConfig::default());
     assert_eq!(passed.send.len(), 1);
 }
@@ -273,7 +273,8 @@ fn written(sender: u8, shape: StanzaShape, id: usize) -> SessionDelivery {
     let xml = format!("<{name} from='{sender}@capulet.lit/x' id='{id}'{kind}>{payload}</{name}>");
     let mut delivery = delivery(&xml);
     if shape == StanzaShape::Owed {
-        delivery.recovery = StanzaRecoveryMode::Log(StoredMessageId::from_halves(id as u64, 0));
+        delivery.recovery =
+            UndeliveredStanzaRecovery::Log(StoredMessageId::from_halves(id as u64, 0));
     }
     delivery
 }

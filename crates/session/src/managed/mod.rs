@@ -188,7 +188,7 @@ impl SessionActor {
         let settlements = HandledStanzaNotifier::new();
         let settled = stream::unfold(Arc::clone(&settlements), |settlements| async {
             let numbers = settlements.next().await;
-            Some((HandledStanzaNumbers(numbers), settlements))
+            Some((HandledSequenceRanges(numbers), settlements))
         });
         self.managed = Some(Box::new(StreamManagementDriver {
             core,
@@ -426,12 +426,12 @@ fn new_id() -> Option<ResumptionId> {
 
 /// XEP-0198 sequence numbers of the client's stanzas that the server has finished processing.
 #[derive(Debug)]
-struct HandledStanzaNumbers(Vec<Range<u64>>);
+struct HandledSequenceRanges(Vec<Range<u64>>);
 
-impl StreamHandler<HandledStanzaNumbers> for SessionActor {
+impl StreamHandler<HandledSequenceRanges> for SessionActor {
     fn handle(
         &mut self,
-        HandledStanzaNumbers(numbers): HandledStanzaNumbers,
+        HandledSequenceRanges(numbers): HandledSequenceRanges,
         ctx: &mut SessionActixContext,
     ) {
         let Some(managed) = &mut self.managed else {

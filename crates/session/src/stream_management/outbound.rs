@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
+use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Jid, Stanza, StanzaType, StreamCondition, StreamError, ns};
 use rookery_xml::Element;
@@ -261,7 +261,7 @@ impl UnacknowledgedQueue {
             is_request && !recovery.is_copy() && stanza.id == answer.id && stanza.from == answer.to
         };
         if let Some(request) = self.queue.iter_mut().find(asked) {
-            request.delivery.recovery = StanzaRecoveryMode::Copy(None);
+            request.delivery.recovery = UndeliveredStanzaRecovery::Copy(None);
         }
     }
 

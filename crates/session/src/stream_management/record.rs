@@ -1,7 +1,7 @@
 //! Serialisation of a session's stream management state.
 
 use prost::Message;
-use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
+use rookery_delivery::{SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_stanza::{Stanza, StoredMessageId};
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
@@ -173,10 +173,10 @@ impl TryFrom<UnackedStanzaProto> for UnacknowledgedStanza {
         let mut delivery = SessionDelivery::from(stanza);
         delivery.recovery = match message.order {
             Some(order) => {
-                StanzaRecoveryMode::Log(StoredMessageId::from_halves(order, message.salt))
+                UndeliveredStanzaRecovery::Log(StoredMessageId::from_halves(order, message.salt))
             }
-            None if message.copy => StanzaRecoveryMode::Copy(None),
-            None => StanzaRecoveryMode::Session,
+            None if message.copy => UndeliveredStanzaRecovery::Copy(None),
+            None => UndeliveredStanzaRecovery::Session,
         };
         Ok(Self {
             delivery,

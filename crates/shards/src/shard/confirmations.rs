@@ -16,8 +16,8 @@ use tokio::sync::{Notify, watch};
 
 use super::WorkerLocalAccounts;
 use super::deferred_work::{DeferredShardWork, DeferredShardWorkQueue};
-use super::message::ConfirmationWriteResult;
-use super::slot::LoadedAccountHome;
+use super::message::DeliveryConfirmationsWritten;
+use super::slot::LoadedAccount;
 use super::store_jobs::StoreJobBatcher;
 
 /// How long clients' delivery confirmations are collected for one write. A crash loses the collected ones, so clients
@@ -65,7 +65,7 @@ impl StoreJobBatcher {
     /// Persists delivery confirmations: batched on a single node, and immediately in a cluster.
     pub(super) fn confirm(
         &self,
-        slot: &mut LoadedAccountHome,
+        slot: &mut LoadedAccount,
         rows: Vec<StoredMessageId>,
         todo: &mut DeferredShardWorkQueue,
     ) {
@@ -94,7 +94,7 @@ impl StoreJobBatcher {
         if !self.tasks.spawn_here("log-confirm", task) {
             for (account, pending) in std::mem::take(&mut *self.confirmations.accounts.lock()) {
                 todo.push_back(DeferredShardWork::ConfirmationFailed(Box::new(
-                    ConfirmationWriteResult::failed(account, pending.rows),
+                    DeliveryConfirmationsWritten::failed(account, pending.rows),
                 )));
             }
         }
@@ -102,12 +102,12 @@ impl StoreJobBatcher {
 
     /// Resumes processing an account's input queue once its pending delivery confirmations are
     /// written to the message log.
-    pub(super) fn resume_after_confirmations(&self, slot: &mut LoadedAccountHome) {
+    pub(super) fn resume_after_confirmations(&self, slot: &mut LoadedAccount) {
         if slot.awaits_confirmations {
             return;
         }
         let (confirming, (shards, index)) = (slot.confirming().clone(), self.tasks.address());
-        let finished = ConfirmationWriteResult {
+        let finished = DeliveryConfirmationsWritten {
             account: slot.home.account.jid().clone(),
             rows: Vec::new(),
             is_persisted: true,
@@ -119,7 +119,7 @@ impl StoreJobBatcher {
     }
 
     /// Persists the delivery confirmations of one account immediately.
-    fn persist_now(&self, slot: &mut LoadedAccountHome, rows: Vec<StoredMessageId>, again: bool) {
+    fn persist_now(&self, slot: &mut LoadedAccount, rows: Vec<StoredMessageId>, again: bool) {
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
         let (account, pending) = (
             slot.home.account.jid().clone(),
@@ -144,7 +144,7 @@ impl WorkerLocalAccounts {
 
     /// Handles the result of writing clients' delivery confirmations to the message log. A write
     /// that succeeds at the first attempt is reported only if a queued input waits for it.
-    pub(super) fn handle_confirmation_result(&mut self, noted: ConfirmationWriteResult) {
+    pub(super) fn handle_confirmation_result(&mut self, noted: DeliveryConfirmationsWritten) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;
         };
@@ -182,7 +182,7 @@ impl WorkerLocalAccounts {
 // === impl UnsavedDeliveryConfirmations ===
 
 impl UnsavedDeliveryConfirmations {
-    fn new(slot: &mut LoadedAccountHome, rows: Vec<StoredMessageId>, again: bool) -> Self {
+    fn new(slot: &mut LoadedAccount, rows: Vec<StoredMessageId>, again: bool) -> Self {
         Self {
             rows,
             is_retry: again,
@@ -198,7 +198,7 @@ impl UnsavedDeliveryConfirmations {
         self,
         account: BareJid,
         log: &dyn MessageLog,
-        tell: impl Fn(ConfirmationWriteResult) -> T,
+        tell: impl Fn(DeliveryConfirmationsWritten) -> T,
     ) {
         let noted = log.confirm(&account, self.rows.clone()).await;
         if let Err(error) = &noted {
@@ -207,7 +207,7 @@ impl UnsavedDeliveryConfirmations {
         let is_noted = noted.is_ok();
         if is_noted == self.is_retry {
             let rows = self.rows;
-            tell(ConfirmationWriteResult {
+            tell(DeliveryConfirmationsWritten {
                 account,
                 rows,
                 is_persisted: is_noted,
@@ -217,9 +217,9 @@ impl UnsavedDeliveryConfirmations {
     }
 }
 
-// === impl ConfirmationWriteResult ===
+// === impl DeliveryConfirmationsWritten ===
 
-impl ConfirmationWriteResult {
+impl DeliveryConfirmationsWritten {
     fn failed(account: BareJid, rows: Vec<StoredMessageId>) -> Self {
         Self {
             account,

@@ -9,7 +9,7 @@ use rookery_delivery::{
 use rookery_stanza::BareJid;
 
 use super::message::{
-    AccountLoaded, ConfirmationWriteResult, FeatureIqAnswered, StoreJobsFinished,
+    AccountLoaded, DeliveryConfirmationsWritten, FeatureIqAnswered, StoreJobsFinished,
 };
 
 /// An item of follow-up work. Rare variants are boxed, because every locally routed stanza is moved through this
@@ -27,7 +27,7 @@ pub(super) enum DeferredShardWork {
     /// Report the failure of store jobs that could not be started.
     Written(StoreJobsFinished),
     /// Report the failure of a confirmation write that could not be started.
-    ConfirmationFailed(Box<ConfirmationWriteResult>),
+    ConfirmationFailed(Box<DeliveryConfirmationsWritten>),
     /// Route a feature's answer to an IQ request.
     Replied(Box<FeatureIqAnswered>),
 }

@@ -2,8 +2,8 @@
 //! unavailable presence.
 
 use rookery_accounts::{
-    Account, AccountEffect, AccountEffects, AccountInput, AccountWriteAndActions,
-    ActionsAwaitingStore, InputSourceAndPermit,
+    Account, AccountEffect, AccountEffects, AccountInput, EffectsAwaitingStoreWrite,
+    InputSourceAndPermit, StoreOperationWithEffects,
 };
 use rookery_delivery::{FlowControlPermit, SessionCloseReason, SessionId};
 use rookery_stanza::{BareJid, Condition, StanzaError};
@@ -20,7 +20,7 @@ impl WorkerLocalAccounts {
         place: AccountSlotIndex,
         input: Option<AccountInput>,
         permit: Option<FlowControlPermit>,
-        steps: ActionsAwaitingStore,
+        steps: EffectsAwaitingStoreWrite,
     ) {
         self.metrics
             .restarts
@@ -45,7 +45,7 @@ impl WorkerLocalAccounts {
         tracing::error!(%account, sessions = sessions.len(), "bug: an account state machine panicked; closing that account's sessions");
         self.end_sessions(account, sessions, binding);
         for (step, cause) in steps {
-            let failed = |(write, after): (AccountWriteAndActions, AccountEffects)| {
+            let failed = |(write, after): (StoreOperationWithEffects, AccountEffects)| {
                 write.into_failed().0.into_iter().chain(after.0)
             };
             let writes = step.writes.into_iter().flat_map(failed);
@@ -56,7 +56,7 @@ impl WorkerLocalAccounts {
         if let Some(input) = input {
             self.refuse(input, Condition::InternalServerError, permit.as_ref());
         }
-        self.process_queue(place, None, ActionsAwaitingStore::new());
+        self.process_queue(place, None, EffectsAwaitingStoreWrite::new());
     }
 
     fn end_sessions(

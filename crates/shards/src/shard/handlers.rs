@@ -11,7 +11,7 @@ use rookery_stanza::Condition;
 use tokio::task::yield_now;
 
 use super::message::{
-    AccountLoaded, ConfirmationWriteResult, FeatureIqAnswered, StoreJobsFinished,
+    AccountLoaded, DeliveryConfirmationsWritten, FeatureIqAnswered, StoreJobsFinished,
 };
 use super::sessions::{BindReply, BindingSession};
 use super::{
@@ -240,10 +240,10 @@ impl Handler<ClientAcknowledgedMessages> for AccountWorkerActor {
     }
 }
 
-impl Handler<ConfirmationWriteResult> for AccountWorkerActor {
+impl Handler<DeliveryConfirmationsWritten> for AccountWorkerActor {
     type Result = ();
 
-    fn handle(&mut self, noted: ConfirmationWriteResult, context: &mut Self::Context) {
+    fn handle(&mut self, noted: DeliveryConfirmationsWritten, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
             shard.local.handle_confirmation_result(noted);
         });

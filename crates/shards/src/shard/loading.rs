@@ -1,9 +1,9 @@
 //! Handles the result of loading an account from the store.
 
-use rookery_accounts::{AccountContext, AccountInput, ActionsAwaitingStore};
+use rookery_accounts::{AccountInput, AccountInputContext, EffectsAwaitingStoreWrite};
 use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
-use rookery_storage::AccountOrServiceOpenResult;
+use rookery_storage::OpenForWritingResult;
 
 use super::WorkerLocalAccounts;
 use super::message::AccountLoaded;
@@ -22,12 +22,12 @@ impl WorkerLocalAccounts {
         };
         slot.home.scheduler.end_opening();
         let kept = |(opening, debt)| match opening {
-            AccountOrServiceOpenResult::Found(state, tail) => {
+            OpenForWritingResult::Found(state, tail) => {
                 let kept = self.env.features.load_account_data(&state.data)?;
                 Ok(Ok((Some((state, kept, tail)), debt)))
             }
-            AccountOrServiceOpenResult::Missing => Ok(Ok((None, debt))),
-            AccountOrServiceOpenResult::Fenced { epoch } => Ok(Err(epoch)),
+            OpenForWritingResult::Missing => Ok(Ok((None, debt))),
+            OpenForWritingResult::Fenced { epoch } => Ok(Err(epoch)),
         };
         match state.and_then(kept) {
             Ok(Err(epoch)) => {
@@ -38,7 +38,7 @@ impl WorkerLocalAccounts {
             }
             Ok(Ok((stored, debt))) => {
                 slot.home.loaded(stored, debt);
-                self.process_queue(place, None, ActionsAwaitingStore::new());
+                self.process_queue(place, None, EffectsAwaitingStoreWrite::new());
             }
             Err(error) => {
                 tracing::warn!(%account, %error, "cannot load an account from the store; its queued stanzas bounce");
@@ -53,7 +53,7 @@ impl WorkerLocalAccounts {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
-        let cx = AccountContext {
+        let cx = AccountInputContext {
             env: &self.env,
             now: self.now,
             must_be_durable: true,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use rookery_accounts::{AccountActionsAndWrites, SharedAccountContext};
+use rookery_accounts::{AccountInputOutcome, SharedAccountContext};
 use rookery_delivery::SessionCloseReason;
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
@@ -43,7 +43,7 @@ pub(super) struct WorkerLocalAccounts {
     /// Wall time at which handling of the current actor message began, in unix milliseconds.
     pub(super) now: u64,
     /// An empty buffer for the actions and writes that an input produces, reused to avoid allocations.
-    pub(super) scratch: AccountActionsAndWrites,
+    pub(super) scratch: AccountInputOutcome,
     /// The cluster state; `None` on a single node.
     pub(super) remote: Option<Box<ShardClusterState>>,
 }
@@ -111,7 +111,7 @@ impl WorkerLocalAccounts {
             unpersisted: BTreeSet::new(),
             failed_loads: BTreeSet::new(),
             now: 0,
-            scratch: AccountActionsAndWrites::default(),
+            scratch: AccountInputOutcome::default(),
             remote: remote.map(Box::new),
         }
     }

@@ -9,7 +9,7 @@ use rookery_delivery::{
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
-use rookery_storage::{AccountOrServiceOpenResult, StoreError};
+use rookery_storage::{OpenForWritingResult, StoreError};
 use tokio::sync::oneshot;
 
 use super::slots::AccountSlotIndex;
@@ -63,7 +63,7 @@ pub(crate) struct ClientAcknowledgedMessages {
 /// The result of persisting an account's delivery confirmations in the message log.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(super) struct ConfirmationWriteResult {
+pub(super) struct DeliveryConfirmationsWritten {
     pub(super) account: BareJid,
     pub(super) rows: Vec<StoredMessageId>,
     /// Whether the write succeeded.
@@ -85,7 +85,7 @@ pub(crate) struct FindSessionByJid(pub(crate) Jid);
 #[rtype(result = "()")]
 pub(crate) struct AccountLoaded {
     pub(crate) account: BareJid,
-    pub(super) state: Result<(AccountOrServiceOpenResult, UnackedMessageSummary), StoreError>,
+    pub(super) state: Result<(OpenForWritingResult, UnackedMessageSummary), StoreError>,
 }
 
 /// The results of finished store jobs.

@@ -4,7 +4,7 @@
 //! Calls go downwards:
 //!
 //! * [`AccountWorkerActor`]: the mailbox, timers and metrics;
-//! * `AccountHomeRouter`: finds the home of an input, and moves homes between nodes;
+//! * `AccountToNodeRouter`: finds the home of an input, and moves homes between nodes;
 //! * `WorkerLocalAccounts`: runs the accounts whose home is here, with
 //!   * `LoadedAccountTable`: the accounts in memory;
 //!   * `ShardSessions`: the ports and batches of sessions;
@@ -61,7 +61,7 @@ pub(crate) use message::{
     SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession,
     UnbindSession,
 };
-use remote::AccountHomeRouter;
+use remote::AccountToNodeRouter;
 pub(crate) use removal::AccountRemovalNotifier;
 
 /// How often to check for closed sessions that have failed to unbind, and for idle accounts to unload.
@@ -115,9 +115,9 @@ impl AccountWorkerActor {
         }
     }
 
-    fn protocol(&mut self) -> AccountHomeRouter<'_> {
+    fn protocol(&mut self) -> AccountToNodeRouter<'_> {
         let local = &mut self.local;
-        AccountHomeRouter { local }
+        AccountToNodeRouter { local }
     }
 
     /// Runs periodic maintenance: expires sessions that did not unbind, repeats close requests and unloads idle

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
     BatchRejectReason, ExceededLimit, FlowControlPermit, SessionDelivery, SessionDeliverySink,
-    StanzaRecoveryMode,
+    UndeliveredStanzaRecovery,
 };
 use rookery_extension::{ResultMessageSink, ResultMessageStream};
 use rookery_stanza::{BareJid, Condition, Stanza, StanzaError};
@@ -183,7 +183,7 @@ impl ResultMessageSink for QueryResultSender {
 fn copy(stanza: Stanza) -> SessionDelivery {
     SessionDelivery {
         stanza,
-        recovery: StanzaRecoveryMode::Copy(None),
+        recovery: UndeliveredStanzaRecovery::Copy(None),
         since: None,
     }
 }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use rookery_accounts::{Account, AccountHome, AccountInputBatch, ActionsAwaitingStore};
+use rookery_accounts::{Account, AccountActorState, AccountInputBatch, EffectsAwaitingStoreWrite};
 use rookery_delivery::{FlowControlPermit, InFlightCounter, NodeId, SessionId};
 use rookery_stanza::BareJid;
 use tokio::sync::watch;
 
 /// The state that a loaded account needs only in a cluster. Not allocated on a single node.
 #[derive(Debug, Default)]
-pub(super) struct AccountClusterBookkeeping {
+pub(super) struct AccountClusterState {
     /// The fencing token (epoch) of a newer owner that has taken over the account's message log; 0
     /// if none was seen.
     pub(super) fenced_by: u64,
@@ -38,8 +38,8 @@ pub(super) struct AwaitedSessionRegistrations {
 
 /// An account that this node owns and has in memory.
 #[derive(Debug)]
-pub(super) struct LoadedAccountHome {
-    pub(super) home: AccountHome,
+pub(super) struct LoadedAccount {
+    pub(super) home: AccountActorState,
     /// Since when the account has been idle, in unix milliseconds.
     pub(super) idle_since: u64,
     /// Whether the account is on the list that the periodic sweep for idle accounts checks.
@@ -51,13 +51,13 @@ pub(super) struct LoadedAccountHome {
     /// Whether a task is waiting for the pending writes of delivery confirmations, and will then
     /// resume the account's input queue.
     pub(super) awaits_confirmations: bool,
-    shared: Option<Box<AccountClusterBookkeeping>>,
+    shared: Option<Box<AccountClusterState>>,
 }
 
-impl LoadedAccountHome {
+impl LoadedAccount {
     pub(super) fn new(jid: BareJid, ingress: u64) -> Self {
         Self {
-            home: AccountHome::new(Account::new(jid, ingress)),
+            home: AccountActorState::new(Account::new(jid, ingress)),
             idle_since: 0,
             watched: false,
             confirming: None,
@@ -68,13 +68,13 @@ impl LoadedAccountHome {
 
     /// Begins a batch of stanzas and events, unless running store jobs must finish first. The batch
     /// accepts none while the account waits for its sessions to register after a move.
-    pub(super) fn begin(&mut self, steps: ActionsAwaitingStore) -> Option<AccountInputBatch> {
+    pub(super) fn begin(&mut self, steps: EffectsAwaitingStoreWrite) -> Option<AccountInputBatch> {
         let is_gathering = self.awaits_registrations();
         self.home.scheduler.begin(steps, is_gathering)
     }
 
     /// The account's cluster state, created on first use.
-    pub(super) fn shared(&mut self) -> &mut AccountClusterBookkeeping {
+    pub(super) fn shared(&mut self) -> &mut AccountClusterState {
         self.shared.get_or_insert_default()
     }
 

@@ -7,7 +7,7 @@ use rookery_accounts::QueuedInput;
 use rookery_delivery::StanzaSourceNode;
 use rookery_stanza::BareJid;
 
-use super::slot::LoadedAccountHome;
+use super::slot::LoadedAccount;
 
 /// The index of an account's slot. Valid while one input is handled; the slot of an unloaded account may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(super) struct AccountSlotIndex(u32);
 pub(super) struct LoadedAccountTable {
     indices: HashMap<BareJid, AccountSlotIndex>,
     /// The slots by index. Each is boxed, so that empty slots are small.
-    list: Vec<Option<Box<LoadedAccountHome>>>,
+    list: Vec<Option<Box<LoadedAccount>>>,
     free: Vec<AccountSlotIndex>,
     /// Caches the last two account lookups. A batch of stanzas is mostly for one account, and an IQ exchange
     /// alternates between two.
@@ -33,7 +33,7 @@ pub(super) struct LoadedAccountTable {
 impl LoadedAccountTable {
     /// Looks up the index of an account.
     pub(super) fn find(&mut self, account: &BareJid) -> Option<AccountSlotIndex> {
-        let is_it = |slot: &LoadedAccountHome| slot.home.account.jid() == account;
+        let is_it = |slot: &LoadedAccount| slot.home.account.jid() == account;
         for place in self.last.into_iter().flatten() {
             if self.get(place).is_some_and(is_it) {
                 return Some(place);
@@ -47,17 +47,17 @@ impl LoadedAccountTable {
     }
 
     /// The account at an index.
-    pub(super) fn get(&self, place: AccountSlotIndex) -> Option<&LoadedAccountHome> {
+    pub(super) fn get(&self, place: AccountSlotIndex) -> Option<&LoadedAccount> {
         self.list.get(place.0 as usize)?.as_deref()
     }
 
     /// The account at an index.
-    pub(super) fn get_mut(&mut self, place: AccountSlotIndex) -> Option<&mut LoadedAccountHome> {
+    pub(super) fn get_mut(&mut self, place: AccountSlotIndex) -> Option<&mut LoadedAccount> {
         self.list.get_mut(place.0 as usize)?.as_deref_mut()
     }
 
     /// Looks up the slot of the account with this JID.
-    pub(super) fn of(&mut self, account: &BareJid) -> Option<&mut LoadedAccountHome> {
+    pub(super) fn of(&mut self, account: &BareJid) -> Option<&mut LoadedAccount> {
         let place = self.find(account)?;
         self.get_mut(place)
     }
@@ -68,7 +68,7 @@ impl LoadedAccountTable {
 
     /// The accounts that may have queued messages: those that were recently active, wait for the store, or have no
     /// session.
-    pub(super) fn watched(&self) -> impl Iterator<Item = &LoadedAccountHome> {
+    pub(super) fn watched(&self) -> impl Iterator<Item = &LoadedAccount> {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
 
@@ -122,7 +122,7 @@ impl LoadedAccountTable {
     }
 
     /// Adds an account that is not in memory.
-    pub(super) fn add(&mut self, slot: LoadedAccountHome) -> AccountSlotIndex {
+    pub(super) fn add(&mut self, slot: LoadedAccount) -> AccountSlotIndex {
         let account = slot.home.account.jid().clone();
         let slot = Some(Box::new(slot));
         let place = self.free.pop().unwrap_or_else(|| {
@@ -156,8 +156,8 @@ mod tests {
         BareJid::parse(name).unwrap()
     }
 
-    fn slot(name: &str) -> LoadedAccountHome {
-        LoadedAccountHome::new(account(name), 1)
+    fn slot(name: &str) -> LoadedAccount {
+        LoadedAccount::new(account(name), 1)
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::{AccountStoreJob, ActionsAwaitingStore, StoreJobResults, open_account};
+use rookery_accounts::{AccountStoreJob, EffectsAwaitingStoreWrite, StoreJobResults, open_account};
 use rookery_extension::InstalledFeatures;
 use rookery_storage::{StoreAndMessageLog, StoreError, WriteFencingToken};
 use rookery_telemetry::TraceSpan;
@@ -15,7 +15,7 @@ use super::confirmations::DeliveryConfirmationBatch;
 use super::deferred_work::{DeferredShardWork, DeferredShardWorkQueue};
 use super::existence::AccountExistenceChecks;
 use super::message::{AccountLoaded, StoreJobsFinished};
-use super::slot::LoadedAccountHome;
+use super::slot::LoadedAccount;
 use super::slots::AccountSlotIndex;
 use super::tasks::ShardTaskSpawner;
 
@@ -58,7 +58,7 @@ impl StoreJobBatcher {
     /// Starts to load an account from the store.
     pub(super) fn open(
         &self,
-        slot: &mut LoadedAccountHome,
+        slot: &mut LoadedAccount,
         features: InstalledFeatures,
         todo: &mut DeferredShardWorkQueue,
     ) {
@@ -95,8 +95,8 @@ impl StoreJobBatcher {
     pub(super) fn write(
         &mut self,
         place: AccountSlotIndex,
-        slot: &mut LoadedAccountHome,
-        mut steps: ActionsAwaitingStore,
+        slot: &mut LoadedAccount,
+        mut steps: EffectsAwaitingStoreWrite,
         todo: &mut DeferredShardWorkQueue,
     ) {
         self.count += 1;

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use rookery_accounts::{
-    AccountActionsAndWrites, AccountContext, AccountEffect, AccountInput, AccountInputBatch,
-    AccountPanic, ActionsAfterStoreReply, ActionsAwaitingStore, FinishedAccountJob,
-    InputSourceAndPermit, NextWorkForAccountActor, QueuedInput,
+    AccountEffect, AccountInput, AccountInputBatch, AccountInputContext, AccountInputOutcome,
+    AccountPanic, AccountSchedulerAction, ActionsAfterStoreReply, EffectsAwaitingStoreWrite,
+    FinishedAccountStoreJob, InputSourceAndPermit, QueuedInput,
 };
 use rookery_delivery::{ExceededLimit, FlowControlPermit, StanzaSourceNode};
 use rookery_stanza::{BareJid, Condition, StanzaType};
 
 use super::WorkerLocalAccounts;
 use super::message::{AccountStoreJobResult, StoreJobsFinished};
-use super::slot::LoadedAccountHome;
+use super::slot::LoadedAccount;
 use super::slots::AccountSlotIndex;
 use crate::metrics::{FullQueueLabel, RoutingOutcome};
 
@@ -56,13 +56,21 @@ impl WorkerLocalAccounts {
                 return self.drop_for_absent(account, input, cause.permit.as_ref());
             }
             let place = self.open(account);
-            return self.process_queue(place, Some((input, cause)), ActionsAwaitingStore::new());
+            return self.process_queue(
+                place,
+                Some((input, cause)),
+                EffectsAwaitingStoreWrite::new(),
+            );
         };
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
         if !slot.home.scheduler.is_busy() && slot.home.queue.is_empty() {
-            return self.process_queue(place, Some((input, cause)), ActionsAwaitingStore::new());
+            return self.process_queue(
+                place,
+                Some((input, cause)),
+                EffectsAwaitingStoreWrite::new(),
+            );
         }
         let config = self.env.config.get();
         let (stanzas, bytes) = (config.waiting_stanzas, config.waiting_bytes);
@@ -82,7 +90,7 @@ impl WorkerLocalAccounts {
         }
         slot.home.queue.push_back((input, cause));
         if !slot.home.scheduler.is_busy() || slot.admits_concurrent_inputs() {
-            self.process_queue(place, None, ActionsAwaitingStore::new());
+            self.process_queue(place, None, EffectsAwaitingStoreWrite::new());
         }
     }
 
@@ -100,7 +108,7 @@ impl WorkerLocalAccounts {
 
     /// Creates the in-memory state of an account on this node, and returns its index.
     pub(super) fn open(&mut self, account: &BareJid) -> AccountSlotIndex {
-        let mut slot = LoadedAccountHome::new(account.clone(), self.numbers.next());
+        let mut slot = LoadedAccount::new(account.clone(), self.numbers.next());
         if let Some(remote) = &mut self.remote {
             slot.home.account.begin_epoch(remote.epoch(account));
             remote.await_registrations(&mut slot, self.now);
@@ -129,7 +137,7 @@ impl WorkerLocalAccounts {
         &mut self,
         place: AccountSlotIndex,
         mut first: Option<QueuedInput>,
-        steps: ActionsAwaitingStore,
+        steps: EffectsAwaitingStoreWrite,
     ) {
         self.slots.watch(place);
         let slot = self.slots.get_mut(place);
@@ -168,7 +176,7 @@ impl WorkerLocalAccounts {
                 _ if self.remote.is_some() => mark_state_change(slot, &input, &cause),
                 _ => {}
             }
-            let cx = AccountContext {
+            let cx = AccountInputContext {
                 env: &self.env,
                 now: self.now,
                 must_be_durable: cause.is_awaited(),
@@ -205,10 +213,10 @@ impl WorkerLocalAccounts {
         };
         let todo = &mut self.dispatcher.follow_ups;
         match slot.home.end(turn, first) {
-            NextWorkForAccountActor::Write(steps) => self.store.write(place, slot, steps, todo),
-            NextWorkForAccountActor::Open => self.store.open(slot, self.env.features.clone(), todo),
-            NextWorkForAccountActor::Idle => self.handle_idle(place),
-            NextWorkForAccountActor::Wait | NextWorkForAccountActor::Leave => {}
+            AccountSchedulerAction::Write(steps) => self.store.write(place, slot, steps, todo),
+            AccountSchedulerAction::Open => self.store.open(slot, self.env.features.clone(), todo),
+            AccountSchedulerAction::Idle => self.handle_idle(place),
+            AccountSchedulerAction::Wait | AccountSchedulerAction::Leave => {}
         }
     }
 
@@ -220,7 +228,7 @@ impl WorkerLocalAccounts {
                 .get(place)
                 .is_some_and(|slot| !slot.home.scheduler.is_busy())
         {
-            self.process_queue(place, None, ActionsAwaitingStore::new());
+            self.process_queue(place, None, EffectsAwaitingStoreWrite::new());
         }
     }
 
@@ -228,7 +236,7 @@ impl WorkerLocalAccounts {
     fn perform_all(
         &mut self,
         account: &BareJid,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
         cause: &InputSourceAndPermit,
     ) {
         for effect in step.effects.0.drain(..) {
@@ -282,13 +290,13 @@ impl WorkerLocalAccounts {
     }
 
     /// Applies the results of a finished store job, and performs the actions that waited for it.
-    fn finish_job(&mut self, place: AccountSlotIndex, done: FinishedAccountJob) {
+    fn finish_job(&mut self, place: AccountSlotIndex, done: FinishedAccountStoreJob) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
         let account = slot.home.account.jid().clone();
         let fenced = done.answer.fenced;
-        let cx = AccountContext {
+        let cx = AccountInputContext {
             env: &self.env,
             now: self.now,
             must_be_durable: true,
@@ -409,11 +417,7 @@ impl WorkerLocalAccounts {
 
 /// If the input may change a session's state, flags the account so that the state is sent to the
 /// sessions' nodes.
-fn mark_state_change(
-    slot: &mut LoadedAccountHome,
-    input: &AccountInput,
-    cause: &InputSourceAndPermit,
-) {
+fn mark_state_change(slot: &mut LoadedAccount, input: &AccountInput, cause: &InputSourceAndPermit) {
     let is_change = match input {
         AccountInput::Sent { stanza, .. } => !matches!(stanza.kind, StanzaType::Message(_)),
         AccountInput::Connected(..) | AccountInput::Detached { .. } => true,

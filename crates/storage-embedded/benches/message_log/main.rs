@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchivePageDirection, ArchivePageQuery, MessageLog, MessageLogPaging as _,
+    AppendOutcome, ArchivePageDirection, ArchivePageQuery, MessageLog, MessageLogPagingExt as _,
     StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};

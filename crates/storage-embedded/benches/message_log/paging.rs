@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
-    MessageLog, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
+    MessageLog, MessageLogPagingExt as _, MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::EmbeddedMessageLog;
 use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};

@@ -10,7 +10,8 @@ use tokio::sync::oneshot;
 
 use super::commit_group::LogWriteJob;
 use super::entry::{
-    AccountMessageCopyProto, LogErasedEvent, MessageLogEntry, MessageLogEvent, MessageStoredEvent,
+    AccountLogErasedEvent, AccountMessageCopyProto, MessageLogEntry, MessageLogEvent,
+    MessageStoredEvent,
 };
 use super::failure;
 use super::frame::RecordPosition;
@@ -113,12 +114,12 @@ pub(crate) fn carry_events_forward(
         }
         let event = match MessageLogEntry::read(record.body)? {
             MessageLogEvent::Opened(opened) => MessageLogEvent::Opened(opened),
-            MessageLogEvent::Erased(LogErasedEvent { account, before }) => {
+            MessageLogEvent::Erased(AccountLogErasedEvent { account, before }) => {
                 let before = before.map_or(record.place, RecordPosition::from);
                 if before.segment <= oldest {
                     continue;
                 }
-                MessageLogEvent::Erased(LogErasedEvent {
+                MessageLogEvent::Erased(AccountLogErasedEvent {
                     account,
                     before: Some(before.into()),
                 })

@@ -33,7 +33,7 @@ pub(crate) enum MessageLogEvent {
     Opened(LogOpenedEvent),
     /// An account's message log was erased.
     #[prost(message, tag = "4")]
-    Erased(LogErasedEvent),
+    Erased(AccountLogErasedEvent),
     /// A dummy record (filler) that takes the place of a damaged or erased record.
     #[prost(message, tag = "5")]
     Filler(ErasedRecordPadding),
@@ -110,7 +110,7 @@ pub(crate) struct LogOpenedEvent {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct LogErasedEvent {
+pub(crate) struct AccountLogErasedEvent {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
     /// If set, only the account's records before this position are erased. Compaction sets it when
@@ -153,7 +153,7 @@ impl MessageLogEvent {
         // The fallback is never used, because `event` was set to `Some` above.
         entry
             .event
-            .unwrap_or(Self::Erased(LogErasedEvent::default()))
+            .unwrap_or(Self::Erased(AccountLogErasedEvent::default()))
     }
 
     /// Drops the message's payload (the stanza), which the index does not need.
@@ -173,7 +173,7 @@ impl MessageLogEvent {
             Self::Message(message) => (&message.rows, None),
             Self::Confirmed(MessagesDeliveredEvent { account, .. })
             | Self::Opened(LogOpenedEvent { account, .. })
-            | Self::Erased(LogErasedEvent { account, .. }) => (&[], Some(account)),
+            | Self::Erased(AccountLogErasedEvent { account, .. }) => (&[], Some(account)),
             Self::Filler(_) => (&[], None),
         };
         rows.iter().map(|row| row.account.as_str()).chain(one)

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::commit_group::{CommitGroup, LogWriteJob, PendingJobReply};
 use super::entry::{
-    LogErasedEvent, LogOpenedEvent, MessageLogEntry, MessageLogEvent, MessageStoredEvent,
+    AccountLogErasedEvent, LogOpenedEvent, MessageLogEntry, MessageLogEvent, MessageStoredEvent,
     MessagesDeliveredEvent,
 };
 use super::failure;
@@ -363,7 +363,7 @@ impl MessageLogWriter {
         let account = account.as_str().to_owned();
         self.stage(
             group,
-            MessageLogEvent::Erased(LogErasedEvent {
+            MessageLogEvent::Erased(AccountLogErasedEvent {
                 account,
                 before: None,
             }),

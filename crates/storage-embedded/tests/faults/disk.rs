@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    ArchivePageQuery, ArchivePageResult, MessageLogPaging as _, MessageStoragePurpose,
+    ArchivePageQuery, ArchivePageResult, MessageLogPagingExt as _, MessageStoragePurpose,
     StanzaDedupId,
 };
 use rookery_storage::{AccountStore, StoreError};

@@ -15,13 +15,13 @@ use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
     AppendOutcome, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
-    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, MessageRow,
+    MessageLog, MessageLogOpenOutcome, MessageLogPagingExt as _, MessageRetention, MessageRow,
     MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig};
 use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::{Disk, PowerLossWritePolicy};
+use rookery_testkit::{PowerLossWritePolicy, SimulatedDisk};
 
 use crate::child::{self, KillableChild};
 
@@ -373,7 +373,7 @@ async fn every_message_confirmed_survives_kill_9_at_any_moment() {
     );
 }
 
-fn child_command(disk: &Disk) -> Command {
+fn child_command(disk: &SimulatedDisk) -> Command {
     let mut command = child::command(CHILD_TEST, disk.seen());
     command.envs(disk.environment());
     command
@@ -381,7 +381,7 @@ fn child_command(disk: &Disk) -> Command {
 
 #[tokio::test]
 async fn every_message_confirmed_survives_a_loss_of_power() {
-    let disk = Disk::new().unwrap();
+    let disk = SimulatedDisk::new().unwrap();
     let mut acked = AckedOperations::default();
     for round in 0..ROUNDS {
         let child = KillableChild::start(&mut child_command(&disk));
@@ -437,7 +437,7 @@ fn last_segment(folder: &Path) -> usize {
 /// Negative control for the test above: without syncs, the checks must detect lost messages.
 #[tokio::test]
 async fn without_syncs_a_power_loss_loses_messages() {
-    let disk = Disk::new().unwrap().lying("");
+    let disk = SimulatedDisk::new().unwrap().lying("");
     open(&disk.seen()).unwrap().close().await;
     disk.sync().unwrap();
     let child = KillableChild::start(&mut child_command(&disk));

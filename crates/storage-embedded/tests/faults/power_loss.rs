@@ -6,7 +6,7 @@ use std::process::Command;
 
 use rookery_storage_embedded::{EmbeddedStore, EmbeddedStoreConfig};
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::{Disk, PowerLossWritePolicy};
+use rookery_testkit::{PowerLossWritePolicy, SimulatedDisk};
 
 use crate::child::{self, KillableChild};
 use crate::workload::{self, ConfirmedWrites};
@@ -14,12 +14,12 @@ use crate::workload::{self, ConfirmedWrites};
 /// Number of power losses.
 const ROUNDS: usize = 16;
 
-fn path(disk: &Disk) -> PathBuf {
+fn path(disk: &SimulatedDisk) -> PathBuf {
     disk.seen().join("store.db")
 }
 
 /// The command that runs the child on this disk.
-fn command(disk: &Disk) -> Command {
+fn command(disk: &SimulatedDisk) -> Command {
     let mut command = child::command(workload::CHILD_TEST, path(disk));
     command.envs(disk.environment());
     command
@@ -27,7 +27,7 @@ fn command(disk: &Disk) -> Command {
 
 #[tokio::test]
 async fn confirmed_writes_survive_a_power_loss() {
-    let disk = Disk::new().unwrap();
+    let disk = SimulatedDisk::new().unwrap();
     let mut confirmed = ConfirmedWrites::default();
     for round in 0..ROUNDS {
         let child = KillableChild::start(&mut command(&disk));
@@ -64,7 +64,7 @@ async fn confirmed_writes_survive_a_power_loss() {
 /// Negative control for the test above: without syncs, the checks must detect lost writes.
 #[tokio::test]
 async fn without_syncs_a_loss_of_power_is_noticed() {
-    let disk = Disk::new().unwrap();
+    let disk = SimulatedDisk::new().unwrap();
     let store = EmbeddedStore::open(
         &path(&disk),
         &EmbeddedStoreConfig::default(),

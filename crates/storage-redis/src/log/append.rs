@@ -14,7 +14,7 @@ use rookery_storage::record::VersionedRecord;
 
 use super::place;
 use super::record::RedisMessageRow;
-use crate::directory::{self, HostKeyListKind};
+use crate::directory::{self, AccountListKind};
 use crate::fence::hex_digits;
 use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
@@ -130,7 +130,7 @@ impl RedisStore {
     /// Adds an account to its host's list of message logs. An append is acknowledged only after this step, so that
     /// every log with messages is in the list.
     async fn list_log(&self, account: &BareJid, keys: &RedisKeyBuilder) -> Result<(), StoreError> {
-        directory::add(&self.dispatcher, HostKeyListKind::Logs, account).await?;
+        directory::add(&self.dispatcher, AccountListKind::Logs, account).await?;
         let mut command = redis::cmd("HSET");
         command.arg(keys.key("home")).arg("listed").arg(1);
         self.dispatcher

@@ -8,7 +8,7 @@ use rookery_storage::backup::{
     MessageLogExportPage, MessageLogExportStore, MessageLogImportStore, MessageRowBackup,
 };
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageDirection, MessageLogPaging as _, MessageRow, PAGE_BYTES,
+    ArchiveFilter, ArchivePageDirection, MessageLogPagingExt as _, MessageRow, PAGE_BYTES,
     StoredMessageId,
 };
 use rookery_storage::record::VersionedRecord;
@@ -16,7 +16,7 @@ use rookery_storage::record::VersionedRecord;
 use super::archive::{ArchiveStreamEntry, MessageSortKeyRange, parse_rows};
 use super::place;
 use super::record::RedisMessageRow;
-use crate::directory::{self, HostKeyListKind};
+use crate::directory::{self, AccountListKind};
 use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
 use crate::reply;
@@ -123,7 +123,7 @@ impl MessageLogImportStore for RedisStore {
             command.arg(u8::from(is_owed)).arg(stored.to_record());
         }
         // Add the account to its host's list first, so that every message log with messages is listed.
-        directory::add(&self.dispatcher, HostKeyListKind::Logs, account).await?;
+        directory::add(&self.dispatcher, AccountListKind::Logs, account).await?;
         let put = self
             .dispatcher
             .write(&keys, vec![command], FullQueuePolicy::Overfill);

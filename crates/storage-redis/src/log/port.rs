@@ -10,7 +10,7 @@ use rookery_storage::message_log::{
     MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet,
 };
 
-use crate::directory::{self, HostKeyListKind};
+use crate::directory::{self, AccountListKind};
 use crate::store::RedisStore;
 
 /// Maximum messages fetched by id in one call.
@@ -131,7 +131,7 @@ impl MessageLog for RedisStore {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        directory::page(&self.dispatcher, HostKeyListKind::Logs, host, after, limit).await
+        directory::page(&self.dispatcher, AccountListKind::Logs, host, after, limit).await
     }
 
     async fn erase(&self, account: &BareJid) -> Result<(), StoreError> {

@@ -11,7 +11,7 @@ use rookery_storage::message_log::{
 
 use super::archive::{MessageSortKeyRange, parse_rows};
 use super::place;
-use crate::directory::{self, HostKeyListKind};
+use crate::directory::{self, AccountListKind};
 use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
@@ -180,13 +180,13 @@ impl RedisStore {
         self.dispatcher
             .write(&keys, vec![command], FullQueuePolicy::Reject)
             .await?;
-        directory::remove(&self.dispatcher, HostKeyListKind::Logs, account).await?;
+        directory::remove(&self.dispatcher, AccountListKind::Logs, account).await?;
         // A concurrent append may have recreated the message log. If so, add it back to its host's list of logs.
         let mut command = cmd("EXISTS");
         command.arg(keys.key("home"));
         let answer = reply::one(self.dispatcher.read(&keys, vec![command]).await?)?;
         if reply::int(&answer)? == 1 {
-            directory::add(&self.dispatcher, HostKeyListKind::Logs, account).await?;
+            directory::add(&self.dispatcher, AccountListKind::Logs, account).await?;
         }
         Ok(())
     }

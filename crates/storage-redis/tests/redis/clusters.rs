@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
-use rookery_storage::message_log::MessageLogPaging as _;
+use rookery_storage::message_log::MessageLogPagingExt as _;
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_redis::{RedisConfig, RedisDurability, RedisTopology};
 use rookery_storage_suite as suite;

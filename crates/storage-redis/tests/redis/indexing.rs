@@ -3,7 +3,7 @@
 use redis::Value;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageLog,
-    MessageLogPaging as _, MessageRetention, MessageRow, RetentionOutcome,
+    MessageLogPagingExt as _, MessageRetention, MessageRow, RetentionOutcome,
 };
 use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 

@@ -2,7 +2,7 @@
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    AppendOutcome, MessageLog, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId,
+    AppendOutcome, MessageLog, MessageLogPagingExt as _, MessageStoragePurpose, StanzaDedupId,
     StoredMessageId,
 };
 use rookery_storage::{ScramCredentials, ScramKeys, StoreError};

@@ -1,7 +1,7 @@
 //! Tests that queries read no more large rows from Redis than they need.
 
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPagingExt as _,
     MessageRetention, PAGE_BYTES, RetentionOutcome,
 };
 

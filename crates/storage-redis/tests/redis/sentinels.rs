@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use rookery_storage::message_log::MessageLogPaging as _;
+use rookery_storage::message_log::MessageLogPagingExt as _;
 use rookery_storage_redis::{RedisConfig, RedisTopology};
 
 use crate::messages::{account, append, message};

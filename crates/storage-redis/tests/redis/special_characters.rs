@@ -2,7 +2,7 @@
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPagingExt as _,
     MessageStoragePurpose,
 };
 use rookery_storage::{

@@ -3,7 +3,7 @@
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
-    MessageLog, MessageLogPaging as _, MessageRetention, MessageRow,
+    MessageLog, MessageLogPagingExt as _, MessageRetention, MessageRow,
 };
 
 use crate::messages::{START, account, append, message, owed};

@@ -10,7 +10,7 @@ use crate::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchivePageQuery, LastIdAndUndeliveredCount, MessageIdAssigner, MessageLog,
-    MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, MessageStoragePurpose,
+    MessageLogOpenOutcome, MessageLogPagingExt as _, MessageRetention, MessageStoragePurpose,
     NewMessageRow, StoredMessageId,
 };
 

@@ -5,7 +5,7 @@ use super::{
 };
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageLog, MessageLogPaging as _, MessageRow, MessageStoragePurpose, PAGE_BYTES,
+    MessageLog, MessageLogPagingExt as _, MessageRow, MessageStoragePurpose, PAGE_BYTES,
     StoredMessageId,
 };
 

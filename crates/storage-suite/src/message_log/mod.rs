@@ -17,7 +17,7 @@ use crate::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
-    MessageIdDigest, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageRow,
+    MessageIdDigest, MessageLog, MessageLogOpenOutcome, MessageLogPagingExt as _, MessageRow,
     MessageStoragePurpose, StanzaDedupId, StoredMessageId,
 };
 

@@ -10,7 +10,7 @@ use crate::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchiveIdRange, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
-    MessageIdDigest, MessageLog, MessageLogPaging as _, MessageStoragePurpose, PAGE_BYTES,
+    MessageIdDigest, MessageLog, MessageLogPagingExt as _, MessageStoragePurpose, PAGE_BYTES,
     StoredMessageId,
 };
 

@@ -8,7 +8,7 @@ use crate::{MessageLogTestExt as _, MessageRowWithoutId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome,
-    MessageLogPaging as _, MessageRetention, MessageStoragePurpose, RetentionOutcome,
+    MessageLogPagingExt as _, MessageRetention, MessageStoragePurpose, RetentionOutcome,
     StoredMessageId,
 };
 

@@ -17,7 +17,7 @@ pub use query::{
     ArchivedMessagePage, MessageLogScan, MessageLogScanResult, MessageRetention, RetentionOutcome,
     StoredMessageSet,
 };
-pub use reads::MessageLogPaging;
+pub use reads::MessageLogPagingExt;
 pub use rookery_stanza::{InvalidStoredMessageId, StanzaDedupId, StoredMessageId};
 pub use row::{
     AppendOutcome, MessageIdDigest, MessageRow, MessageRowHeader, MessageStoragePurpose,
@@ -67,7 +67,7 @@ pub struct LastIdAndUndeliveredCount {
 
 /// The storage trait for the message logs of all accounts, rooms and pubsub services.
 ///
-/// A backend only stores and scans. [`MessageIdAssigner`] generates the ids, and [`MessageLogPaging`] turns scans into
+/// A backend only stores and scans. [`MessageIdAssigner`] generates the ids, and [`MessageLogPagingExt`] turns scans into
 /// pages.
 ///
 /// A message log is created by its first message or when it is opened, whether or not its owner exists. Appends to one

@@ -16,7 +16,7 @@ use crate::error::StoreError;
 ///
 /// A page ends when it has the requested number of messages, or when their total size reaches [`PAGE_BYTES`].
 #[async_trait]
-pub trait MessageLogPaging: MessageLog {
+pub trait MessageLogPagingExt: MessageLog {
     /// Reads one page of an account's archive.
     async fn page(
         &self,
@@ -129,7 +129,7 @@ pub trait MessageLogPaging: MessageLog {
     }
 }
 
-impl<L: MessageLog + ?Sized> MessageLogPaging for L {}
+impl<L: MessageLog + ?Sized> MessageLogPagingExt for L {}
 
 /// Repeats a scan of the message log until a page is full or no message is left.
 async fn scan_page<L: MessageLog + ?Sized>(

@@ -57,7 +57,7 @@ pub struct StreamNegotiation {
     /// Details of the TLS session, once it is established.
     tls: Option<Box<StreamTlsDetails>>,
     /// Attributes of the most recently opened stream, until a stream restart replaces it (§4.3.3).
-    stream: Option<OpenStreamAttributes>,
+    stream: Option<CurrentStreamAttributes>,
     /// The SASL mechanisms offered on this stream.
     offered: Option<Arc<SerializedSaslOffer>>,
     /// The authenticated account.
@@ -83,7 +83,7 @@ pub struct StreamNegotiation {
 
 /// Attributes of the current stream, valid until the next restart.
 #[derive(Debug)]
-struct OpenStreamAttributes {
+struct CurrentStreamAttributes {
     id: Box<str>,
     host: Box<str>,
     /// The account that the client claimed in `from` (§4.7.1).

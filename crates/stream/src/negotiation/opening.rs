@@ -5,7 +5,7 @@ use std::time::Instant;
 use rookery_stanza::{BareJid, StreamCondition, StreamError, ns};
 use rookery_xml::{Element, StreamNamespaces, read_header};
 
-use super::{OpenStreamAttributes, StreamNegotiation, StreamNegotiationState, StreamTlsMode};
+use super::{CurrentStreamAttributes, StreamNegotiation, StreamNegotiationState, StreamTlsMode};
 use crate::config::StartTlsPolicy;
 use crate::effect::StreamEffect;
 use crate::features;
@@ -66,7 +66,7 @@ impl StreamNegotiation {
             &mut out,
         );
         effects.push(StreamEffect::Send(out.into()));
-        self.stream = Some(OpenStreamAttributes {
+        self.stream = Some(CurrentStreamAttributes {
             id: id.into(),
             host: host.into(),
             from: greeting.account(),

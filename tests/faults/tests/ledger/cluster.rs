@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use rookery_testkit::{ClientError, Cluster, Network, Server, ServerOptions};
+use rookery_testkit::{ClientError, Cluster, NamespacedTestNetwork, Server, ServerOptions};
 use tokio::time::{Instant, sleep};
 
 use super::pair::PairLedger;
@@ -86,11 +86,11 @@ impl NodeFault {
 
     /// Creates the private network that the fault needs, if any. The outer `None` means that the test must be skipped.
     #[expect(clippy::option_option, reason = "most faults take no network")]
-    fn network(self) -> Option<Option<Network>> {
+    fn network(self) -> Option<Option<NamespacedTestNetwork>> {
         if !matches!(self, Self::Partition { .. }) {
             return Some(None);
         }
-        match Network::new() {
+        match NamespacedTestNetwork::new() {
             Ok(network) => Some(Some(network)),
             Err(error) => {
                 eprintln!("skipped: a private network needs root and Linux: {error}");

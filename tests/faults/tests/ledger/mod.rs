@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use rookery_testkit::{
-    ClientError, Disk, PowerLossWritePolicy, Server, ServerOptions, TestTlsConnector,
+    ClientError, PowerLossWritePolicy, Server, ServerOptions, SimulatedDisk, TestTlsConnector,
 };
 
 use pair::PairLedger;
@@ -37,7 +37,7 @@ struct LedgerPlan {
     signal: &'static str,
     extra: &'static str,
     /// The disk that loses power after each round. Without one, the kernel keeps unsynced data.
-    disk: Option<Disk>,
+    disk: Option<SimulatedDisk>,
     /// Whether the disk fills up in the middle of each round. In every second round it stays full until the kill.
     is_full_for_a_while: bool,
     /// Whether random unsynced sectors may survive a power loss.
@@ -128,12 +128,12 @@ fn recipient_jid(index: usize) -> String {
 /// Runs all rounds, and returns each pair's ledger.
 async fn play(plan: LedgerPlan) -> Vec<PairLedger> {
     let names = |index| [sender_name(index), recipient_name(index)];
-    let environment = plan.disk.as_ref().map(Disk::environment);
+    let environment = plan.disk.as_ref().map(SimulatedDisk::environment);
     let options = ServerOptions {
         accounts: (0..plan.pairs).flat_map(names).collect(),
         extra: format!("[auth]\niterations = 4096\n{}", plan.extra),
         environment: environment.unwrap_or_default(),
-        data: plan.disk.as_ref().map(Disk::seen),
+        data: plan.disk.as_ref().map(SimulatedDisk::seen),
         ..ServerOptions::default()
     };
     let mut server = Server::start(options).await.unwrap();
@@ -288,7 +288,7 @@ async fn messages_and_streams_survive_a_graceful_restart() {
 #[tokio::test]
 async fn acknowledged_messages_survive_power_loss() {
     let plan = LedgerPlan {
-        disk: Some(Disk::new().unwrap()),
+        disk: Some(SimulatedDisk::new().unwrap()),
         ..LedgerPlan::default()
     };
     assert_survived_kills(&play(plan).await);
@@ -298,7 +298,7 @@ async fn acknowledged_messages_survive_power_loss() {
 async fn acknowledged_messages_survive_power_loss_without_an_archive() {
     let plan = LedgerPlan {
         extra: "[archive]\nenabled = false\n",
-        disk: Some(Disk::new().unwrap()),
+        disk: Some(SimulatedDisk::new().unwrap()),
         ..LedgerPlan::small()
     };
     assert_survived_kills(&play(plan).await);
@@ -309,7 +309,7 @@ async fn acknowledged_messages_survive_power_loss_without_an_archive() {
 async fn unstored_messages_keep_their_order_when_the_recipient_logs_out() {
     let plan = LedgerPlan {
         extra: "[archive]\nenabled = false\n",
-        disk: Some(Disk::new().unwrap()),
+        disk: Some(SimulatedDisk::new().unwrap()),
         kind: |_| RecipientKind::Intermittent,
         is_plain_sender: |index| index % 4 != 0,
         cut_every: 8,
@@ -321,7 +321,11 @@ async fn unstored_messages_keep_their_order_when_the_recipient_logs_out() {
 #[tokio::test]
 async fn acknowledged_messages_survive_on_a_slow_disk() {
     let plan = LedgerPlan {
-        disk: Some(Disk::new().unwrap().slow(Duration::from_millis(50))),
+        disk: Some(
+            SimulatedDisk::new()
+                .unwrap()
+                .slow(Duration::from_millis(50)),
+        ),
         ..LedgerPlan::small()
     };
     assert_survived_kills(&play(plan).await);
@@ -330,7 +334,7 @@ async fn acknowledged_messages_survive_on_a_slow_disk() {
 #[tokio::test]
 async fn acknowledged_messages_survive_a_temporarily_full_disk() {
     let plan = LedgerPlan {
-        disk: Some(Disk::new().unwrap()),
+        disk: Some(SimulatedDisk::new().unwrap()),
         is_full_for_a_while: true,
         ..LedgerPlan::small()
     };
@@ -343,7 +347,7 @@ async fn acknowledged_messages_survive_a_temporarily_full_disk() {
 #[tokio::test]
 async fn acknowledged_messages_survive_frequent_disconnects() {
     let plan = LedgerPlan {
-        disk: Some(Disk::new().unwrap()),
+        disk: Some(SimulatedDisk::new().unwrap()),
         cut_every: 8,
         ..LedgerPlan::small()
     };
@@ -354,7 +358,7 @@ async fn acknowledged_messages_survive_frequent_disconnects() {
 async fn acknowledged_messages_reach_recipients_that_never_acknowledge() {
     let plan = LedgerPlan {
         kind: |_| RecipientKind::NeverAcks,
-        disk: Some(Disk::new().unwrap()),
+        disk: Some(SimulatedDisk::new().unwrap()),
         ..LedgerPlan::small()
     };
     assert_survived_kills(&play(plan).await);
@@ -364,7 +368,7 @@ async fn acknowledged_messages_reach_recipients_that_never_acknowledge() {
 async fn the_ledger_detects_message_loss_on_a_disk_that_does_not_sync() {
     let plan = LedgerPlan {
         rounds: 3,
-        disk: Some(Disk::new().unwrap().lying("messages")),
+        disk: Some(SimulatedDisk::new().unwrap().lying("messages")),
         // The server would reject a log of which only random sectors survived.
         keeps_any: false,
         ..LedgerPlan::small()

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use rookery_delivery::{
     ClusterPeerRouting, DomainService, RejectedStanza, RemoteRoomDeduplicator,
-    ServiceNodePlacement, ServiceStanza, ServiceStanzaSink, UnreachableReason,
+    ResponsibleClusterNode, ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::Notify;
@@ -92,12 +92,12 @@ impl DomainService for ExternalLink {
         domain.into_iter().collect()
     }
 
-    fn placement(&self, to: &Jid) -> ServiceNodePlacement {
+    fn placement(&self, to: &Jid) -> ResponsibleClusterNode {
         if self.is_component {
             let is_here = self.is_connected.load(Ordering::Relaxed);
-            return ServiceNodePlacement::Connection { is_here };
+            return ResponsibleClusterNode::Connection { is_here };
         }
-        ServiceNodePlacement::Home(BareJid::parse(to.domain()).unwrap())
+        ResponsibleClusterNode::Home(BareJid::parse(to.domain()).unwrap())
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {

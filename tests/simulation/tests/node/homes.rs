@@ -24,14 +24,14 @@ use crate::disk::Disk;
 use crate::hazard::Hazard;
 use crate::mutant::Mutant;
 
-/// The `AccountHomes` port that the sessions of a node call.
+/// The `AccountActors` port that the sessions of a node call.
 #[derive(Clone)]
 pub(super) struct InstrumentedHomes {
     pub(super) context: Arc<RunContext>,
     pub(super) process: Arc<NodeProcess>,
     pub(super) disk: Arc<Disk>,
     pub(super) node: usize,
-    inner: Arc<dyn rookery_delivery::AccountHomes>,
+    inner: Arc<dyn rookery_delivery::AccountActors>,
     mutant_state: Arc<MutantState>,
 }
 
@@ -53,7 +53,7 @@ impl InstrumentedHomes {
         (context, node): (&Arc<RunContext>, usize),
         process: &Arc<NodeProcess>,
         disk: &Arc<Disk>,
-        inner: Arc<dyn rookery_delivery::AccountHomes>,
+        inner: Arc<dyn rookery_delivery::AccountActors>,
     ) -> Self {
         Self {
             context: Arc::clone(context),
@@ -134,7 +134,7 @@ fn unowned_permit() -> FlowControlPermit {
     SenderCredit::new(load).take(load, Instant::now().into_std())
 }
 
-impl rookery_delivery::AccountHomes for InstrumentedHomes {
+impl rookery_delivery::AccountActors for InstrumentedHomes {
     fn has_rooms(&self, domain: &str) -> bool {
         self.inner.has_rooms(domain)
     }

@@ -26,7 +26,7 @@ use actix_rt::Arbiter;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rookery_delivery::{
-    ClusterPeerRouting, ClusterViewForSessionRestore, ComponentRouteRegistrar as _, LocalSessions,
+    ClusterPeerRouting, ClusterSessionRestore, ComponentRouteRegistrar as _, LocalSessions,
     SenderCredit, ServiceStanzaSink as _, StanzaAndByteCount,
 };
 use rookery_extension::{FeatureRegistry, VirtualHost, VirtualHosts};
@@ -177,7 +177,7 @@ impl Node {
         services.open(&router, running);
         let inner = session_homes(&router, joined.as_ref(), &scope);
         let homes = InstrumentedHomes::new((context, node), &process, &stores.disk, inner);
-        let peers = |joined: &ClusterHandle| -> Arc<dyn ClusterViewForSessionRestore> {
+        let peers = |joined: &ClusterHandle| -> Arc<dyn ClusterSessionRestore> {
             Arc::new(joined.peer_sessions())
         };
         let saved = SessionSaver::new(joined.as_ref().map(peers));
@@ -315,7 +315,7 @@ fn session_homes(
     router: &AccountRouter,
     joined: Option<&ClusterHandle>,
     scope: &TaskScope,
-) -> Arc<dyn rookery_delivery::AccountHomes> {
+) -> Arc<dyn rookery_delivery::AccountActors> {
     let shards = Arc::new(router.clone());
     let Some(joined) = joined else {
         return shards;

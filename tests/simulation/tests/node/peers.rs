@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterEventHandler, ClusterPeerRouting, HomeToSessionMessage, LocalSessions,
+    AccountToSessionMessage, ClusterEventHandler, ClusterPeerRouting, LocalSessions,
     MovedOrRestoredSession, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId,
     SessionKey, SessionMoveError, SessionMoveReason, SessionRegistration, SessionTransfer,
     UnprocessedPeerMessageRef,
@@ -68,7 +68,7 @@ impl InstrumentedNodes {
         });
         match message {
             PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => checker.may_be_refusal(stanza),
-            PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch)) => {
+            PeerMessage::ToSession(_, AccountToSessionMessage::Deliver(batch)) => {
                 for delivery in batch {
                     checker.may_be_refusal(&delivery.stanza);
                 }
@@ -187,7 +187,7 @@ impl InstrumentedHandler {
                         self.forget(session);
                     }
                 }
-                PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch))
+                PeerMessage::ToSession(_, AccountToSessionMessage::Deliver(batch))
                     if context.has(Mutant::LoseCopyBetweenNodes) =>
                 {
                     batch.retain(|it| !it.recovery.is_copy() || !happens());

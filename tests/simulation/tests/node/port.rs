@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_delivery::{
-    AccountHomes as _, BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery,
-    SessionDeliverySink, SessionKey, StanzaRecoveryMode,
+    AccountActors as _, BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery,
+    SessionDeliverySink, SessionKey, UndeliveredStanzaRecovery,
 };
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::{MessageType, Stanza, StanzaType, ns};
@@ -88,7 +88,7 @@ impl InstrumentedPort {
         let copy = copy.into_message(&self.session.jid.bare(), kind);
         SessionDelivery {
             stanza: copy.with_to(self.session.jid.clone()),
-            recovery: StanzaRecoveryMode::Copy(None),
+            recovery: UndeliveredStanzaRecovery::Copy(None),
             since: None,
         }
     }
@@ -110,7 +110,7 @@ impl InstrumentedPort {
                 if let Some(row) =
                     inspect::carbon(&one.stanza).and_then(|_| inspect::row_in(one.stanza.payload()))
                 {
-                    one.recovery = StanzaRecoveryMode::Log(row);
+                    one.recovery = UndeliveredStanzaRecovery::Log(row);
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::cell::RefMut;
 use std::collections::VecDeque;
 
-use rookery_archive::{CarbonEligibility, ConversationSide, MessageClassification};
+use rookery_archive::{CarbonEligibility, MessageClassification, SenderOrRecipient};
 use rookery_stanza::{IqType, Jid, MessageType, Stanza, ns};
 use rookery_xml::Element;
 
@@ -195,7 +195,7 @@ impl Simulator {
         if is_unstored {
             message.append(Element::new("no-store", "urn:xmpp:hints"));
         }
-        let treatment = MessageClassification::of(&message, ConversationSide::Recipient);
+        let treatment = MessageClassification::of(&message, SenderOrRecipient::Recipient);
         let kept = (
             treatment.copies == CarbonEligibility::Yes,
             treatment.stored_until_delivered,

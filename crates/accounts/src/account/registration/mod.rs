@@ -17,8 +17,8 @@ use rookery_stanza::StoredMessageId;
 use rookery_storage::StoreError;
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
-use super::effect::{AccountActionsAndWrites, AccountEffect};
-use super::{Account, AccountContext, AccountExistence};
+use super::effect::{AccountEffect, AccountInputOutcome};
+use super::{Account, AccountExistence, AccountInputContext};
 use record::{AccountSessionRecord, FeatureStateRecord, LegacyAccountRecord};
 
 /// Decodes the legacy record in which earlier versions saved all sessions of an account.
@@ -78,8 +78,8 @@ impl Account {
     pub(super) fn register(
         &mut self,
         sessions: Vec<SessionRegistration>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let was_online = !self.sessions.is_empty();
         let (mut confirmed, mut registered) = (Vec::new(), Vec::new());
@@ -127,8 +127,8 @@ impl Account {
         &mut self,
         key: SessionKey,
         state: &[u8],
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if !self.exists() && self.host(cx).is_some_and(|host| host.anonymous) {
             self.existence = AccountExistence::Anonymous;
@@ -158,7 +158,7 @@ impl Account {
         &mut self,
         key: SessionKey,
         state: &[u8],
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> Result<(), StoreError> {
         if state.is_empty() {
             // The account's previous node crashed before it sent any state for this session, so start with none.

@@ -11,7 +11,7 @@ mod version;
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::{RosterItem, RosterTombstone, RosterUpdate, RosterWrite, Subscription};
 
-use super::{Account, AccountContext, durable};
+use super::{Account, AccountInputContext, durable};
 use contacts::{CompactRosterEntries, ContactView};
 pub(super) use item::removal;
 
@@ -283,7 +283,7 @@ impl AccountRoster {
 
 impl Account {
     /// The version that the roster gets with its next change.
-    pub(super) fn next_version(&self, cx: &AccountContext<'_>) -> u64 {
+    pub(super) fn next_version(&self, cx: &AccountInputContext<'_>) -> u64 {
         version::next(self.roster.version, cx.now, self.ingress.home())
     }
 }

@@ -8,9 +8,9 @@ use rookery_xml::Element;
 use super::item::{self, RosterSet, RosterSetItem};
 use super::{RosterChange, blank, has_from, has_to};
 use crate::account::effect::{
-    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWriteAndActions,
+    AccountEffects, AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
 };
-use crate::account::{Account, AccountContext};
+use crate::account::{Account, AccountInputContext};
 use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
 
@@ -19,8 +19,8 @@ impl Account {
     pub(in crate::account) fn roster_request(
         &mut self,
         request: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let may = |from: &Jid| self.is_own(from) || self.is_privileged(from, request.kind, cx);
         if !request.from.as_ref().is_some_and(may) {
@@ -91,8 +91,8 @@ impl Account {
         request: Stanza,
         contact: RosterSetItem,
         state: Option<Subscription>,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let RosterSetItem { jid, name, groups } = contact;
         if jid == self.jid {
@@ -129,7 +129,7 @@ impl Account {
         let mut then = AccountEffects::default();
         self.push(item::to_element(&item), &update, &mut then);
         self.respond(&request, None, &mut then);
-        let mut write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
+        let mut write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
             .or_bounce(request, Condition::NotAllowed);
         write.on_success = then;
         step.write(write);
@@ -140,8 +140,8 @@ impl Account {
         &mut self,
         request: Stanza,
         jid: &BareJid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Some(item) = self.roster.listed(jid) else {
             return step.next_effects().bounce(request, Condition::ItemNotFound); // §2.5.3
@@ -155,7 +155,7 @@ impl Account {
         {
             self.end_subscriptions(&item, &mut then);
         }
-        let mut write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
+        let mut write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
             .or_bounce(request, Condition::NotAllowed);
         write.on_success = then;
         step.write(write);

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
-use crate::account::{Account, AccountContext};
+use crate::account::{Account, AccountInputContext};
 
 impl Account {
     /// Whether a stored subscription request may still be shown: neither the operator nor the user blocks its sender.
     pub(in crate::account) fn is_request_allowed(
         &self,
         request: &Stanza,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> bool {
         let is_blocked = |from: &Jid| cx.env.services.is_blocked(from);
         !request.from.as_ref().is_some_and(is_blocked) && self.still_passes_filters(request, cx)
@@ -26,7 +26,7 @@ impl Account {
     pub(super) fn requests_to_evict(
         &self,
         newcomer: &BareJid,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> Vec<BareJid> {
         let requesters: Vec<Jid> = self.roster.unlisted_requesters().collect();
         let request = Stanza::presence(PresenceType::Subscribe).with_to(self.jid.to_jid());

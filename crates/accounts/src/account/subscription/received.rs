@@ -8,11 +8,11 @@ use super::state::RosterSubscriptionState;
 use super::{SubscriptionAction, is_visible, table, with_state};
 use crate::account::durable;
 use crate::account::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation,
-    AccountWriteAndActions,
+    AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation,
+    StoreOperationWithEffects,
 };
 use crate::account::roster::blank;
-use crate::account::{Account, AccountContext};
+use crate::account::{Account, AccountInputContext};
 use crate::labels::RoutingOutcome;
 
 /// Maximum size of a stored subscription request. For a larger one only the addresses are stored (RFC 6121 §3.1.3).
@@ -31,8 +31,8 @@ impl Account {
         &mut self,
         stanza: Stanza,
         kind: PresenceType,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let (Some(action), Some(from), true) =
             (SubscriptionAction::of(kind), &stanza.from, self.exists())
@@ -105,7 +105,7 @@ impl Account {
         stanza: &Stanza,
         contact: &BareJid,
         row: table::InboundTransition,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) {
         match row.reply {
@@ -124,8 +124,8 @@ impl Account {
         before: Option<RosterItem>,
         stanza: &Stanza,
         contact: &BareJid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let state = RosterSubscriptionState::of(before.as_ref()).with_from();
         let item = with_state(before.unwrap_or_else(|| blank(contact.clone())), state);
@@ -139,8 +139,8 @@ impl Account {
         before: Option<RosterItem>,
         stanza: &Stanza,
         contact: &BareJid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let state = RosterSubscriptionState::of(before.as_ref()).with_from();
         let asks = state == RosterSubscriptionState::From;
@@ -162,7 +162,7 @@ impl Account {
     }
 
     /// Whether the contact is in the roster, or the roster has room for it.
-    fn can_list(&self, before: Option<&RosterItem>, cx: &AccountContext<'_>) -> bool {
+    fn can_list(&self, before: Option<&RosterItem>, cx: &AccountInputContext<'_>) -> bool {
         before.is_some_and(|item| item.listed)
             || self.roster.listed_count() < cx.env.config.get().roster_items
     }
@@ -172,8 +172,8 @@ impl Account {
         &mut self,
         item: RosterItem,
         stanza: &Stanza,
-        cx: &AccountContext<'_>,
-    ) -> AccountWriteAndActions {
+        cx: &AccountInputContext<'_>,
+    ) -> StoreOperationWithEffects {
         let update = self
             .roster
             .put(&self.jid, item.clone(), Some(self.next_version(cx)));
@@ -182,9 +182,9 @@ impl Account {
         then.route(self.reply(PresenceType::Subscribed, stanza, &item.jid));
         self.push_item(&item, &update, &mut then);
         self.greet_subscriber(item.jid.as_jid(), cx, &mut then);
-        let write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
+        let write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
             .or_bounce(stanza.clone(), Condition::NotAllowed);
-        AccountWriteAndActions {
+        StoreOperationWithEffects {
             on_success: then,
             ..write
         }
@@ -197,8 +197,8 @@ impl Account {
         after: RosterItem,
         stanza: &Stanza,
         received: ReceivedSubscription,
-        cx: &AccountContext<'_>,
-    ) -> AccountWriteAndActions {
+        cx: &AccountInputContext<'_>,
+    ) -> StoreOperationWithEffects {
         let ReceivedSubscription { action, row } = received;
         let mut then = AccountEffects::default();
         then.settled(stanza.kind, RoutingOutcome::Local);
@@ -224,9 +224,9 @@ impl Account {
                 then.route(self.reply(PresenceType::Unsubscribed, stanza, &after.jid));
             }
         }
-        let write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
+        let write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
             .or_bounce(stanza.clone(), Condition::NotAllowed);
-        AccountWriteAndActions {
+        StoreOperationWithEffects {
             on_success: then,
             ..write
         }

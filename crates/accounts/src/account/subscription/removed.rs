@@ -13,11 +13,11 @@ use rookery_storage::{
 use super::is_visible;
 use super::state::RosterSubscriptionState;
 use crate::account::effect::{
-    AccountActionsAndWrites, AccountEffect, AccountEffects, AccountStoreOperation,
-    AccountWriteAndActions,
+    AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation,
+    StoreOperationWithEffects,
 };
 use crate::account::roster::{has_from, has_to, removal};
-use crate::account::{Account, AccountContext, AccountInput};
+use crate::account::{Account, AccountInput, AccountInputContext};
 
 /// Builds the removal notices for the contacts that an account's records list as removed.
 pub(in crate::account) fn removed_contacts(
@@ -45,7 +45,7 @@ pub fn removal_notice(contact: &BareJid, to: &BareJid) -> Option<Stanza> {
 /// The contact whose account was removed, if this stanza is a removal notice from a host.
 pub(in crate::account) fn removed_contact(
     stanza: &Stanza,
-    cx: &AccountContext<'_>,
+    cx: &AccountInputContext<'_>,
 ) -> Option<BareJid> {
     if stanza.kind != StanzaType::Presence(PresenceType::Unsubscribed) {
         return None;
@@ -65,8 +65,8 @@ impl Account {
         &mut self,
         contact: &BareJid,
         notice: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         if *contact == self.jid {
             // The removed account is this one, not a contact. The removal notice then serves only
@@ -88,8 +88,8 @@ impl Account {
         &mut self,
         before: &RosterItem,
         notice: Stanza,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let after = RosterItem {
             subscription: Subscription::None,
@@ -119,19 +119,19 @@ impl Account {
         then.push(AccountEffect::Redo(Box::new(AccountInput::Received(
             notice, None,
         ))));
-        let mut write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update));
+        let mut write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update));
         write.on_success = then;
         step.write(write);
     }
 
     /// Deletes the removal and pre-approval records of a contact.
-    fn forget_removed(&self, contact: &BareJid, step: &mut AccountActionsAndWrites) {
+    fn forget_removed(&self, contact: &BareJid, step: &mut AccountInputOutcome) {
         let name = contact.to_string();
         let remove = |kind| AccountRecordWrite::Remove {
             kind,
             name: name.clone(),
         };
-        step.write(AccountWriteAndActions::new(AccountStoreOperation::Data(
+        step.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
             AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes: [
@@ -151,7 +151,7 @@ impl Account {
         &self,
         before: Option<&RosterItem>,
         after: &RosterItem,
-        step: &mut AccountActionsAndWrites,
+        step: &mut AccountInputOutcome,
     ) {
         if before.is_some_and(|item| item.approved) == after.approved {
             return;
@@ -164,7 +164,7 @@ impl Account {
                 name: after.jid.to_string(),
             }
         };
-        step.write(AccountWriteAndActions::new(AccountStoreOperation::Data(
+        step.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
             AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes: vec![write],

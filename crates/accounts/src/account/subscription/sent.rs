@@ -7,10 +7,10 @@ use rookery_storage::RosterItem;
 use super::state::RosterSubscriptionState;
 use super::{SubscriptionAction, is_visible, table, with_state};
 use crate::account::effect::{
-    AccountActionsAndWrites, AccountEffects, AccountStoreOperation, AccountWriteAndActions,
+    AccountEffects, AccountInputOutcome, AccountStoreOperation, StoreOperationWithEffects,
 };
 use crate::account::roster::blank;
-use crate::account::{Account, AccountContext};
+use crate::account::{Account, AccountInputContext};
 use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
 
@@ -21,8 +21,8 @@ impl Account {
         stanza: Stanza,
         kind: PresenceType,
         to: &Jid,
-        cx: &AccountContext<'_>,
-        step: &mut AccountActionsAndWrites,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
     ) {
         let Some(action) = SubscriptionAction::of(kind) else {
             return step.next_effects().ignore(&stanza);
@@ -61,7 +61,7 @@ impl Account {
         if row.state.has_from() && !state.has_from() {
             self.greet_subscriber(after.jid.as_jid(), cx, &mut then);
         }
-        let mut write = AccountWriteAndActions::new(AccountStoreOperation::Roster(update))
+        let mut write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
             .or_bounce(stanza, Condition::NotAllowed);
         write.on_success = then;
         step.write(write);
@@ -75,7 +75,7 @@ impl Account {
         contact: &BareJid,
         state: RosterSubscriptionState,
         row: table::OutboundTransition,
-        cx: &AccountContext<'_>,
+        cx: &AccountInputContext<'_>,
     ) -> AccountEffects {
         let mut out = AccountEffects::default();
         let here = matches!(

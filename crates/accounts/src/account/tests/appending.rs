@@ -5,7 +5,7 @@ use rookery_delivery::SessionDelivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{StanzaDedupId, ns};
 use rookery_storage::message_log::{
-    ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _, MessageRow,
+    ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPagingExt as _, MessageRow,
     MessageStoragePurpose,
 };
 

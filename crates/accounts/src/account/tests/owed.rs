@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use rookery_delivery::SessionDelivery;
 use rookery_stanza::StoredMessageId;
-use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPaging as _};
+use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPagingExt as _};
 
 use super::server::{TestServer, bare, write};
 use crate::config::RouterConfig;

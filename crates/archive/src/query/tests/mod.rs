@@ -6,7 +6,7 @@ use rookery_stanza::payload::archive::MamFin;
 use rookery_stanza::payload::result_set::ResultSetRequest;
 use rookery_stanza::{Stanza, ns};
 use rookery_storage::message_log::{
-    self, AppendOutcome, MemoryMessageLog, MessageLog, MessageLogPaging as _,
+    self, AppendOutcome, MemoryMessageLog, MessageLog, MessageLogPagingExt as _,
     MessageStoragePurpose, StanzaDedupId,
 };
 use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rookery_delivery::{
-    BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationBlockUpdate,
-    HomeToSessionMessage, PeerMessage, ReturnedPeerMessages, RoutedPayload, SessionCloseReason,
-    SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
-    StanzaRecoveryMode, UnprocessedPeerMessageRef,
+    AccountToSessionMessage, BatchRejectReason, BindParams, BoundResource, ClientStanza,
+    FederationBlockUpdate, PeerMessage, ReturnedPeerMessages, RoutedPayload, SessionCloseReason,
+    SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToAccountMessage,
+    UndeliveredStanzaRecovery, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::payload::archive::{
     ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastMessage,
@@ -144,9 +144,9 @@ fn ingress(id: wire::IngressId) -> StanzaDedupId {
 fn decode_from_session(
     said: FromSessionEvent,
     now: Instant,
-) -> Result<SessionToHomeMessage, PeerMessageDecodeError> {
+) -> Result<SessionToAccountMessage, PeerMessageDecodeError> {
     Ok(match said {
-        FromSessionEvent::Bind(terms) => SessionToHomeMessage::Bind(BindParams {
+        FromSessionEvent::Bind(terms) => SessionToAccountMessage::Bind(BindParams {
             connected_at: terms.connected,
             client: client(&terms.client)?,
             carbons: terms.carbons,
@@ -160,35 +160,35 @@ fn decode_from_session(
                     ingress: ids.next().filter(|id| id.count > 0),
                 })
             });
-            SessionToHomeMessage::Submit(sent.collect::<Result<_, _>>()?)
+            SessionToAccountMessage::Submit(sent.collect::<Result<_, _>>()?)
         }
-        FromSessionEvent::Unbind(batch) => SessionToHomeMessage::Unbind(deliveries(batch, now)?),
+        FromSessionEvent::Unbind(batch) => SessionToAccountMessage::Unbind(deliveries(batch, now)?),
         FromSessionEvent::Confirmed(rows) => {
-            SessionToHomeMessage::Confirmed(rows.rows.into_iter().map(row).collect())
+            SessionToAccountMessage::Confirmed(rows.rows.into_iter().map(row).collect())
         }
         FromSessionEvent::Detached(batch) => {
-            SessionToHomeMessage::Detached(deliveries(batch, now)?)
+            SessionToAccountMessage::Detached(deliveries(batch, now)?)
         }
-        FromSessionEvent::Active(active) => SessionToHomeMessage::Connected(state(active)),
+        FromSessionEvent::Active(active) => SessionToAccountMessage::Connected(state(active)),
         FromSessionEvent::RefusedBusy(batch) => {
-            SessionToHomeMessage::Refused(BatchRejectReason::Busy, deliveries(batch, now)?)
+            SessionToAccountMessage::Refused(BatchRejectReason::Busy, deliveries(batch, now)?)
         }
         FromSessionEvent::RefusedGone(batch) => {
-            SessionToHomeMessage::Refused(BatchRejectReason::Gone, deliveries(batch, now)?)
+            SessionToAccountMessage::Refused(BatchRejectReason::Gone, deliveries(batch, now)?)
         }
         FromSessionEvent::Queued(bytes) => {
-            SessionToHomeMessage::Queued(usize::try_from(bytes).unwrap_or(usize::MAX))
+            SessionToAccountMessage::Queued(usize::try_from(bytes).unwrap_or(usize::MAX))
         }
-        FromSessionEvent::Suspend(_) => SessionToHomeMessage::Suspend,
+        FromSessionEvent::Suspend(_) => SessionToAccountMessage::Suspend,
     })
 }
 
 fn decode_to_session(
     heard: ToSessionEvent,
     now: Instant,
-) -> Result<HomeToSessionMessage, PeerMessageDecodeError> {
+) -> Result<AccountToSessionMessage, PeerMessageDecodeError> {
     Ok(match heard {
-        ToSessionEvent::Bound(bound) => HomeToSessionMessage::Bound(Ok(BoundResource {
+        ToSessionEvent::Bound(bound) => AccountToSessionMessage::Bound(Ok(BoundResource {
             jid: address(&bound.jid)?,
             archive: bound.archive.map(archive).transpose()?,
         })),
@@ -196,13 +196,13 @@ fn decode_to_session(
             let namespaces = StreamNamespaces::with_default(ns::CLIENT);
             let error = Element::parse(&error, &namespaces, &NO_LIMITS);
             let error = error.map_err(|_| PeerMessageDecodeError("stanza error"))?;
-            HomeToSessionMessage::Bound(Err(StanzaError::parse(&error)))
+            AccountToSessionMessage::Bound(Err(StanzaError::parse(&error)))
         }
-        ToSessionEvent::Deliver(batch) => HomeToSessionMessage::Deliver(deliveries(batch, now)?),
-        ToSessionEvent::Close(why) => HomeToSessionMessage::Close(close(why)),
-        ToSessionEvent::Released(_) => HomeToSessionMessage::Released,
-        ToSessionEvent::State(state) => HomeToSessionMessage::State(copy_bytes(&state)),
-        ToSessionEvent::Suspended(_) => HomeToSessionMessage::Suspended,
+        ToSessionEvent::Deliver(batch) => AccountToSessionMessage::Deliver(deliveries(batch, now)?),
+        ToSessionEvent::Close(why) => AccountToSessionMessage::Close(close(why)),
+        ToSessionEvent::Released(_) => AccountToSessionMessage::Released,
+        ToSessionEvent::State(state) => AccountToSessionMessage::State(copy_bytes(&state)),
+        ToSessionEvent::Suspended(_) => AccountToSessionMessage::Suspended,
     })
 }
 
@@ -214,12 +214,14 @@ fn deliveries(
         Ok(SessionDelivery {
             stanza: stanza(delivery.stanza)?,
             recovery: match (delivery.row, delivery.copy) {
-                (Some(owed), _) => StanzaRecoveryMode::Log(row(owed)),
+                (Some(owed), _) => UndeliveredStanzaRecovery::Log(row(owed)),
                 (None, true) => match delivery.copied.map(row) {
-                    Some(copied) if delivery.repeated => StanzaRecoveryMode::RepeatedCopy(copied),
-                    copied => StanzaRecoveryMode::Copy(copied),
+                    Some(copied) if delivery.repeated => {
+                        UndeliveredStanzaRecovery::RepeatedCopy(copied)
+                    }
+                    copied => UndeliveredStanzaRecovery::Copy(copied),
                 },
-                (None, false) => StanzaRecoveryMode::Session,
+                (None, false) => UndeliveredStanzaRecovery::Session,
             },
             since: delivery.age.map(|age| instant_before(now, age)),
         })

@@ -9,11 +9,11 @@ use proptest::option;
 use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
-    BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationBlockUpdate,
-    FlowControlPermit, HandledStanzaNotifier, HomeToSessionMessage, PeerEnvelope, PeerMessage,
+    AccountToSessionMessage, BatchRejectReason, BindParams, BoundResource, ClientStanza,
+    FederationBlockUpdate, FlowControlPermit, HandledStanzaNotifier, PeerEnvelope, PeerMessage,
     ReturnedPeerMessages, RoutedPayload, SenderCredit, SessionCloseReason, SessionDelivery,
-    SessionId, SessionKey, SessionRegistration, SessionToHomeMessage, StanzaAndByteCount,
-    StanzaRecoveryMode, UnprocessedPeerMessageRef,
+    SessionId, SessionKey, SessionRegistration, SessionToAccountMessage, StanzaAndByteCount,
+    UndeliveredStanzaRecovery, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::payload::archive::{
     ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastMessage,
@@ -94,15 +94,15 @@ fn rows() -> BoxedStrategy<StoredMessageId> {
 /// Generates deliveries with ages of up to a million microseconds.
 fn deliveries(now: Instant) -> BoxedStrategy<Vec<SessionDelivery>> {
     let modes = prop_oneof![
-        Just(StanzaRecoveryMode::Session),
-        Just(StanzaRecoveryMode::Copy(None)),
-        Just(StanzaRecoveryMode::Copy(Some(
+        Just(UndeliveredStanzaRecovery::Session),
+        Just(UndeliveredStanzaRecovery::Copy(None)),
+        Just(UndeliveredStanzaRecovery::Copy(Some(
             StoredMessageId::from_halves(1, 2)
         ))),
-        Just(StanzaRecoveryMode::RepeatedCopy(
+        Just(UndeliveredStanzaRecovery::RepeatedCopy(
             StoredMessageId::from_halves(3, 4)
         )),
-        rows().prop_map(StanzaRecoveryMode::Log),
+        rows().prop_map(UndeliveredStanzaRecovery::Log),
     ];
     let delivery = (stanzas(), modes, option::of(0..1_000_000_u64));
     let delivery = delivery.prop_map(move |(stanza, recovery, age)| SessionDelivery {
@@ -161,45 +161,45 @@ fn submitted() -> impl Strategy<Value = ClientStanza> {
     (stanzas(), option::of(ingress)).prop_map(|(stanza, ingress)| ClientStanza { stanza, ingress })
 }
 
-fn from_session(now: Instant) -> BoxedStrategy<SessionToHomeMessage> {
+fn from_session(now: Instant) -> BoxedStrategy<SessionToAccountMessage> {
     let client = option::of(any::<[u8; 16]>().prop_map(ClientId::new));
     let connected = option::of(any::<u64>());
     let terms = (connected, client, any::<bool>(), any::<bool>());
     let refusals = prop_oneof![Just(BatchRejectReason::Busy), Just(BatchRejectReason::Gone)];
     prop_oneof![
         terms.prop_map(
-            |(connected, client, carbons, archive)| SessionToHomeMessage::Bind(BindParams {
+            |(connected, client, carbons, archive)| SessionToAccountMessage::Bind(BindParams {
                 connected_at: connected,
                 client,
                 carbons,
                 archive,
             })
         ),
-        vec(submitted(), 0..4).prop_map(SessionToHomeMessage::Submit),
-        deliveries(now).prop_map(SessionToHomeMessage::Unbind),
-        vec(rows(), 0..4).prop_map(SessionToHomeMessage::Confirmed),
-        deliveries(now).prop_map(SessionToHomeMessage::Detached),
-        states().prop_map(SessionToHomeMessage::Connected),
+        vec(submitted(), 0..4).prop_map(SessionToAccountMessage::Submit),
+        deliveries(now).prop_map(SessionToAccountMessage::Unbind),
+        vec(rows(), 0..4).prop_map(SessionToAccountMessage::Confirmed),
+        deliveries(now).prop_map(SessionToAccountMessage::Detached),
+        states().prop_map(SessionToAccountMessage::Connected),
         (refusals, deliveries(now))
-            .prop_map(|(why, batch)| SessionToHomeMessage::Refused(why, batch)),
-        any::<usize>().prop_map(SessionToHomeMessage::Queued),
-        Just(()).prop_map(|()| SessionToHomeMessage::Suspend),
+            .prop_map(|(why, batch)| SessionToAccountMessage::Refused(why, batch)),
+        any::<usize>().prop_map(SessionToAccountMessage::Queued),
+        Just(()).prop_map(|()| SessionToAccountMessage::Suspend),
     ]
     .boxed()
 }
 
-fn to_session(now: Instant) -> BoxedStrategy<HomeToSessionMessage> {
+fn to_session(now: Instant) -> BoxedStrategy<AccountToSessionMessage> {
     let bound = (jids(), option::of(archives()));
     prop_oneof![
         bound.prop_map(
-            |(jid, archive)| HomeToSessionMessage::Bound(Ok(BoundResource { jid, archive }))
+            |(jid, archive)| AccountToSessionMessage::Bound(Ok(BoundResource { jid, archive }))
         ),
-        errors().prop_map(|error| HomeToSessionMessage::Bound(Err(error))),
-        deliveries(now).prop_map(HomeToSessionMessage::Deliver),
-        closes().prop_map(HomeToSessionMessage::Close),
-        Just(()).prop_map(|()| HomeToSessionMessage::Released),
-        vec(any::<u8>(), 0..100).prop_map(|state| HomeToSessionMessage::State(state.into())),
-        Just(()).prop_map(|()| HomeToSessionMessage::Suspended),
+        errors().prop_map(|error| AccountToSessionMessage::Bound(Err(error))),
+        deliveries(now).prop_map(AccountToSessionMessage::Deliver),
+        closes().prop_map(AccountToSessionMessage::Close),
+        Just(()).prop_map(|()| AccountToSessionMessage::Released),
+        vec(any::<u8>(), 0..100).prop_map(|state| AccountToSessionMessage::State(state.into())),
+        Just(()).prop_map(|()| AccountToSessionMessage::Suspended),
     ]
     .boxed()
 }
@@ -323,17 +323,17 @@ fn golden_bytes_are_written_and_read() {
     };
     let delivery = SessionDelivery {
         stanza: stanza("<presence/>"),
-        recovery: StanzaRecoveryMode::Log(StoredMessageId::from_halves(3, 4)),
+        recovery: UndeliveredStanzaRecovery::Log(StoredMessageId::from_halves(3, 4)),
         since: Some(before(now, 9)),
     };
     let peer_messages: [(PeerMessage, &[u8]); 5] = [
         (PeerMessage::Stanzas(RoutedPayload::One(message(), Some(ingress))), b"\x08\x01\x10\x07\x1aE\n6\x12\x05a@b/c\x1a\x03d@e:\x0f<body>hi</body>B\x17\n\rjabber:client\x12\x04body \x0f\x12\x0b\t\x01\0\0\0\0\0\0\0\x10\x02"),
         (
-            PeerMessage::FromSession(key(), SessionToHomeMessage::Submit(vec![sent(None)])),
+            PeerMessage::FromSession(key(), SessionToAccountMessage::Submit(vec![sent(None)])),
             b"\x08\x01\x10\x072L\n\x10\n\x05a@b/c\x11\x05\0\0\0\0\0\0\0\x1a8\n6\x12\x05a@b/c\x1a\x03d@e:\x0f<body>hi</body>B\x17\n\rjabber:client\x12\x04body \x0f",
         ),
         (
-            PeerMessage::ToSession(key(), HomeToSessionMessage::Deliver(vec![delivery])),
+            PeerMessage::ToSession(key(), AccountToSessionMessage::Deliver(vec![delivery])),
             b"\x08\x01\x10\x07:0\n\x10\n\x05a@b/c\x11\x05\0\0\0\0\0\0\0\"\x1c\n\x1a\n\x02\x08\x05\x12\x12\t\x03\0\0\0\0\0\0\0\x11\x04\0\0\0\0\0\0\0 \t",
         ),
         (

@@ -5,9 +5,10 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use rookery_delivery::{
-    BatchRejectReason, ClientStanza, FlowControlPermit, HomeToSessionMessage, PeerEnvelope,
+    AccountToSessionMessage, BatchRejectReason, ClientStanza, FlowControlPermit, PeerEnvelope,
     PeerMessage, RoutedPayload, SessionCloseReason, SessionDelivery, SessionKey,
-    SessionRegistration, SessionToHomeMessage, StanzaRecoveryMode, UnprocessedPeerMessageRef,
+    SessionRegistration, SessionToAccountMessage, UndeliveredStanzaRecovery,
+    UnprocessedPeerMessageRef,
 };
 use rookery_stanza::payload::archive::{ArchiveMetadata, ArchivedMessageIdAndTime};
 use rookery_stanza::payload::client_state::ClientState;
@@ -148,9 +149,9 @@ impl PeerMessageEncoder {
         }
     }
 
-    fn encode_from_session(&mut self, said: &SessionToHomeMessage) -> FromSessionEvent {
+    fn encode_from_session(&mut self, said: &SessionToAccountMessage) -> FromSessionEvent {
         match said {
-            SessionToHomeMessage::Bind(terms) => FromSessionEvent::Bind(wire::Bind {
+            SessionToAccountMessage::Bind(terms) => FromSessionEvent::Bind(wire::Bind {
                 connected: terms.connected_at,
                 client: terms
                     .client
@@ -158,47 +159,51 @@ impl PeerMessageEncoder {
                 carbons: terms.carbons,
                 archive: terms.archive,
             }),
-            SessionToHomeMessage::Submit(batch) => FromSessionEvent::Submit(wire::Stanzas {
+            SessionToAccountMessage::Submit(batch) => FromSessionEvent::Submit(wire::Stanzas {
                 stanzas: batch.iter().map(|sent| self.stanza(&sent.stanza)).collect(),
                 ingress: ingress_of(batch),
             }),
-            SessionToHomeMessage::Unbind(batch) => FromSessionEvent::Unbind(self.deliveries(batch)),
-            SessionToHomeMessage::Confirmed(rows) => FromSessionEvent::Confirmed(wire::Rows {
+            SessionToAccountMessage::Unbind(batch) => {
+                FromSessionEvent::Unbind(self.deliveries(batch))
+            }
+            SessionToAccountMessage::Confirmed(rows) => FromSessionEvent::Confirmed(wire::Rows {
                 rows: rows.iter().copied().map(row).collect(),
             }),
-            SessionToHomeMessage::Detached(batch) => {
+            SessionToAccountMessage::Detached(batch) => {
                 FromSessionEvent::Detached(self.deliveries(batch))
             }
-            SessionToHomeMessage::Connected(state) => {
+            SessionToAccountMessage::Connected(state) => {
                 FromSessionEvent::Active(*state == ClientState::Active)
             }
-            SessionToHomeMessage::Refused(BatchRejectReason::Busy, batch) => {
+            SessionToAccountMessage::Refused(BatchRejectReason::Busy, batch) => {
                 FromSessionEvent::RefusedBusy(self.deliveries(batch))
             }
-            SessionToHomeMessage::Refused(BatchRejectReason::Gone, batch) => {
+            SessionToAccountMessage::Refused(BatchRejectReason::Gone, batch) => {
                 FromSessionEvent::RefusedGone(self.deliveries(batch))
             }
-            SessionToHomeMessage::Queued(bytes) => {
+            SessionToAccountMessage::Queued(bytes) => {
                 FromSessionEvent::Queued(u64::try_from(*bytes).unwrap_or(u64::MAX))
             }
-            SessionToHomeMessage::Suspend => FromSessionEvent::Suspend(true),
+            SessionToAccountMessage::Suspend => FromSessionEvent::Suspend(true),
         }
     }
 
-    fn encode_to_session(&mut self, heard: &HomeToSessionMessage) -> ToSessionEvent {
+    fn encode_to_session(&mut self, heard: &AccountToSessionMessage) -> ToSessionEvent {
         match heard {
-            HomeToSessionMessage::Bound(Ok(bound)) => ToSessionEvent::Bound(wire::Bound {
+            AccountToSessionMessage::Bound(Ok(bound)) => ToSessionEvent::Bound(wire::Bound {
                 jid: self.text(bound.jid.as_str()),
                 archive: bound.archive.as_ref().map(archive),
             }),
-            HomeToSessionMessage::Bound(Err(error)) => {
+            AccountToSessionMessage::Bound(Err(error)) => {
                 ToSessionEvent::NotBound(error.to_element().to_bytes(ns::CLIENT))
             }
-            HomeToSessionMessage::Deliver(batch) => ToSessionEvent::Deliver(self.deliveries(batch)),
-            HomeToSessionMessage::Close(why) => ToSessionEvent::Close(close(*why).into()),
-            HomeToSessionMessage::Released => ToSessionEvent::Released(true),
-            HomeToSessionMessage::State(state) => ToSessionEvent::State(state.clone()),
-            HomeToSessionMessage::Suspended => ToSessionEvent::Suspended(true),
+            AccountToSessionMessage::Deliver(batch) => {
+                ToSessionEvent::Deliver(self.deliveries(batch))
+            }
+            AccountToSessionMessage::Close(why) => ToSessionEvent::Close(close(*why).into()),
+            AccountToSessionMessage::Released => ToSessionEvent::Released(true),
+            AccountToSessionMessage::State(state) => ToSessionEvent::State(state.clone()),
+            AccountToSessionMessage::Suspended => ToSessionEvent::Suspended(true),
         }
     }
 
@@ -208,11 +213,14 @@ impl PeerMessageEncoder {
             row: delivery.recovery.row().map(row),
             copy: delivery.recovery.is_copy(),
             copied: match delivery.recovery {
-                StanzaRecoveryMode::Copy(copied) => copied.map(row),
-                StanzaRecoveryMode::RepeatedCopy(copied) => Some(row(copied)),
-                StanzaRecoveryMode::Session | StanzaRecoveryMode::Log(_) => None,
+                UndeliveredStanzaRecovery::Copy(copied) => copied.map(row),
+                UndeliveredStanzaRecovery::RepeatedCopy(copied) => Some(row(copied)),
+                UndeliveredStanzaRecovery::Session | UndeliveredStanzaRecovery::Log(_) => None,
             },
-            repeated: matches!(delivery.recovery, StanzaRecoveryMode::RepeatedCopy(_)),
+            repeated: matches!(
+                delivery.recovery,
+                UndeliveredStanzaRecovery::RepeatedCopy(_)
+            ),
             age: delivery.since.map(|since| self.age(since)),
         };
         wire::Deliveries {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_delivery::{
-    HomeToSessionMessage, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId, SessionKey,
+    AccountToSessionMessage, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId,
+    SessionKey,
 };
 use rookery_stanza::ns;
 use rookery_xml::Element;
@@ -36,9 +37,9 @@ async fn a_peer_message_may_exceed_the_default_grpc_limit_of_4_mb() {
         jid: "juliet@capulet.example/balcony".parse().unwrap(),
         id: SessionId(1),
     };
-    let state = PeerMessage::ToSession(session, HomeToSessionMessage::State(known.clone()));
+    let state = PeerMessage::ToSession(session, AccountToSessionMessage::State(known.clone()));
     first.forwarder.post(SECOND, state.into()).unwrap();
-    let PeerMessage::ToSession(_, HomeToSessionMessage::State(arrived)) =
+    let PeerMessage::ToSession(_, AccountToSessionMessage::State(arrived)) =
         second.next().await.message
     else {
         panic!("a peer message of another kind");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rookery_delivery::{
     BindParams, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit, SessionId,
-    SessionKey, SessionToHomeMessage, StanzaAndByteCount, UnprocessedPeerMessageRef,
+    SessionKey, SessionToAccountMessage, StanzaAndByteCount, UnprocessedPeerMessageRef,
 };
 use rookery_stanza::{MessageType, Stanza};
 use tokio::time::Instant;
@@ -199,7 +199,7 @@ async fn a_full_queue_rejects_stanzas_but_accepts_a_bind() {
         jid: "juliet@capulet.example/balcony".parse().unwrap(),
         id: SessionId(1),
     };
-    let bind = SessionToHomeMessage::Bind(BindParams::default());
+    let bind = SessionToAccountMessage::Bind(BindParams::default());
     let bind = PeerEnvelope {
         message: PeerMessage::FromSession(session, bind),
         ..message(0)

@@ -11,7 +11,7 @@ use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id};
 use openraft::{RaftLogReader, Vote};
 use rookery_routing::ClusterRoutingTable;
 use rookery_telemetry::MetricRegistry;
-use rookery_testkit::{Disk, PowerLossWritePolicy};
+use rookery_testkit::{PowerLossWritePolicy, SimulatedDisk};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
@@ -191,7 +191,7 @@ async fn child_process_fills_a_segment() {
 
 #[test]
 fn a_segment_is_synced_before_the_next_one_begins() {
-    let disk = Disk::new().unwrap();
+    let disk = SimulatedDisk::new().unwrap();
     let test = "raft::log::tests::child_process_fills_a_segment";
     let process = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test])

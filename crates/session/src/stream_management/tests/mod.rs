@@ -5,7 +5,7 @@ mod record;
 
 use std::time::Duration;
 
-use rookery_delivery::StanzaRecoveryMode;
+use rookery_delivery::UndeliveredStanzaRecovery;
 use rookery_stanza::{IqType, MessageType, Stanza, StoredMessageId, ns};
 use tokio::time::Instant;
 
@@ -15,8 +15,8 @@ use super::*;
 fn delivery(number: u64, position: Option<u64>) -> SessionDelivery {
     let mut delivery =
         SessionDelivery::from(Stanza::message(MessageType::Chat).with_id(number.to_string()));
-    delivery.recovery = position.map_or(StanzaRecoveryMode::Session, |order| {
-        StanzaRecoveryMode::Log(StoredMessageId::from_halves(order, 0))
+    delivery.recovery = position.map_or(UndeliveredStanzaRecovery::Session, |order| {
+        UndeliveredStanzaRecovery::Log(StoredMessageId::from_halves(order, 0))
     });
     delivery
 }

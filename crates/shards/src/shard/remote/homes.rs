@@ -7,17 +7,17 @@ use rookery_delivery::{
     ClusterPeerRouting, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope, PeerMessage,
     ReturnedPeerMessages, SessionId, SessionRegistration,
 };
-use rookery_homes::HomeOutbox;
+use rookery_homes::PerRecipientOutbox;
 use rookery_stanza::{BareJid, Condition};
 
-use super::AccountHomeRouter;
-use super::{AccountInputRoute, InputsHeldDuringAccountMove, ShardClusterState};
+use super::AccountToNodeRouter;
+use super::{AccountInputDestination, InputsHeldDuringAccountMove, ShardClusterState};
 use crate::metrics::{FullQueueLabel, StaleRouteAction};
 
 /// This node's record of an account that another node owns.
 #[derive(Debug)]
 pub(super) struct AccountOnOtherNode {
-    pub(super) outbox: HomeOutbox<QueuedInput>,
+    pub(super) outbox: PerRecipientOutbox<QueuedInput>,
     /// The account's sessions that are on this node.
     pub(super) sessions: Vec<SessionId>,
     /// The state of ended sessions whose unbind the account's node has not confirmed yet. If the
@@ -32,7 +32,7 @@ pub(super) struct AccountOnOtherNode {
 impl AccountOnOtherNode {
     pub(super) fn new(node: NodeId) -> Self {
         Self {
-            outbox: HomeOutbox::new(node),
+            outbox: PerRecipientOutbox::new(node),
             sessions: Vec::new(),
             ended: Vec::new(),
             sent: InFlightCounter::default(),
@@ -59,18 +59,18 @@ impl AccountOnOtherNode {
 impl ShardClusterState {
     /// Decides how to route to an account that was last known to be on another node: send to that
     /// node, or hold back because the account has moved. `None` if no such node is on record.
-    pub(super) fn known_location(&mut self, account: &BareJid) -> Option<AccountInputRoute> {
+    pub(super) fn known_location(&mut self, account: &BareJid) -> Option<AccountInputDestination> {
         let home = self.homes.get(account)?;
         if home.outbox.is_moving() {
-            return Some(AccountInputRoute::Hold);
+            return Some(AccountInputDestination::Hold);
         }
         let there = self.nodes.home(account);
         if there == Some(home.outbox.owner()) {
-            return there.map(AccountInputRoute::OnNode);
+            return there.map(AccountInputDestination::OnNode);
         }
         if home.is_needed(&*self.nodes) {
             self.recall(account);
-            return Some(AccountInputRoute::Hold);
+            return Some(AccountInputDestination::Hold);
         }
         self.homes.remove(account);
         None
@@ -108,9 +108,9 @@ impl ShardClusterState {
     }
 }
 
-// === impl AccountHomeRouter ===
+// === impl AccountToNodeRouter ===
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Holds back a stanza or event until the account's former node has returned the earlier ones,
     /// so that order is preserved.
     pub(super) fn hold_until_recalled(
@@ -152,7 +152,7 @@ impl AccountHomeRouter<'_> {
                 .stale
                 .of(StaleRouteAction::Forwarded)
                 .increment();
-            self.requeue_returned(from, envelope, HomeOutbox::returned);
+            self.requeue_returned(from, envelope, PerRecipientOutbox::returned);
         }
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -176,7 +176,7 @@ impl AccountHomeRouter<'_> {
         &mut self,
         from: NodeId,
         envelope: PeerEnvelope,
-        put: fn(&mut HomeOutbox<QueuedInput>, u64, QueuedInput),
+        put: fn(&mut PerRecipientOutbox<QueuedInput>, u64, QueuedInput),
     ) {
         let number = envelope.number;
         for (account, input, cause) in self.inputs_of(envelope) {
@@ -310,7 +310,7 @@ impl AccountHomeRouter<'_> {
                 self.stamp_resent_messages(&mut envelope);
                 let stale = self.local.metrics.stale.of(StaleRouteAction::Rerouted);
                 stale.add(super::returned::count(&envelope.message, |_| true));
-                self.requeue_returned(node, envelope, HomeOutbox::unsettled);
+                self.requeue_returned(node, envelope, PerRecipientOutbox::unsettled);
             }
         }
         let homes = self.local.remote.iter().flat_map(|remote| &remote.homes);

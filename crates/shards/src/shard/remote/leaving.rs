@@ -8,11 +8,11 @@ use rookery_delivery::{FlowControlPermit, SessionDelivery, SessionId, StanzaSour
 use rookery_stanza::{BareJid, StanzaType};
 
 use super::super::sessions::ShardSessions;
-use super::super::slot::LoadedAccountHome;
+use super::super::slot::LoadedAccount;
 use super::super::slots::LoadedAccountTable;
-use super::AccountHomeRouter;
+use super::AccountToNodeRouter;
 use super::ShardClusterState;
-use crate::metrics::{HomeMoveOutcome, RoutingOutcome};
+use crate::metrics::{AccountMigrationOutcome, RoutingOutcome};
 
 /// A session's unsent stanzas, with their senders' flow-control permits. The senders are not
 /// acknowledged until the account's next node has the stanzas.
@@ -62,7 +62,7 @@ impl ShardClusterState {
 
     /// Schedules the account to be closed on this node, because another node has taken it over in
     /// the message log. `epoch` is that node's fencing token.
-    pub(in crate::shard) fn fenced(&mut self, slot: &mut LoadedAccountHome, epoch: u64) {
+    pub(in crate::shard) fn fenced(&mut self, slot: &mut LoadedAccount, epoch: u64) {
         slot.shared().fenced_by = epoch;
         self.leaving.insert(slot.home.account.jid().clone());
     }
@@ -71,7 +71,7 @@ impl ShardClusterState {
     /// the account is moving.
     pub(in crate::shard) fn answer_recall(
         &mut self,
-        slot: &mut LoadedAccountHome,
+        slot: &mut LoadedAccount,
         recall: StanzaSourceNode,
         sessions: &mut ShardSessions,
     ) {
@@ -133,9 +133,9 @@ impl ShardClusterState {
     }
 }
 
-// === impl AccountHomeRouter ===
+// === impl AccountToNodeRouter ===
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Handles a node's request to get back its unprocessed messages for an account that has moved.
     pub(super) fn recalled(&mut self, account: &BareJid, cause: InputSourceAndPermit) {
         let Some(remote) = &mut self.local.remote else {
@@ -244,7 +244,7 @@ impl AccountHomeRouter<'_> {
         self.local
             .metrics
             .moves
-            .of(HomeMoveOutcome::Left)
+            .of(AccountMigrationOutcome::Left)
             .increment();
         let here = self
             .local

@@ -1,17 +1,17 @@
 //! Local sessions whose account's *home* (its actor) is on another node, and sessions that move to or from this node.
 
-use rookery_accounts::{AccountHome, AccountInput, InputSourceAndPermit, QueuedInput};
+use rookery_accounts::{AccountActorState, AccountInput, InputSourceAndPermit, QueuedInput};
 use rookery_delivery::{
-    FlowControlPermit, HomeToSessionMessage, MovedOrRestoredSession, NodeId, PeerMessage,
-    SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
-    StanzaRecoveryMode, StanzaSourceNode,
+    AccountToSessionMessage, FlowControlPermit, MovedOrRestoredSession, NodeId, PeerMessage,
+    SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToAccountMessage,
+    StanzaSourceNode, UndeliveredStanzaRecovery,
 };
 use rookery_stanza::{BareJid, StanzaDedupId, StanzaType};
 
 use super::super::sessions::{SessionDeliveryState, ShardSessions};
-use super::AccountHomeRouter;
+use super::AccountToNodeRouter;
 use super::homes::AccountOnOtherNode;
-use super::{AccountInputRoute, ShardClusterState};
+use super::{AccountInputDestination, ShardClusterState};
 use crate::metrics::StaleRouteAction;
 
 /// The size of a client's queue, in bytes, at which the node that owns its account is told to slow
@@ -67,20 +67,20 @@ impl ShardClusterState {
     }
 }
 
-// === impl AccountHomeRouter: local sessions whose accounts are on other nodes ===
+// === impl AccountToNodeRouter: local sessions whose accounts are on other nodes ===
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Handles a message to a local session from its account's actor on another node.
     pub(super) fn handle_to_session(
         &mut self,
         home: NodeId,
         key: &SessionKey,
-        to_session: HomeToSessionMessage,
+        to_session: AccountToSessionMessage,
         permit: Option<FlowControlPermit>,
     ) {
         let account = key.jid.bare();
         match to_session {
-            HomeToSessionMessage::Bound(bound) => {
+            AccountToSessionMessage::Bound(bound) => {
                 let is_bound = bound.is_ok();
                 self.local
                     .bound(Some(&account), key.id, bound.map_err(Box::new), None);
@@ -89,21 +89,21 @@ impl AccountHomeRouter<'_> {
                     remote.known_location(&account);
                 }
             }
-            HomeToSessionMessage::Deliver(batch) => {
+            AccountToSessionMessage::Deliver(batch) => {
                 let todo = &mut self.local.dispatcher.follow_ups;
                 self.local
                     .sessions
                     .deliver_all(&account, key.id, batch, permit, todo);
             }
-            HomeToSessionMessage::Close(reason) => self.local.close(key.id, reason),
-            HomeToSessionMessage::State(state) => {
+            AccountToSessionMessage::Close(reason) => self.local.close(key.id, reason),
+            AccountToSessionMessage::State(state) => {
                 if let Some(port) = self.local.sessions.ports.get_mut(&key.id) {
                     port.cached_state.get_or_insert_default().state = state;
                 } else if let Some(binding) = self.local.sessions.binding.get_mut(&key.id) {
                     binding.state = state;
                 }
             }
-            HomeToSessionMessage::Suspended => {
+            AccountToSessionMessage::Suspended => {
                 self.local.flush_session(key.id);
                 if let Some(port) = self.local.sessions.ports.get_mut(&key.id) {
                     let known = port.cached_state.as_deref();
@@ -111,7 +111,7 @@ impl AccountHomeRouter<'_> {
                     port.suspended(state.unwrap_or_default());
                 }
             }
-            HomeToSessionMessage::Released => {
+            AccountToSessionMessage::Released => {
                 let rest = self.remove_local_session(&account, key.id);
                 if !rest.is_empty() {
                     self.local
@@ -191,12 +191,12 @@ impl AccountHomeRouter<'_> {
     ) -> Vec<QueuedInput> {
         let (metrics, numbers) = (&self.local.metrics, &mut self.local.numbers);
         let is_sent = |delivery: &SessionDelivery| match delivery.recovery {
-            StanzaRecoveryMode::Session => true,
-            StanzaRecoveryMode::Copy(_) | StanzaRecoveryMode::RepeatedCopy(_) => {
+            UndeliveredStanzaRecovery::Session => true,
+            UndeliveredStanzaRecovery::Copy(_) | UndeliveredStanzaRecovery::RepeatedCopy(_) => {
                 metrics.stale.of(StaleRouteAction::Archived).increment();
                 false
             }
-            StanzaRecoveryMode::Log(_) => false,
+            UndeliveredStanzaRecovery::Log(_) => false,
         };
         let again = |SessionDelivery { stanza, .. }| {
             let id = matches!(stanza.kind, StanzaType::Message(_)).then(|| {
@@ -235,7 +235,7 @@ impl AccountHomeRouter<'_> {
                     remote.record_local_session(&key, node, &mut self.local.sessions);
                 }
                 if self.location(&account, StanzaSourceNode::Here)
-                    == AccountInputRoute::OnNode(node)
+                    == AccountInputDestination::OnNode(node)
                 {
                     let message = PeerMessage::Register(account.clone(), vec![registration]);
                     let permit = self.local.remote.as_ref().map(|it| it.empty_permit());
@@ -286,7 +286,7 @@ impl AccountHomeRouter<'_> {
         // the session's stanzas back until the session has registered from its new node.
         let slot = self.local.slots.of(&account);
         let is_known = slot.is_some_and(|slot| {
-            let AccountHome {
+            let AccountActorState {
                 account,
                 queue: waiting,
                 ..
@@ -301,9 +301,9 @@ impl AccountHomeRouter<'_> {
     }
 }
 
-// === impl AccountHomeRouter: clients that read slowly ===
+// === impl AccountToNodeRouter: clients that read slowly ===
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Reports the size of a session's queue to the node that owns its account: once when the queue
     /// grows long, and once when it has drained.
     pub(super) fn report_backpressure(&mut self) {
@@ -330,10 +330,12 @@ impl AccountHomeRouter<'_> {
                 continue;
             }
             let (jid, account) = (port.jid.clone(), port.jid.bare());
-            if let AccountInputRoute::OnNode(node) = self.location(&account, StanzaSourceNode::Here)
+            if let AccountInputDestination::OnNode(node) =
+                self.location(&account, StanzaSourceNode::Here)
             {
                 let key = SessionKey { jid, id: session };
-                let message = PeerMessage::FromSession(key, SessionToHomeMessage::Queued(queued));
+                let message =
+                    PeerMessage::FromSession(key, SessionToAccountMessage::Queued(queued));
                 self.post(node, [&account], message, None);
                 if let (false, Some(remote)) = (is_little, &mut self.local.remote) {
                     remote.congested.push((session, true));

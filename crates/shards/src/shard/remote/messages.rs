@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 use rookery_accounts::{AccountInput, InputSourceAndPermit, ResourceBindRequest, messages};
 use rookery_delivery::{
     ClientStanza, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId,
-    SessionKey, SessionToHomeMessage, StanzaSourceNode,
+    SessionKey, SessionToAccountMessage, StanzaSourceNode,
 };
 use rookery_stanza::{BareJid, Condition, Jid, StanzaType};
 
 use super::super::sessions::BindingSession;
-use super::AccountHomeRouter;
-use super::AccountInputRoute;
+use super::AccountInputDestination;
+use super::AccountToNodeRouter;
 use super::homes::AccountOnOtherNode;
 use super::returned::input_of;
 use crate::metrics::{FullQueueLabel, SessionStateLabel};
 
-// === impl AccountHomeRouter: peer messages to other nodes ===
+// === impl AccountToNodeRouter: peer messages to other nodes ===
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Sends a stanza or event to the other node that owns the account.
     pub(super) fn send_to_home(
         &mut self,
@@ -47,7 +47,7 @@ impl AccountHomeRouter<'_> {
                 ingress,
             } => {
                 let sent = self.with_ingress_id(ClientStanza { stanza, ingress });
-                (session, SessionToHomeMessage::Submit(vec![sent]))
+                (session, SessionToAccountMessage::Submit(vec![sent]))
             }
             AccountInput::Bind(bind) => return self.send_bind(node, account, bind, permit),
             AccountInput::Unbound {
@@ -55,27 +55,27 @@ impl AccountHomeRouter<'_> {
                 mut undelivered,
             } => {
                 undelivered.extend(self.end_session(account, session.id));
-                (session, SessionToHomeMessage::Unbind(undelivered))
+                (session, SessionToAccountMessage::Unbind(undelivered))
             }
             AccountInput::Detached { session, waiting } => {
                 let sessions = &mut self.local.sessions;
                 sessions.cancel_move(session, SessionStateLabel::Detached);
-                (by(session), SessionToHomeMessage::Detached(waiting))
+                (by(session), SessionToAccountMessage::Detached(waiting))
             }
             AccountInput::Connected(session, state) => {
                 self.local.sessions.cancel_move(session, state.into());
-                (by(session), SessionToHomeMessage::Connected(state))
+                (by(session), SessionToAccountMessage::Connected(state))
             }
-            AccountInput::Suspend(session) => (by(session), SessionToHomeMessage::Suspend),
+            AccountInput::Suspend(session) => (by(session), SessionToAccountMessage::Suspend),
             AccountInput::Confirmed { session, rows } => {
                 self.local.sessions.record_confirmed(session, &rows);
-                (by(session), SessionToHomeMessage::Confirmed(rows))
+                (by(session), SessionToAccountMessage::Confirmed(rows))
             }
             AccountInput::Refused {
                 session,
                 why,
                 batch,
-            } => (by(session), SessionToHomeMessage::Refused(why, batch)),
+            } => (by(session), SessionToAccountMessage::Refused(why, batch)),
             // These events arise on the node that owns the account, and are never sent to another
             // node.
             AccountInput::Registered(_)
@@ -101,7 +101,7 @@ impl AccountHomeRouter<'_> {
             return self.local.refuse(input, Condition::BadRequest, None);
         };
         let id = bind.session;
-        let bind = SessionToHomeMessage::Bind(bind.params);
+        let bind = SessionToAccountMessage::Bind(bind.params);
         let message = PeerMessage::FromSession(SessionKey { jid, id }, bind);
         self.post(node, [account], message, permit);
     }
@@ -127,7 +127,7 @@ impl AccountHomeRouter<'_> {
         permit: Option<FlowControlPermit>,
     ) {
         let permit = match &message {
-            PeerMessage::FromSession(session, SessionToHomeMessage::Submit(_)) => {
+            PeerMessage::FromSession(session, SessionToAccountMessage::Submit(_)) => {
                 let account = session.jid.bare();
                 let remote = self.local.remote.as_mut();
                 if let Some(remote) = remote {
@@ -166,7 +166,9 @@ impl AccountHomeRouter<'_> {
     /// Reroutes or refuses a peer message that was rejected because its node is down or its queue is full.
     fn not_posted(&mut self, node: NodeId, envelope: PeerEnvelope) {
         for (account, input, cause) in self.inputs_of(envelope) {
-            if self.location(&account, StanzaSourceNode::Here) != AccountInputRoute::OnNode(node) {
+            if self.location(&account, StanzaSourceNode::Here)
+                != AccountInputDestination::OnNode(node)
+            {
                 self.route_input(&account, input, cause);
                 continue;
             }
@@ -191,9 +193,9 @@ impl AccountHomeRouter<'_> {
     }
 }
 
-// === impl AccountHomeRouter: peer messages from other nodes ===
+// === impl AccountToNodeRouter: peer messages from other nodes ===
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Handles a peer message from another node.
     pub(in crate::shard) fn handle_peer_message(&mut self, from: NodeId, envelope: PeerEnvelope) {
         let is_over = |remote: &super::ShardClusterState| remote.down_nodes.contains(&from);
@@ -297,7 +299,7 @@ impl AccountHomeRouter<'_> {
                 .and_then(|at| items?.get(at).copied());
             let at = item.unwrap_or(at);
             match self.location(&account, cause.source) {
-                AccountInputRoute::OnNode(node) => nodes.entry(node).or_default().push(to),
+                AccountInputDestination::OnNode(node) => nodes.entry(node).or_default().push(to),
                 _ => self.route_input(
                     &account,
                     input(to),
@@ -327,13 +329,13 @@ impl AccountHomeRouter<'_> {
             let remote = self.local.remote.as_ref();
             let is_behind = remote.is_some_and(|remote| remote.held_inputs.contains_key(&account));
             match self.location(&account, cause.source) {
-                AccountInputRoute::OnNode(node) if !is_behind => {
+                AccountInputDestination::OnNode(node) if !is_behind => {
                     let batch = batch.into_iter().map(|sent| self.with_ingress_id(sent));
-                    let from_session = SessionToHomeMessage::Submit(batch.collect());
+                    let from_session = SessionToAccountMessage::Submit(batch.collect());
                     let message = PeerMessage::FromSession(session, from_session);
                     return self.post(node, [&account], message, cause.permit);
                 }
-                AccountInputRoute::Here if !is_behind => {
+                AccountInputDestination::Here if !is_behind => {
                     cause.permit = self.count_sent(&account, cause.permit);
                 }
                 _ => {}
@@ -361,12 +363,12 @@ impl AccountHomeRouter<'_> {
     fn handle_from_session(
         &mut self,
         key: SessionKey,
-        from_session: SessionToHomeMessage,
+        from_session: SessionToAccountMessage,
         cause: InputSourceAndPermit,
     ) {
         let account = key.jid.bare();
         match &from_session {
-            SessionToHomeMessage::Queued(bytes) => {
+            SessionToAccountMessage::Queued(bytes) => {
                 let remote_port = self
                     .local
                     .sessions
@@ -377,15 +379,15 @@ impl AccountHomeRouter<'_> {
                     .into_iter()
                     .for_each(|remote_port| remote_port.set_reported_queue(*bytes));
             }
-            SessionToHomeMessage::Bind(_)
-                if self.location(&account, cause.source) == AccountInputRoute::Here =>
+            SessionToAccountMessage::Bind(_)
+                if self.location(&account, cause.source) == AccountInputDestination::Here =>
             {
                 self.expect_binding(&key, cause.source);
             }
             _ => {}
         }
         match from_session {
-            SessionToHomeMessage::Submit(batch) => self.submit(key, batch, cause),
+            SessionToAccountMessage::Submit(batch) => self.submit(key, batch, cause),
             from_session => {
                 if let Some(input) = input_of(key, from_session) {
                     self.route_input(&account, input, cause);

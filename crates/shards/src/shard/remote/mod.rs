@@ -49,7 +49,7 @@ pub(super) use remote_session::RemoteSession;
 ///
 /// The router calls the local accounts, and they never call it. Its state is [`ShardClusterState`],
 /// which they also read.
-pub(super) struct AccountHomeRouter<'a> {
+pub(super) struct AccountToNodeRouter<'a> {
     pub(super) local: &'a mut WorkerLocalAccounts,
 }
 
@@ -104,7 +104,7 @@ struct InputsHeldDuringAccountMove {
 
 /// The destination of an input for an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AccountInputRoute {
+enum AccountInputDestination {
     /// The account is on this node.
     Here,
     /// The account is on the given node.
@@ -154,7 +154,7 @@ impl ShardClusterState {
         account: &BareJid,
         source: StanzaSourceNode,
         slots: &mut LoadedAccountTable,
-    ) -> AccountInputRoute {
+    ) -> AccountInputDestination {
         if source == StanzaSourceNode::Here
             && let Some(location) = self.known_location(account)
         {
@@ -163,7 +163,7 @@ impl ShardClusterState {
         if let StanzaSourceNode::Node { node, .. } = source
             && self.returns.is_returning(node, account)
         {
-            return AccountInputRoute::ReturnToSender;
+            return AccountInputDestination::ReturnToSender;
         }
         let there = self.nodes.home(account);
         // An account that is about to move still queues stanzas and events here, so that they all
@@ -172,12 +172,12 @@ impl ShardClusterState {
             if there.is_some() {
                 self.mark_if_leaving(account, slots);
             }
-            return AccountInputRoute::Here;
+            return AccountInputDestination::Here;
         }
         match (there, source) {
-            (None, _) => AccountInputRoute::Here,
-            (Some(node), StanzaSourceNode::Here) => AccountInputRoute::OnNode(node),
-            (Some(_), StanzaSourceNode::Node { .. }) => AccountInputRoute::ReturnToSender,
+            (None, _) => AccountInputDestination::Here,
+            (Some(node), StanzaSourceNode::Here) => AccountInputDestination::OnNode(node),
+            (Some(_), StanzaSourceNode::Node { .. }) => AccountInputDestination::ReturnToSender,
         }
     }
 
@@ -216,9 +216,9 @@ impl ShardClusterState {
     }
 }
 
-// === impl AccountHomeRouter ===
+// === impl AccountToNodeRouter ===
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Routes a stanza or event that arose on this node to the account's actor, on any node.
     pub(super) fn input(
         &mut self,
@@ -248,12 +248,12 @@ impl AccountHomeRouter<'_> {
         }
         let location = self.location(account, cause.source);
         match location {
-            AccountInputRoute::Here => self.local.submit_input(account, input, cause),
-            AccountInputRoute::OnNode(node) => {
+            AccountInputDestination::Here => self.local.submit_input(account, input, cause),
+            AccountInputDestination::OnNode(node) => {
                 self.send_to_home(node, account, input, cause.permit);
             }
-            AccountInputRoute::Hold => self.hold_until_recalled(account, input, cause),
-            AccountInputRoute::ReturnToSender => {
+            AccountInputDestination::Hold => self.hold_until_recalled(account, input, cause),
+            AccountInputDestination::ReturnToSender => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.return_input(account, &input, cause, &mut self.local.sessions);
                 }
@@ -261,7 +261,7 @@ impl AccountHomeRouter<'_> {
         }
     }
 
-    fn location(&mut self, account: &BareJid, source: StanzaSourceNode) -> AccountInputRoute {
+    fn location(&mut self, account: &BareJid, source: StanzaSourceNode) -> AccountInputDestination {
         // Every node handles stanzas to a host's own domain itself, so look up the owner node only
         // for a JID with a localpart.
         match self
@@ -271,7 +271,7 @@ impl AccountHomeRouter<'_> {
             .filter(|_| account.local().is_some())
         {
             Some(remote) => remote.location(account, source, &mut self.local.slots),
-            None => AccountInputRoute::Here,
+            None => AccountInputDestination::Here,
         }
     }
 
@@ -308,18 +308,18 @@ impl AccountHomeRouter<'_> {
         cause: InputSourceAndPermit,
     ) {
         match self.location(account, cause.source) {
-            AccountInputRoute::OnNode(node) => {
+            AccountInputDestination::OnNode(node) => {
                 let message = PeerMessage::CloseAccount(account.clone(), reason);
                 self.post(node, [account], message, cause.permit);
             }
-            AccountInputRoute::ReturnToSender => {
+            AccountInputDestination::ReturnToSender => {
                 if let Some(remote) = &mut self.local.remote {
                     remote
                         .returns
                         .return_item(account, cause.source, cause.permit);
                 }
             }
-            AccountInputRoute::Here
+            AccountInputDestination::Here
                 if self
                     .local
                     .slots
@@ -330,7 +330,7 @@ impl AccountHomeRouter<'_> {
             }
             // The account is moving between nodes, or does not know all its sessions yet, so close
             // them later.
-            AccountInputRoute::Here | AccountInputRoute::Hold => {
+            AccountInputDestination::Here | AccountInputDestination::Hold => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.closing.push((account.clone(), reason));
                 }

@@ -6,11 +6,11 @@ use rookery_accounts::{AccountInput, QueuedInput};
 use rookery_delivery::{NodeId, PeerMessage, SessionId, SessionRegistration, StanzaSourceNode};
 use rookery_stanza::BareJid;
 
-use super::super::slot::{AwaitedSessionRegistrations, LoadedAccountHome};
+use super::super::slot::{AwaitedSessionRegistrations, LoadedAccount};
 use super::super::slots::LoadedAccountTable;
-use super::AccountHomeRouter;
-use super::{AccountInputRoute, ShardClusterState};
-use crate::metrics::HomeMoveOutcome;
+use super::AccountToNodeRouter;
+use super::{AccountInputDestination, ShardClusterState};
+use crate::metrics::AccountMigrationOutcome;
 
 /// How long an account's new node waits to hear from a session that is itself moving between nodes,
 /// in milliseconds.
@@ -48,9 +48,9 @@ impl ShardClusterState {
             let is_complete = gathering.nodes.is_empty() && (have_arrived || is_overdue);
             if is_complete {
                 let outcome = if have_arrived {
-                    HomeMoveOutcome::Arrived
+                    AccountMigrationOutcome::Arrived
                 } else {
-                    HomeMoveOutcome::TimedOut
+                    AccountMigrationOutcome::TimedOut
                 };
                 self.metrics.moves.of(outcome).increment();
                 slot.shared().pending_registrations = None;
@@ -63,7 +63,7 @@ impl ShardClusterState {
 
     /// Asks the nodes that have sessions of an account to register them, after the account has
     /// moved to this node. The account handles no input until they have.
-    pub(in crate::shard) fn await_registrations(&mut self, slot: &mut LoadedAccountHome, now: u64) {
+    pub(in crate::shard) fn await_registrations(&mut self, slot: &mut LoadedAccount, now: u64) {
         let account = &slot.home.account.jid().clone();
         if account.local().is_none() {
             return;
@@ -98,9 +98,9 @@ impl ShardClusterState {
     }
 }
 
-// === impl AccountHomeRouter: registering local sessions with an account's new node ===
+// === impl AccountToNodeRouter: registering local sessions with an account's new node ===
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Registers this node's sessions of an account with the node that now owns the account. The
     /// caller sends the queued inputs in `waiting` afterwards.
     pub(super) fn register_own(
@@ -158,7 +158,7 @@ impl AccountHomeRouter<'_> {
             // sessions with the new owner node.
             return self.moved(account);
         }
-        if self.location(account, StanzaSourceNode::Here) == AccountInputRoute::Hold {
+        if self.location(account, StanzaSourceNode::Here) == AccountInputDestination::Hold {
             return;
         }
         let remote = self.local.remote.as_mut();
@@ -168,9 +168,9 @@ impl AccountHomeRouter<'_> {
     }
 }
 
-// === impl AccountHomeRouter: receiving session registrations as an account's new node ===
+// === impl AccountToNodeRouter: receiving session registrations as an account's new node ===
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Handles a node's registration of its sessions of an account.
     pub(super) fn register(
         &mut self,

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    FlowControlPermit, HomeToSessionMessage, InFlightCounter, SenderCredit, SessionId, SessionKey,
-    StanzaAndByteCount,
+    AccountToSessionMessage, FlowControlPermit, InFlightCounter, SenderCredit, SessionId,
+    SessionKey, StanzaAndByteCount,
 };
 use rookery_stanza::{BareJid, Stanza};
 
@@ -104,7 +104,7 @@ impl ShardClusterState {
         for released in self.released.extract_if(.., is_noted) {
             match released.remote_port {
                 Some(remote_port) => {
-                    remote_port.send(HomeToSessionMessage::Released, released.permit);
+                    remote_port.send(AccountToSessionMessage::Released, released.permit);
                 }
                 None => self.nodes.released(&released.session),
             }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    BatchRejectReason, ClusterPeerRouting, FlowControlPermit, HomeToSessionMessage, NodeId,
+    AccountToSessionMessage, BatchRejectReason, ClusterPeerRouting, FlowControlPermit, NodeId,
     PeerEnvelope, PeerMessage, RejectedBatch, SenderCredit, SessionCloseReason, SessionDelivery,
     SessionDeliverySink, SessionKey, StanzaAndByteCount,
 };
@@ -79,12 +79,12 @@ impl RemoteSession {
         let now: Instant = self.clock.now().into_std();
         permits.push(self.sent.take(load, now));
         let posted = self.post(
-            HomeToSessionMessage::Deliver(batch),
+            AccountToSessionMessage::Deliver(batch),
             FlowControlPermit::merge(permits),
         );
         match posted.map_err(|envelope| envelope.message) {
             // The session's node is down, which the cluster will report shortly.
-            Err(PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch))) => {
+            Err(PeerMessage::ToSession(_, AccountToSessionMessage::Deliver(batch))) => {
                 let why = BatchRejectReason::Gone;
                 Err(RejectedBatch { why, batch })
             }
@@ -95,7 +95,7 @@ impl RemoteSession {
     /// Sends a peer message to the session on its node.
     pub(in crate::shard) fn send(
         &self,
-        to_session: HomeToSessionMessage,
+        to_session: AccountToSessionMessage,
         permit: Option<FlowControlPermit>,
     ) {
         if self.post(to_session, permit).is_err() {
@@ -106,7 +106,7 @@ impl RemoteSession {
 
     fn post(
         &self,
-        to_session: HomeToSessionMessage,
+        to_session: AccountToSessionMessage,
         permit: Option<FlowControlPermit>,
     ) -> Result<u64, Box<PeerEnvelope>> {
         let message = PeerMessage::ToSession(self.key.clone(), to_session);
@@ -121,7 +121,7 @@ impl RemoteSession {
     /// sends it `state`, the data that its account keeps about it.
     pub(in crate::shard) fn suspend(&self, state: Bytes, permit: Option<FlowControlPermit>) {
         self.send_state(state, None);
-        self.send(HomeToSessionMessage::Suspended, permit);
+        self.send(AccountToSessionMessage::Suspended, permit);
     }
 
     /// Sends the session's state to its node, if it has changed.
@@ -129,7 +129,7 @@ impl RemoteSession {
         let mut to_session = self.state.lock();
         if *to_session != state {
             to_session.clone_from(&state);
-            self.send(HomeToSessionMessage::State(state), permit);
+            self.send(AccountToSessionMessage::State(state), permit);
         }
     }
 }
@@ -140,7 +140,7 @@ impl SessionDeliverySink for RemoteSession {
     }
 
     fn close(&self, reason: SessionCloseReason) {
-        self.send(HomeToSessionMessage::Close(reason), None);
+        self.send(AccountToSessionMessage::Close(reason), None);
     }
 
     fn suspended(&self, state: Bytes) {

@@ -2,15 +2,15 @@
 
 use rookery_accounts::{self as account, AccountInput, InputSourceAndPermit};
 use rookery_delivery::{
-    BatchRejectReason, ClientStanza, HomeToSessionMessage, PeerEnvelope, PeerMessage,
-    RoutedPayload, SessionKey, SessionToHomeMessage,
+    AccountToSessionMessage, BatchRejectReason, ClientStanza, PeerEnvelope, PeerMessage,
+    RoutedPayload, SessionKey, SessionToAccountMessage,
 };
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaType};
 
-use super::AccountHomeRouter;
+use super::AccountToNodeRouter;
 use crate::metrics::StaleRouteAction;
 
-impl AccountHomeRouter<'_> {
+impl AccountToNodeRouter<'_> {
     /// Converts a returned peer message back into local inputs.
     pub(super) fn inputs_of(
         &mut self,
@@ -18,7 +18,7 @@ impl AccountHomeRouter<'_> {
     ) -> Vec<(BareJid, AccountInput, InputSourceAndPermit)> {
         let is_counted = matches!(
             &envelope.message,
-            PeerMessage::FromSession(_, SessionToHomeMessage::Submit(_))
+            PeerMessage::FromSession(_, SessionToAccountMessage::Submit(_))
         );
         let permit = match envelope.permit {
             Some(permit) if is_counted => Some(permit.leave_route()),
@@ -49,7 +49,7 @@ impl AccountHomeRouter<'_> {
                 }
                 return Vec::new();
             }
-            PeerMessage::ToSession(key, HomeToSessionMessage::Deliver(batch)) => {
+            PeerMessage::ToSession(key, AccountToSessionMessage::Deliver(batch)) => {
                 let why = BatchRejectReason::Gone;
                 let (account, session) = (key.jid.bare(), key.id);
                 let input = AccountInput::Refused {
@@ -64,7 +64,7 @@ impl AccountHomeRouter<'_> {
             _ => return Vec::new(),
         };
         let account = key.jid.bare();
-        if let SessionToHomeMessage::Submit(batch) = from_session {
+        if let SessionToAccountMessage::Submit(batch) = from_session {
             let sent = |ClientStanza { stanza, ingress }| AccountInput::Sent {
                 session: key.clone(),
                 stanza,
@@ -89,7 +89,7 @@ impl AccountHomeRouter<'_> {
             PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => {
                 account::stamp_resent_message(stanza, received);
             }
-            PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => {
+            PeerMessage::FromSession(_, SessionToAccountMessage::Submit(batch)) => {
                 for sent in batch {
                     account::stamp_resent_message(&mut sent.stanza, received);
                 }
@@ -115,7 +115,7 @@ impl AccountHomeRouter<'_> {
                     .bounce(stanza, &error.into(), permit.as_ref());
                 None
             }
-            PeerMessage::FromSession(session, SessionToHomeMessage::Submit(batch)) => {
+            PeerMessage::FromSession(session, SessionToAccountMessage::Submit(batch)) => {
                 let is_request = |sent: &mut ClientStanza| is_request(&sent.stanza);
                 let requests: Vec<ClientStanza> = batch.extract_if(.., is_request).collect();
                 let session = session.clone();
@@ -144,11 +144,11 @@ impl AccountHomeRouter<'_> {
 /// stanzas, which the caller splits, and for a report of the session's queue size.
 pub(super) fn input_of(
     key: SessionKey,
-    from_session: SessionToHomeMessage,
+    from_session: SessionToAccountMessage,
 ) -> Option<AccountInput> {
     let session = key.id;
     Some(match from_session {
-        SessionToHomeMessage::Bind(terms) => {
+        SessionToAccountMessage::Bind(terms) => {
             let resource = key.jid.resource().unwrap_or_default().to_owned();
             AccountInput::Bind(account::ResourceBindRequest {
                 session,
@@ -157,20 +157,20 @@ pub(super) fn input_of(
                 params: terms,
             })
         }
-        SessionToHomeMessage::Unbind(undelivered) => AccountInput::Unbound {
+        SessionToAccountMessage::Unbind(undelivered) => AccountInput::Unbound {
             session: key,
             undelivered,
         },
-        SessionToHomeMessage::Confirmed(rows) => AccountInput::Confirmed { session, rows },
-        SessionToHomeMessage::Detached(waiting) => AccountInput::Detached { session, waiting },
-        SessionToHomeMessage::Connected(state) => AccountInput::Connected(session, state),
-        SessionToHomeMessage::Suspend => AccountInput::Suspend(session),
-        SessionToHomeMessage::Refused(why, batch) => AccountInput::Refused {
+        SessionToAccountMessage::Confirmed(rows) => AccountInput::Confirmed { session, rows },
+        SessionToAccountMessage::Detached(waiting) => AccountInput::Detached { session, waiting },
+        SessionToAccountMessage::Connected(state) => AccountInput::Connected(session, state),
+        SessionToAccountMessage::Suspend => AccountInput::Suspend(session),
+        SessionToAccountMessage::Refused(why, batch) => AccountInput::Refused {
             session,
             why,
             batch,
         },
-        SessionToHomeMessage::Submit(_) | SessionToHomeMessage::Queued(_) => return None,
+        SessionToAccountMessage::Submit(_) | SessionToAccountMessage::Queued(_) => return None,
     })
 }
 
@@ -179,10 +179,10 @@ pub(super) fn count(message: &PeerMessage, is_such: impl Fn(&Stanza) -> bool) ->
     let count = match message {
         PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => usize::from(is_such(stanza)),
         PeerMessage::Stanzas(RoutedPayload::Many(stanza, to)) if is_such(stanza) => to.len(),
-        PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => {
+        PeerMessage::FromSession(_, SessionToAccountMessage::Submit(batch)) => {
             batch.iter().filter(|sent| is_such(&sent.stanza)).count()
         }
-        PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch)) => {
+        PeerMessage::ToSession(_, AccountToSessionMessage::Deliver(batch)) => {
             let stanzas = batch.iter().map(|delivery| &delivery.stanza);
             stanzas.filter(|stanza| is_such(stanza)).count()
         }

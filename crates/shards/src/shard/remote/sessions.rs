@@ -8,7 +8,7 @@ use rookery_delivery::{NodeId, SessionId, SessionKey, StanzaSourceNode};
 use rookery_stanza::BareJid;
 
 use super::super::sessions::{BindReply, ShardSessions};
-use super::super::slot::LoadedAccountHome;
+use super::super::slot::LoadedAccount;
 use super::ShardClusterState;
 use super::remote_session::RemoteSession;
 
@@ -59,7 +59,7 @@ impl ShardClusterState {
     /// longer lists them.
     pub(in crate::shard) fn former_sessions(
         &self,
-        slot: &LoadedAccountHome,
+        slot: &LoadedAccount,
         sessions: &ShardSessions,
     ) -> Vec<SessionKey> {
         let (bound, _) = slot.home.account.session_ids();

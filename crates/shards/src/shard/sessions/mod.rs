@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rookery_accounts::AccountInput;
 use rookery_delivery::{
-    BatchRejectReason, BindRefused, BoundResource, FlowControlPermit, HomeToSessionMessage,
+    AccountToSessionMessage, BatchRejectReason, BindRefused, BoundResource, FlowControlPermit,
     RejectedBatch, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
 };
 use rookery_stanza::{BareJid, StanzaError};
@@ -128,7 +128,8 @@ impl ShardSessions {
                 let (jid, state) = (bound.jid.clone(), SessionStateLabel::Active);
                 let remote_port = match answer {
                     BindReply::Remote(remote_port) => {
-                        remote_port.send(HomeToSessionMessage::Bound(Ok(bound)), permit.cloned());
+                        remote_port
+                            .send(AccountToSessionMessage::Bound(Ok(bound)), permit.cloned());
                         Some(remote_port)
                     }
                     BindReply::Local(answer) => {
@@ -153,7 +154,7 @@ impl ShardSessions {
             (Err(error), _) => match answer {
                 BindReply::Local(answer) => drop(answer.send(Err(BindRefused(*error)))),
                 BindReply::Remote(remote_port) => {
-                    remote_port.send(HomeToSessionMessage::Bound(Err(*error)), permit.cloned());
+                    remote_port.send(AccountToSessionMessage::Bound(Err(*error)), permit.cloned());
                 }
             },
             (Ok(_), None) => {}

@@ -14,7 +14,7 @@ use super::port::{CachedSessionRegistration, SessionDeliveryState};
 use crate::metrics::{SessionStateLabel, StaleRouteAction};
 use crate::shard::deferred_work::DeferredShardWorkQueue;
 use crate::shard::remote::RemoteSession;
-use crate::shard::slot::LoadedAccountHome;
+use crate::shard::slot::LoadedAccount;
 
 /// How many recently confirmed messages are remembered for a session, so that a node that takes
 /// over the account does not deliver them again.
@@ -89,7 +89,7 @@ impl ShardSessions {
     }
 
     /// Sends the changed state of an account's sessions to the nodes that those sessions are on.
-    pub(in crate::shard) fn send_states(&self, slot: &mut LoadedAccountHome) {
+    pub(in crate::shard) fn send_states(&self, slot: &mut LoadedAccount) {
         let shared = slot.shared();
         shared.is_changed = false;
         let permit = FlowControlPermit::merge(std::mem::take(&mut shared.changed));

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_accounts::UnconfirmedMessageIds;
+use rookery_accounts::ClientUnackedMessageIds;
 use rookery_delivery::{
     BindRefused, BoundResource, FlowControlPermit, SessionDelivery, SessionDeliverySink,
 };
@@ -54,7 +54,7 @@ pub(in crate::shard) struct CachedSessionRegistration {
     /// The serialised session state, as last sent by the node that owns the account.
     pub(in crate::shard) state: Bytes,
     /// Stored messages that were delivered to the session and that its client has not confirmed.
-    pub(in crate::shard) unconfirmed: UnconfirmedMessageIds,
+    pub(in crate::shard) unconfirmed: ClientUnackedMessageIds,
     /// Recently confirmed messages. They are kept because the account's node may crash, or the
     /// account may move, before the confirmations are persisted.
     pub(in crate::shard) confirmed: VecDeque<StoredMessageId>,

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
-    AccountHomes, BatchRejectReason, BindParams, BindRefused, BindRequest, BoundResource,
+    AccountActors, BatchRejectReason, BindParams, BindRefused, BindRequest, BoundResource,
     DomainService, DomainServices, FlowControlPermit, RejectedBatch, SenderCredit,
     SessionCloseReason, SessionDelivery, SessionDeliverySink, SessionId, SessionKey,
     StanzaAndByteCount,

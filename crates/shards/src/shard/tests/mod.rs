@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
-    AccountHomes, AccountMailboxFull, BindParams, SenderCredit, SessionCloseReason,
+    AccountActors, AccountMailboxFull, BindParams, SenderCredit, SessionCloseReason,
 };
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageStoragePurpose, StanzaDedupId,
+    MessageLog, MessageLogOpenOutcome, MessageLogPagingExt as _, MessageStoragePurpose,
+    StanzaDedupId,
 };
 use rookery_storage_suite::{MessageLogTestExt as _, MessageRowWithoutId};
 

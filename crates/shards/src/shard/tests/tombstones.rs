@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rookery_accounts::RouterConfig;
-use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPaging as _};
+use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPagingExt as _};
 
 use super::fixture::{TestShards, run};
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rookery_testkit::{
-    Client, ClientError, Disk, Server, ServerEvent, ServerOptions, free_address,
+    Client, ClientError, Server, ServerEvent, ServerOptions, SimulatedDisk, free_address,
 };
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -101,7 +101,7 @@ pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
     source: IpAddr,
 ) -> ActResult {
     // During each slow sync, all of the component's in-flight stanzas queue up for one account.
-    let disk = spawn_blocking(Disk::new).await??;
+    let disk = spawn_blocking(SimulatedDisk::new).await??;
     let disk = disk.slow(Duration::from_millis(100));
     let address = free_address()?;
     let server = Server::start(ServerOptions {

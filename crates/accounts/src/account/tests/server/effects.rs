@@ -12,7 +12,7 @@ impl TestServer {
                 return;
             }
             self.homes += 1;
-            let home = AccountHome::new(Account::new(jid.clone(), self.homes));
+            let home = AccountActorState::new(Account::new(jid.clone(), self.homes));
             self.accounts.insert(jid.clone(), home);
             if !self.load(jid) {
                 self.accounts.remove(jid);
@@ -22,7 +22,7 @@ impl TestServer {
         self.work(
             jid,
             Some((input, InputSourceAndPermit::default())),
-            ActionsAwaitingStore::new(),
+            EffectsAwaitingStoreWrite::new(),
         );
         let home = &self.accounts[jid].account;
         if home.is_idle() && !home.is_stored() {
@@ -43,7 +43,7 @@ impl TestServer {
         let entities = self.entities();
         let found = open_account(&entities, jid, WriteFencingToken::NONE, kinds);
         let (stored, owed_summary) = match found.now_or_never().unwrap() {
-            Ok((AccountOrServiceOpenResult::Found(state, tail), owed_summary)) => {
+            Ok((OpenForWritingResult::Found(state, tail), owed_summary)) => {
                 let kept = self.rules.features.load_account_data(&state.data).unwrap();
                 (Some((state, kept, tail)), owed_summary)
             }
@@ -61,7 +61,7 @@ impl TestServer {
         &mut self,
         jid: &BareJid,
         mut first: Option<QueuedInput>,
-        steps: ActionsAwaitingStore,
+        steps: EffectsAwaitingStoreWrite,
     ) {
         let home = self.accounts.get_mut(jid).unwrap();
         let mut turn = home
@@ -72,7 +72,7 @@ impl TestServer {
             && let Some((input, cause)) = home.next(&turn, &mut first)
         {
             let (messages, waiting) = (input.messages(), home.queue.messages());
-            let mut step = AccountActionsAndWrites::default();
+            let mut step = AccountInputOutcome::default();
             let held = turn.steps.len();
             let handled = home.handle(&mut turn, input, &cause, &cx, &mut step);
             handled.expect("no panic");
@@ -87,14 +87,14 @@ impl TestServer {
             self.perform_all(jid, step);
         }
         match self.accounts.get_mut(jid).unwrap().end(turn, first) {
-            NextWorkForAccountActor::Write(steps) => self.write(jid, steps),
-            NextWorkForAccountActor::Open if self.load(jid) => {
-                self.work(jid, None, ActionsAwaitingStore::new());
+            AccountSchedulerAction::Write(steps) => self.write(jid, steps),
+            AccountSchedulerAction::Open if self.load(jid) => {
+                self.work(jid, None, EffectsAwaitingStoreWrite::new());
             }
-            NextWorkForAccountActor::Open => self.not_loaded(jid),
-            NextWorkForAccountActor::Wait
-            | NextWorkForAccountActor::Leave
-            | NextWorkForAccountActor::Idle => {}
+            AccountSchedulerAction::Open => self.not_loaded(jid),
+            AccountSchedulerAction::Wait
+            | AccountSchedulerAction::Leave
+            | AccountSchedulerAction::Idle => {}
         }
     }
 
@@ -109,8 +109,8 @@ impl TestServer {
         }
     }
 
-    fn home(&mut self, jid: &BareJid) -> Option<(&mut AccountHome, AccountContext<'_>)> {
-        let cx = AccountContext {
+    fn home(&mut self, jid: &BareJid) -> Option<(&mut AccountActorState, AccountInputContext<'_>)> {
+        let cx = AccountInputContext {
             env: &self.rules,
             now: self.now,
             must_be_durable: self.promised,
@@ -119,14 +119,14 @@ impl TestServer {
         Some((self.accounts.get_mut(jid)?, cx))
     }
 
-    fn perform_all(&mut self, account: &BareJid, step: AccountActionsAndWrites) {
+    fn perform_all(&mut self, account: &BareJid, step: AccountInputOutcome) {
         for effect in step.effects.0 {
             self.perform(account, effect);
         }
     }
 
     /// Performs the writes of these steps synchronously.
-    fn write(&mut self, jid: &BareJid, mut steps: ActionsAwaitingStore) {
+    fn write(&mut self, jid: &BareJid, mut steps: EffectsAwaitingStoreWrite) {
         let mut job = AccountStoreJob::new(jid.clone(), self.accounts[jid].account.epoch());
         let is_full = self.full.as_ref() == Some(jid);
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
@@ -146,7 +146,7 @@ impl TestServer {
         while let Some((home, cx)) = self.home(jid)
             && let Some(done) = home.scheduler.take_done()
         {
-            let count = |steps: &ActionsAwaitingStore| {
+            let count = |steps: &EffectsAwaitingStoreWrite| {
                 steps.iter().map(|(step, _)| step.messages()).sum::<i64>()
             };
             let (messages, fenced) = (
@@ -371,11 +371,11 @@ fn a_panic_of_the_state_machine_is_reported_and_contained() {
     let (home, cx) = server.home(&account).unwrap();
     let mut turn = home
         .scheduler
-        .begin(ActionsAwaitingStore::new(), false)
+        .begin(EffectsAwaitingStoreWrite::new(), false)
         .unwrap();
     let (cause, mut step) = (
         InputSourceAndPermit::default(),
-        AccountActionsAndWrites::default(),
+        AccountInputOutcome::default(),
     );
     let handled = home.handle(&mut turn, input, &cause, &cx, &mut step);
     assert!(handled.is_err());

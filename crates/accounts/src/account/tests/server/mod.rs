@@ -24,19 +24,19 @@ use rookery_stanza::{
 };
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{
-    MemoryMessageLog, MessageLog, MessageLogPaging as _, MessageRow, StanzaDedupId,
+    MemoryMessageLog, MessageLog, MessageLogPagingExt as _, MessageRow, StanzaDedupId,
 };
 use rookery_storage::{
-    AccountOrServiceOpenResult, AccountRecordStore, AccountStore, ScramCredentials, ScramKeys,
+    AccountRecordStore, AccountStore, OpenForWritingResult, ScramCredentials, ScramKeys,
     StoreAndMessageLog, StoreError, WriteFencingToken,
 };
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::super::{
-    Account, AccountActionsAndWrites, AccountContext, AccountEffect, AccountHome, AccountInput,
-    AccountStoreOperation, ActionsAfterStoreReply, ActionsAwaitingStore, InputSourceAndPermit,
-    NextWorkForAccountActor, QueuedInput, ResourceBindRequest, SharedAccountContext,
-    UnackedMessageSummary,
+    Account, AccountActorState, AccountEffect, AccountInput, AccountInputContext,
+    AccountInputOutcome, AccountSchedulerAction, AccountStoreOperation, ActionsAfterStoreReply,
+    EffectsAwaitingStoreWrite, InputSourceAndPermit, QueuedInput, ResourceBindRequest,
+    SharedAccountContext, UnackedMessageSummary,
 };
 use crate::config::RouterConfig;
 use crate::job::{AccountStoreJob, open_account};
@@ -65,7 +65,7 @@ pub(super) struct TestServer {
     pub(super) store: Arc<MemoryStore>,
     pub(super) log: Arc<MemoryMessageLog>,
     pub(super) ledger: Ledger,
-    pub(super) accounts: BTreeMap<BareJid, AccountHome>,
+    pub(super) accounts: BTreeMap<BareJid, AccountActorState>,
     clients: BTreeMap<Jid, Client>,
     /// Sessions that were asked to end.
     pub(super) closed: BTreeSet<u64>,
@@ -464,7 +464,7 @@ impl TestServer {
             home.queue
                 .push_back((input, InputSourceAndPermit::default()));
         }
-        self.work(&account, None, ActionsAwaitingStore::new());
+        self.work(&account, None, EffectsAwaitingStoreWrite::new());
     }
 
     /// Passes an input to an account and processes all resulting inputs.
