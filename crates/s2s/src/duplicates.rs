@@ -21,8 +21,8 @@ use crate::pair::{DomainPair, DomainPairSet};
 
 /// Maximum number of received messages that are remembered per domain pair, to detect duplicates.
 const MAX_MESSAGES_PER_PAIR: usize = 2048;
-/// How long a resent message is recognised as a duplicate. It must exceed the time that a remote
-/// server needs to notice a crashed node and resend its stanzas.
+/// How long a resent message is recognised as a duplicate on this node. It must exceed the time
+/// that a remote server needs to notice a broken stream and resend its stanzas.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(180);
 /// Maximum number of domain pairs whose recent messages are remembered.
 const MAX_PAIRS: usize = 4096;
