@@ -21,7 +21,7 @@ pub enum StanzaDestination {
 /// Classifies the address `to` as a local account, a host, a component or a remote server.
 pub fn destination_of(to: &Jid, hosts: &VirtualHosts) -> StanzaDestination {
     match hosts.get(to.domain()) {
-        None if hosts.is_component(to.domain()) => StanzaDestination::Component,
+        None if hosts.is_external(to.domain()) => StanzaDestination::Component,
         None => StanzaDestination::Remote,
         Some(_) if to.local().is_some() => StanzaDestination::Account,
         Some(host) => StanzaDestination::Host(Arc::clone(host)),

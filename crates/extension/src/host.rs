@@ -204,10 +204,9 @@ impl VirtualHosts {
         }
     }
 
-    /// Whether stanzas for this normalised domain go to an external component, a gateway or,
-    /// despite the name, another server. With federation on, that is every domain except the
-    /// virtual hosts.
-    pub fn is_component(&self, domain: &str) -> bool {
+    /// Whether stanzas for this normalised domain go to a component, a gateway or another server.
+    /// With federation on, that is every domain except the virtual hosts.
+    pub fn is_external(&self, domain: &str) -> bool {
         if self.federation_enabled {
             return !self.by_name.contains_key(domain);
         }
@@ -248,7 +247,7 @@ mod tests {
             ["bot.example.net", "irc.example.com", "notexample.org"]
         );
         assert_eq!(listed("example.org"), ["bot.example.net", "notexample.org"]);
-        assert!(hosts.is_component("irc.example.com"));
-        assert!(!hosts.is_component("example.com"));
+        assert!(hosts.is_external("irc.example.com"));
+        assert!(!hosts.is_external("example.com"));
     }
 }

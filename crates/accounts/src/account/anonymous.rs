@@ -68,7 +68,7 @@ impl Account {
 /// Whether `jid` is on another server and federation is on.
 fn is_remote(jid: &Jid, cx: &AccountInputContext<'_>) -> bool {
     let hosts = &cx.env.hosts;
-    !hosts.is_local_domain(jid.domain()) && hosts.is_component(jid.domain())
+    !hosts.is_local_domain(jid.domain()) && hosts.is_external(jid.domain())
 }
 
 /// Whether `stanza` asks a room to forward an invitation or a decline to another server (XEP-0045 §7.8.2).

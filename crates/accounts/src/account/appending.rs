@@ -210,16 +210,14 @@ impl Account {
         let ingress = self.ingress.next_id();
         match &stanza.to {
             Some(to) if treatment.archived && self.existence == AccountExistence::Stored => {
-                let is_component = cx.env.hosts.is_component(to.domain());
-                let plan = if cx.is_only_home
-                    && !is_component
-                    && !self.has_other_carbon_clients(session)
-                {
-                    step.next_effects().forward(stanza.clone(), ingress);
-                    ActionAfterLogAppend::SendCarbons
-                } else {
-                    ActionAfterLogAppend::Forward(session)
-                };
+                let is_external = cx.env.hosts.is_external(to.domain());
+                let plan =
+                    if cx.is_only_home && !is_external && !self.has_other_carbon_clients(session) {
+                        step.next_effects().forward(stanza.clone(), ingress);
+                        ActionAfterLogAppend::SendCarbons
+                    } else {
+                        ActionAfterLogAppend::Forward(session)
+                    };
                 step.append_row(PendingMessageAppend {
                     with: to.clone(),
                     stanza,

@@ -127,7 +127,7 @@ impl Account {
                         .next_effects()
                         .over_limit(ExceededLimit::DirectedPresence, stanza);
                 }
-                if cx.env.hosts.is_component(to.domain()) {
+                if cx.env.hosts.is_external(to.domain()) {
                     self.record_directed(&session.jid, to, cx, step);
                 }
                 self.send_directed(id, stanza, to, cx, step);
@@ -166,7 +166,7 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        if cx.env.hosts.is_component(to.domain()) {
+        if cx.env.hosts.is_external(to.domain()) {
             let presence = AccountEffect::SendSessionPresence(stanza, session);
             step.next_effects().push(presence);
         } else {

@@ -247,7 +247,7 @@ impl Account {
             let hosts = &cx.env.hosts;
             shared.retain(|to| {
                 let is_service =
-                    hosts.is_component(to.domain()) && hosts.is_local_domain(to.domain());
+                    hosts.is_external(to.domain()) && hosts.is_local_domain(to.domain());
                 if !is_service || self.may_see(to) {
                     return true;
                 }
@@ -411,7 +411,7 @@ impl Account {
                 // late unavailable presence, meant for an earlier session with this JID, may have
                 // undone it.
                 (StanzaType::Presence(PresenceType::Available), Some(from))
-                    if cx.env.hosts.is_component(from.domain())
+                    if cx.env.hosts.is_external(from.domain())
                         && room_status::has(stanza, room_status::SELF) =>
                 {
                     session.add_directed_recipient(from);

@@ -140,7 +140,7 @@ impl StanzaDispatcher {
         permit: Option<&FlowControlPermit>,
     ) {
         match &stanza.to {
-            Some(to) if self.env.hosts.is_component(to.domain()) => {
+            Some(to) if self.env.hosts.is_external(to.domain()) => {
                 self.send_to_service(stanza, ingress, permit);
             }
             Some(to) => {
@@ -161,7 +161,7 @@ impl StanzaDispatcher {
         let mut homes: Vec<Vec<Jid>> = vec![Vec::new(); self.tasks.shards.all().len()];
         let mut outside = Vec::new();
         for jid in to {
-            if self.env.hosts.is_component(jid.domain()) {
+            if self.env.hosts.is_external(jid.domain()) {
                 outside.push(jid);
             } else if let Some(home) = homes.get_mut(self.tasks.shards.index_of(&jid)) {
                 home.push(jid);
