@@ -49,7 +49,7 @@ enum AcmeError {
     #[error("{0}")]
     Authority(#[from] instant_acme::Error),
     /// The ACME CA could not validate some DNS names. Holds each name with the CA's reason.
-    #[error("domain validation failed: {0}")]
+    #[error("the ACME CA could not validate these DNS names: {0}")]
     Validation(String),
     /// The order did not finish in time.
     #[error("the ACME CA did not finish the certificate order in time")]

@@ -103,7 +103,8 @@ impl CertificateRenewalTask {
         self.challenges.clone()
     }
 
-    /// Orders and renews the certificate for the DNS names that `names` currently returns. Never returns.
+    /// Runs the certificate renewal loop forever. Calls `names` in each iteration to get the DNS names that the
+    /// certificate must cover.
     pub async fn run(mut self, names: impl Fn() -> Vec<String>) -> ! {
         loop {
             self.step(names()).await;

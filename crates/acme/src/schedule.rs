@@ -100,7 +100,8 @@ mod tests {
 
     const START: u64 = 1000 * DAY;
 
-    /// The times of all orders within `days`, relative to the start.
+    /// Simulates the renewal schedule for `days`, and returns the time of each certificate order in seconds since the
+    /// start.
     fn orders(
         days: u64,
         order: impl Fn(&mut RenewalSchedule, u64),

@@ -21,7 +21,7 @@ const MIN_CONCURRENT_LOGINS: usize = 16;
 /// that the server is no longer ready.
 const MAX_GRACE_SECONDS: u64 = 300;
 
-/// Returns the key and description of every problem.
+/// Validates the configuration, and returns the key and an error message for each invalid setting.
 pub(crate) fn check(config: &RookeryConfig) -> Vec<(String, String)> {
     let mut found = ConfigValidator::default();
     found.hosts(&config.host);
@@ -312,7 +312,8 @@ impl ConfigValidator {
         }
     }
 
-    /// Validates the sections whose crates return errors that already start with the setting's key.
+    /// Validates sections such as `[auth]` and `[muc]`, whose error messages already start with the invalid setting's
+    /// key.
     fn keyed_sections(&mut self, config: &RookeryConfig) {
         self.add_keyed_error(rookery_admin::AdminTokens::new(&config.admin.token).err());
         self.add_keyed_error(config.auth.validate().err());

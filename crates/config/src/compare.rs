@@ -29,10 +29,11 @@ pub struct ConfigComparison {
     pub changes: Vec<SettingChange>,
 }
 
-/// Compares `running` with `file`, and applies the reloadable changes.
+/// Lists the settings that differ between the `running` configuration and the one in the `file`. Also returns a copy of
+/// `running` with the changes that need no restart.
 ///
 /// # Errors
-/// Never, for configurations that were read from files.
+/// Does not fail if both configurations were read from files.
 pub fn compare(
     running: &RookeryConfig,
     file: &RookeryConfig,
@@ -192,7 +193,8 @@ mod tests {
         parse("test.toml", text, &[]).unwrap()
     }
 
-    /// The changes as `key: running -> file`, those that need a restart with `!`.
+    /// Compares two TOML texts. Returns the reloaded configuration, and each change as `key: running -> file`, prefixed
+    /// with `!` if it needs a restart.
     fn changes(running: &str, file: &str) -> (RookeryConfig, Vec<String>) {
         let ConfigComparison { config, changes } = compare(&read(running), &read(file)).unwrap();
         let tell = |change: SettingChange| {

@@ -115,7 +115,7 @@ pub(crate) fn copy_paste_hint(line: &str) -> Option<&'static str> {
     }
 }
 
-/// The path of the key or section that was probably meant.
+/// Suggests the known key or section that the user probably meant by the unknown `name` in `section`.
 fn suggest_path<'a>(keys: &'a ConfigKeys, section: &str, name: &str) -> Option<&'a str> {
     let name = name.to_lowercase().replace('-', "_");
     let (here, elsewhere): (Vec<&str>, Vec<&str>) =

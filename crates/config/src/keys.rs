@@ -61,7 +61,7 @@ pub enum ConfigValueKind {
     List(Box<ConfigValueKind>),
 }
 
-/// The section or key at a path.
+/// The result of looking up a path such as `listener.c2s` in the configuration schema: a section or a key.
 pub(crate) enum ConfigSchemaEntry<'a> {
     Section(&'a ConfigSection),
     Key(&'a ConfigKey),

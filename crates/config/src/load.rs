@@ -28,7 +28,7 @@ pub struct LoadedConfig {
     pub file: Option<PathBuf>,
     /// Whether the file was empty.
     pub is_empty: bool,
-    /// The sources, for reloading from the same file.
+    /// The file path and environment variables that were used, kept so that a reload reads the same file.
     pub sources: ConfigSources,
 }
 

@@ -486,7 +486,8 @@ fn more_may_wait_for_an_account_than_one_sender_may_have_in_flight() {
         (component.in_flight_stanzas, component.in_flight_bytes),
         (server.in_flight_stanzas, server.in_flight_bytes),
     ] {
-        // Each sender can exceed its in-flight limit by one batch.
+        // The router's queue limits must leave 50 % headroom above a connection's limit on unprocessed stanzas, because
+        // a connection can exceed that limit by one batch.
         assert!(config.router.waiting_stanzas >= stanzas * 3 / 2);
         assert!(config.router.waiting_bytes >= bytes * 3 / 2);
     }

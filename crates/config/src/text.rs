@@ -36,8 +36,8 @@ impl TextDecodeError {
 
 /// Decodes bytes as text, and normalises line endings to `\n`.
 ///
-/// A byte order mark decides the encoding. Without one it is UTF-16 if one of the first two bytes is zero, else
-/// the `named` encoding, else UTF-8.
+/// A byte order mark decides the encoding. Without one, a zero in the first two bytes means UTF-16. Any other text is
+/// decoded with the encoding in `named`, or as UTF-8 if that is `None`.
 pub fn decode(bytes: &[u8], named: Option<&'static Encoding>) -> Result<String, TextDecodeError> {
     let (mut encoding, mark) = encoding(bytes);
     let bytes = bytes.get(mark..).unwrap_or_default();

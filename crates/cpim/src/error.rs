@@ -9,10 +9,10 @@ pub enum SipMappingError {
     Address,
     /// The URI has a scheme other than `sip`, `im` or `pres`. This includes `sips`, which demands TLS on every hop:
     /// XMPP cannot promise that (RFC 7247 §8).
-    #[error("the URI scheme is not supported")]
+    #[error("the URI scheme is not supported; expected sip, im or pres")]
     Scheme,
     /// The content type, charset or transfer encoding cannot be mapped.
-    #[error("the content type is not supported")]
+    #[error("the content type, charset or transfer encoding is not supported")]
     ContentType,
     /// The CPIM object has a `Require` header, and the recipient may lack the required feature (RFC 3922 §4.2.7).
     #[error("the CPIM message requires an extension that is not supported")]

@@ -13,12 +13,12 @@ const MAX_LANGUAGE_TAG_BYTES: usize = 35;
 pub struct LocalisedText {
     /// The language tag. It has been validated, so it is safe to write into a SIP or CPIM header.
     pub language: Option<String>,
-    /// The text.
+    /// The human-readable subject, body or status.
     pub text: String,
 }
 
 impl LocalisedText {
-    /// Creates a text. An invalid language tag is dropped.
+    /// Pairs `text` with its language tag. An invalid tag is dropped.
     pub fn new(text: impl Into<String>, language: Option<&str>) -> Self {
         Self {
             language: language.filter(|it| is_language_tag(it)).map(str::to_owned),

@@ -14,7 +14,8 @@ use rookery_extension::{
 use rookery_stanza::ns;
 use rookery_stanza::payload::carbon::CarbonsToggle;
 
-/// The disco feature that promises that the server follows the copying rules of §6.1 exactly (§6.2).
+/// The disco feature with which a server announces that it copies exactly the messages that XEP-0280 §6.1 recommends
+/// (§6.2).
 const RULES: &str = "urn:xmpp:carbons:rules:0";
 
 /// Lets clients enable and disable carbons.

@@ -296,7 +296,8 @@ impl HostStanzaHandler for ExtendedAddressingFeature {
         if !stanza.has("addresses", NAMESPACE) {
             return None;
         }
-        // §3: the stanza must be addressed to the service itself. Subscription requests are not multicast.
+        // Multicast only messages and available or unavailable presence, and only if addressed to the host without a
+        // resource (XEP-0033 §3).
         let is_allowed = match stanza.kind {
             StanzaType::Message(MessageType::Error) | StanzaType::Presence(PresenceType::Error) => {
                 return None;

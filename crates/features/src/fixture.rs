@@ -164,7 +164,7 @@ impl TestHost {
         self.apply_orders(orders);
     }
 
-    /// Whether presence passes between juliet and this address.
+    /// Whether the stanza filters allow the test account (juliet) to exchange presence with the JID `with`.
     pub(crate) fn shares_presence(&self, with: &str) -> bool {
         let with = Jid::parse(with).unwrap();
         self.with_view(|view| self.features.shares_presence(&with, view))
@@ -185,7 +185,8 @@ impl TestHost {
         self.apply_orders(orders);
     }
 
-    /// Simulates a subscription request to juliet. `None` if no feature approves it for her.
+    /// Passes the features a presence subscription request for the test account (juliet). Returns the resulting actions
+    /// if a feature approves it automatically, or else `None`.
     pub(crate) fn requested(&self, request: &Stanza) -> Option<Vec<FeatureAction>> {
         let orders = self.with_view(|view| self.features.on_subscription_request(request, view))?;
         self.apply_orders(orders.clone());

@@ -117,7 +117,8 @@ fn supported_xep(doap: &mut String, standard: &SupportedStandard) {
     line(doap, 4, "</implements>");
 }
 
-/// Sorts the standards by document, each with its source path. The first declaration of a document wins.
+/// Maps each XEP or RFC name to its support declaration and the source path of the declaring feature. If several
+/// features declare the same standard, the first wins.
 fn by_document(
     specs: &[FeatureSpec],
 ) -> BTreeMap<&'static str, (&'static SupportedStandard, &'static str)> {

@@ -13,7 +13,8 @@ use rookery_xml::Element;
 use crate::fixture::TestHost;
 use crate::{FeaturesConfig, catalog, disco, ping};
 
-/// Disco features of hosts that are not the namespace of an IQ get, each with the feature that declares it.
+/// The host's disco features that cannot be tested by sending an IQ get in their namespace. Each is paired with the
+/// name of the module that advertises it.
 const WITHOUT_REQUEST: [(&str, &str); 11] = [
     (ns::COMMANDS, "commands"),
     (
@@ -59,7 +60,7 @@ impl Feature for DuplicatePing {
     }
 }
 
-/// Whether a request in this namespace is answered under any of the usual element names.
+/// Whether the server answers an IQ in `namespace`. Uses `ask` to send payloads with common names, such as `<query/>`.
 fn is_answered(namespace: &str, ask: impl Fn(&str) -> bool) -> bool {
     ["query", "ping", "time", "vCard"]
         .iter()
@@ -90,10 +91,10 @@ fn every_announced_account_feature_is_implemented() {
         .flat_map(|spec| spec.account_features)
     {
         let answered = |request: &str| matches!(fixture.get_on_own(request), Some(Ok(_)));
-        // Some requests exist only as a set.
+        // Push (XEP-0357) has no IQ get, so test it with an IQ set.
         let set = "<disable xmlns='urn:xmpp:push:0' jid='push.example.net'/>";
         let is_set = *feature == "urn:xmpp:push:0" && fixture.set_on_own(set).is_some();
-        // The conformance suite covers the sub-features of a standard.
+        // Skip disco features that name only a part of a standard; the conformance tests cover those.
         let is_part = SUB_FEATURE_PREFIXES
             .iter()
             .any(|whole| feature.starts_with(whole));
@@ -185,7 +186,7 @@ fn every_feature_file_begins_with_its_standard() {
             file
         };
         let text = std::fs::read_to_string(file).unwrap();
-        // A feature without a standard describes itself.
+        // Skip features that implement no XEP or RFC: their first line has no standard to name.
         let Some(SupportedStandard { document, .. }) = spec.standards.first() else {
             continue;
         };

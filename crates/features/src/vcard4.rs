@@ -44,8 +44,8 @@ const PROPERTIES: &[VCardPropertyMapping] = &[
 /// An element's name in vcard-temp and in vCard4.
 type VCardElementNames = (&'static str, &'static str);
 
-/// The vCard properties that consist of several parts. Each entry has the property's element names
-/// in both formats, and those of its parts.
+/// Maps vCard properties with sub-elements, such as `N`, between vcard-temp and vCard4. Each entry holds the property's
+/// name in both formats, and then the names of its sub-elements.
 const STRUCTURED: &[(VCardElementNames, &[VCardElementNames])] = &[
     (
         ("N", "n"),

@@ -74,7 +74,7 @@ pub enum FileTransferError {
     /// The URL is invalid, has expired, or does not match its signature.
     #[error("the upload URL is invalid or has expired")]
     NotAllowed,
-    /// The slot has already been used.
+    /// A file has already been uploaded to this upload slot's URL.
     #[error("the file has already been uploaded")]
     Exists,
     /// The body's length differs from the slot's, or the upload was interrupted.
@@ -133,9 +133,8 @@ pub(crate) struct UploadQuotaUsage {
     pub(crate) bytes_last_day: u64,
     /// Time of the oldest upload in the last 24 hours, in seconds since the Unix epoch.
     pub(crate) oldest_upload_last_day: Option<u64>,
-    /// Set if an earlier account with this JID was deleted, to block that account's unused upload
-    /// slots. Uploads are refused if their slot expires at or before this time, in seconds since
-    /// the Unix epoch.
+    /// If an account with this JID was deleted: the time, in seconds since the Unix epoch, by which all of its upload
+    /// slots expire. Slots that expire at or before this time are refused.
     pub(crate) deleted: Option<u64>,
 }
 

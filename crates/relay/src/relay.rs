@@ -46,7 +46,7 @@ pub struct Socks5Relay {
 #[derive(Debug)]
 struct Socks5RelayState {
     config: ReloadableSettings<RelayConfig>,
-    /// One task for each waiting client, and one for each active stream.
+    /// The proxy's tasks: one per SOCKS5 client that awaits activation, and one per active transfer.
     tasks: TaskScope,
     /// SOCKS5 connections that await activation, by stream hash. A stream has two: the receiver's and the sender's.
     waiting: Mutex<HashMap<String, Vec<TcpStream>>>,

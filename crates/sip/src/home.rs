@@ -37,7 +37,8 @@ pub(crate) enum SipDomainActorInput {
         request: SipRequest,
         response: SipResponse,
     },
-    /// For each subscription that was checked, whether its XMPP user is still logged in.
+    /// The result of a login check: for each presence subscription, whether the subscribing XMPP user still has a
+    /// session.
     SessionsChecked(Vec<(SipAndXmppUserPair, bool)>),
 }
 
@@ -265,8 +266,8 @@ impl ServiceStateMachine for SipDomainState {
         self.update_gauge(self.presence.counts());
     }
 
-    /// Handles a presence stanza while the store is failing. A subscription request is bounced.
-    /// Other presence is returned, to be kept until the store recovers: its sender would not resend
+    /// Handles a presence stanza that cannot be processed because the store is failing. Bounces a subscription request.
+    /// Returns any other presence for the caller to queue until the store recovers, because its sender would not resend
     /// it.
     fn refuse(
         _: &SipGatewayContext,

@@ -220,8 +220,8 @@ async fn deliver_message(
         xmpp_user: to,
         id: message.id.clone().unwrap_or_default(),
     });
-    // The flow-control permit limits nothing here. It only makes `completed` fire once the message
-    // is stored, delivered or bounced. A bounce keeps the permit until its error is recorded.
+    // Attach a flow-control permit to the message, only to learn when the server has stored, delivered or bounced it:
+    // `completed` fires when the permit is released. For a bounce, that happens after its error is recorded.
     let (completed, no_load) = (HandledStanzaNotifier::new(), StanzaAndByteCount::default());
     let permit = SenderCredit::new(no_load).take(no_load, context.clock.now().into_std());
     let permit = permit.report_when_settled(&completed, 0..1);

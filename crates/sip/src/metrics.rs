@@ -5,7 +5,7 @@ use rookery_telemetry::{CounterFamily, CounterFamily3, Gauge, GaugeFamily, Metri
 use crate::message::SipMethod;
 
 label! {
-    /// Which side sent a request.
+    /// Metric label: whether the gateway received or sent a SIP request.
     pub(crate) enum RequestDirection("direction") {
         /// From a SIP user.
         In = "in",
@@ -15,17 +15,17 @@ label! {
 }
 
 label! {
-    /// The class of a request's final response.
+    /// Metric label: the status code class of a SIP request's final response.
     pub(crate) enum ResponseClass("status") {
-        /// Success.
+        /// The SIP request succeeded.
         Success = "2xx",
-        /// A redirection.
+        /// The SIP request was redirected to another address.
         Redirection = "3xx",
-        /// A failure of the request.
+        /// The SIP request failed with a client error, such as 404 Not Found.
         ClientError = "4xx",
-        /// A failure of the server.
+        /// The SIP request failed with a server error, such as 503 Service Unavailable.
         ServerError = "5xx",
-        /// A refusal by the user.
+        /// The SIP request failed for all of the recipient's devices, for example with 603 Decline.
         GlobalFailure = "6xx",
         /// The proxy could not be reached, or did not respond in time.
         None = "none",
@@ -35,7 +35,7 @@ label! {
 label! {
     /// Why the gateway refused a request, a connection or a stanza.
     pub(crate) enum SipRefusalReason("reason") {
-        /// The source address is not that of the sender's proxy.
+        /// The source IP address is not a trusted proxy for the sender's SIP domain.
         Untrusted = "untrusted",
         /// The SIP message cannot be parsed, is too large, or has an unknown method or version.
         Malformed = "malformed",

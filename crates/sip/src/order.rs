@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-/// Finished conversations are removed from the map only once it has at least this many entries.
+/// The number of tracked sender and recipient pairs below which those without a pending message are not cleaned up.
 const MIN_SWEEP_SIZE: usize = 1024;
 
 /// Tracks the latest message of each sender and recipient pair, so that the next message can wait

@@ -41,7 +41,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a stopping node waits for its queued messages to be sent, before it bounces them.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a stopping node waits for its last transactions.
+/// How long shutdown waits for unfinished SIP transactions.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The SIP gateway. Cheap to clone.

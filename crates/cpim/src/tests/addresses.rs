@@ -94,7 +94,7 @@ fn no_user_can_take_the_address_of_another() {
         uri_to_jid("sip:%EF%BD%92omeo@b.example"),
         Err(SipMappingError::Address)
     );
-    // This would unescape to the name of `a\b`.
+    // The localparts `a\5cb` and `a\b` both unescape to `a\b`. Refuse the first, or two JIDs would share one URI.
     assert_eq!(
         jid_to_uri(&jid(r"a\5cb@a.example"), UriScheme::Sip),
         Err(SipMappingError::Address)

@@ -37,7 +37,8 @@ fn from_cpim(
     CpimObject::parse(object.as_bytes())?.to_presences()
 }
 
-/// The children of the presence for a document with one tuple that has these children, and `rest` after it.
+/// Converts a PIDF document to a presence stanza, and returns the stanza's payload as XML. The document consists of one
+/// `<tuple/>` that contains `children`, followed by the XML in `rest`.
 fn from_tuple(children: &str, rest: &str) -> String {
     let stanzas = from_cpim(
         "",

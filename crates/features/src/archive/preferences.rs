@@ -90,7 +90,8 @@ impl ArchivePreferencesHandler {
             records
                 .write(account, fence, vec![write(kept.as_ref())])
                 .await?;
-            // Update the state before replying, so that the new preferences apply to the next stanza.
+            // Update the account's in-memory preferences before replying, so that they apply to the client's next
+            // stanza.
             Ok(IqAnswerWithActions {
                 answer: Ok(Some(answer)),
                 before: vec![FeatureAction::UpdateState(FeatureStateUpdate::new(kept))],

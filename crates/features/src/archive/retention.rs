@@ -27,11 +27,11 @@ const ROWS_PER_STEP: usize = 500;
 /// per second.
 const STEP_PAUSE: Duration = Duration::from_millis(20);
 
-/// One retention pass deletes at most three days' worth of an account's expired messages. If passes
-/// are slow, the limit rises to [`CATCH_UP_FACTOR`] times the duration of a pass.
+/// Limits how much one retention pass deletes from an account: its oldest three days of expired messages. If passes are
+/// slow, the limit rises to [`CATCH_UP_FACTOR`] times the duration of a pass.
 ///
-/// Many messages expire at once after long downtime, after retention was shortened, or when the
-/// clock is wrong. Deleting them gradually gives operators time to notice.
+/// Many messages expire at once after long downtime, after retention was shortened, or when the clock is wrong.
+/// Deleting them gradually gives operators time to notice.
 const MIN_SPAN_MS: u64 = 3 * 24 * 60 * 60 * 1000;
 
 /// Speed at which a backlog of expired messages is deleted: this many hours of history per hour of real time.
@@ -198,7 +198,7 @@ impl MessageLogTrimmer {
                 removed,
                 lost,
                 seconds = took.as_secs(),
-                "removed expired messages"
+                "removed expired archived and offline messages"
             );
         }
         Ok(round)
@@ -262,9 +262,8 @@ impl MessageLogTrimmer {
                 .rows
                 .of(ExpiredMessageKind::Undelivered)
                 .add(lost as u64);
-            // The delivery metrics must satisfy accepted = done + lost. These offline messages were
-            // counted as done when they were stored, so count them as accepted again before
-            // counting them as lost.
+            // Count each expired offline message as both accepted and lost. It was already counted as done when it was
+            // stored, so counting only the loss would break the metrics' invariant `accepted = done + lost`.
             self.delivery_metrics.count_accepted(lost as u64);
             self.delivery_metrics
                 .count_lost(MessageLossReason::Expired, lost as u64);
@@ -281,9 +280,8 @@ impl MessageLogTrimmer {
         }
     }
 
-    /// Returns an upper limit for the current time that is used to expire an account's messages, so
-    /// that a clock jump cannot delete them all at once. The limit is `max_span_ms` after the
-    /// oldest message expires.
+    /// Returns the latest time that may be used as "now" when deleting an account's expired messages: `max_span_ms`
+    /// after its oldest message expires. This cap keeps a clock jump from deleting all messages at once.
     async fn capped_now(
         &self,
         account: &BareJid,

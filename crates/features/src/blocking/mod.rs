@@ -308,8 +308,8 @@ fn contacts_changed(
     orders
 }
 
-/// Returns the JIDs in `items`, just blocked or unblocked, that must be sent a presence update.
-/// Skips the account itself, and JIDs that the remaining block list (`rest`) blocks anyway.
+/// Selects which of the newly blocked or unblocked JIDs in `items` need a presence update. Skips the account's own
+/// JIDs, and those that other block list entries (`rest`) still block.
 fn audience(account: &BareJid, items: &[Jid], rest: &UserBlockList) -> Vec<Jid> {
     let others = items
         .iter()

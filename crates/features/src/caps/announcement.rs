@@ -76,8 +76,8 @@ impl CapsAnnouncement {
     }
 }
 
-/// Formats the announced caps as a label for the disco#info query to the client. The label is used
-/// to match the client's reply to the announcement.
+/// Formats the `<c/>` attributes as a string. The server tags its disco#info query with this string, to find out later
+/// which `<c/>` element a reply belongs to.
 impl fmt::Display for CapsAnnouncement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

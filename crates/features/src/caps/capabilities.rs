@@ -100,7 +100,7 @@ impl CapsBySession {
             .map(|known| &**known)
     }
 
-    /// Returns a copy with the session's entry replaced.
+    /// Returns a copy of this list in which `session` has the given caps announcement and capabilities.
     pub(super) fn with(
         &self,
         session: &Jid,
@@ -118,7 +118,7 @@ impl CapsBySession {
         sessions
     }
 
-    /// Returns a copy without the session's entry.
+    /// Returns a copy of this list without the capabilities of `session`.
     pub(super) fn without(&self, session: &Jid) -> Self {
         let others = self.list.iter().filter(|known| known.session != *session);
         Self {

@@ -40,7 +40,7 @@ fn features(vars: &[impl AsRef<str>]) -> String {
     vars.concat()
 }
 
-/// Verifies this reply against its correct hash.
+/// Builds a disco#info reply with the children in `inside`, and verifies it against its own caps hash.
 fn verified(inside: &str) -> Result<(), CapsVerificationError> {
     let query = query(inside);
     let info = SortedDiscoInfo::of_client(&query)?;
@@ -52,7 +52,8 @@ fn is_unambiguous(inside: &str) -> bool {
     SortedDiscoInfo::read(&query(inside)).is_unambiguous()
 }
 
-// `printf '%s' 'client/pc//Orchard<a<' | openssl dgst -binary -sha1 | base64`, and so on.
+// Expected caps hashes. Computed with `printf '%s' 'client/pc//Orchard<a<' | openssl dgst -binary -sha1 | base64`, and
+// likewise for the other algorithms.
 const SHA1: &str = "Qwt0q/nq4RuOPUjkGjLUPZPw9pM=";
 const SHA256: &str = "2/niRm7FJYQCPyTMq5xNrF/d1S9rRdRe92bw9wypxi0=";
 const SHA384: &str = "BBFnmJoZygg1LDETG8pfs0pDD7mImmXJDnIMcr8cA1Ca81UUMpPXX0Erp85RYCJJ";
@@ -238,7 +239,9 @@ fn answers_that_hide_features_are_ambiguous_by_s9_3() {
     assert!(!is_unambiguous(&hidden), "{hidden}");
 }
 
-/// Splits `texts` into the identities, features and form of an answer. Joins feature `glued` to the next one.
+/// Builds one of the disco#info replies that could have produced the caps hash input `texts`. `identities` and
+/// `features` say how many texts are of each kind; the rest make up a form. The feature at index `glued` is merged with
+/// the next one.
 fn reading(texts: &[String], identities: usize, features: usize, glued: usize) -> Option<Element> {
     let (identities, rest) = texts.split_at(identities);
     let (features, rest) = rest.split_at_checked(features)?;
@@ -275,7 +278,8 @@ fn reading(texts: &[String], identities: usize, features: usize, glued: usize) -
 }
 
 proptest! {
-    /// §9.3: however the hash input is split, at most one feature set is trusted for other clients.
+    /// Of all disco#info replies with the same caps hash, those that may be cached list the same features
+    /// (XEP-0115 §9.3).
     #[test]
     fn a_verification_string_has_at_most_one_trusted_feature_set(
         identities in prop::collection::btree_set("(client|x)/(pc|web)/(en)?/(A|B)", 0..3),

@@ -13,7 +13,7 @@ const ITEMS: &str = "<query xmlns='http://jabber.org/protocol/disco#items'/>";
 const INFO_NODE: &str = "<query xmlns='http://jabber.org/protocol/disco#info' node='nowhere'/>";
 const ITEMS_NODE: &str = "<query xmlns='http://jabber.org/protocol/disco#items' node='nowhere'/>";
 
-/// Category and type, which §3.1 requires.
+/// Returns the category and type of each identity in a disco#info reply. XEP-0030 §3.1 requires both.
 fn identities(info: &Element) -> Vec<(String, String)> {
     let identities = info
         .children()
@@ -121,7 +121,7 @@ fn an_empty_node_attribute_is_ignored() {
     assert_eq!(fixture.get_on_host(empty), fixture.get_on_host(INFO));
 }
 
-/// The answers are those for an account that does not exist.
+/// A sender without a presence subscription gets the same disco replies as if the account did not exist.
 #[test]
 fn strangers_learn_nothing_of_accounts_by_s8() {
     let fixture = TestHost::new();

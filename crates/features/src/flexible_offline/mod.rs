@@ -36,7 +36,7 @@ pub struct FlexibleOfflineFeature {
 /// Answers `<offline/>` (§2.4 to §2.7).
 struct OfflineRetrievalHandler(FlexibleOfflineFeature);
 
-/// Answers service discovery (§2.2, §2.3).
+/// Answers disco#info with the number of offline messages, and disco#items with their list (XEP-0013 §2.2, §2.3).
 struct OfflineDiscoNode;
 
 /// The action that turns off automatic delivery of offline messages until the requesting session

@@ -70,7 +70,7 @@ fn condition(got: IqReply) -> Condition {
     got.expect("an answer").unwrap_err().condition
 }
 
-/// The node of each message, by which the client recognises it.
+/// Returns the id of each retrieved offline message: the `node` attribute in its `<offline/>` element.
 fn nodes(results: &[Stanza]) -> Vec<String> {
     let node = |stanza: &Stanza| {
         let offline = stanza
@@ -169,7 +169,7 @@ fn fetch_returns_all_messages_and_keeps_them_stored_s2_6() {
     assert!(fixture.orders().iter().any(withholds));
 }
 
-/// The removed rows that were reported to the home.
+/// Returns the ids of the offline messages that the feature has reported as removed since the last call.
 fn removed(fixture: &TestHost) -> Vec<StoredMessageId> {
     let removed = fixture
         .orders()

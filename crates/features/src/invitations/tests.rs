@@ -9,7 +9,7 @@ use crate::fixture::{TestHost, montague, stanza};
 const INVITE: &str =
     "<command xmlns='http://jabber.org/protocol/commands' node='urn:xmpp:invite#invite'/>";
 
-/// The link and its expiry time.
+/// Creates an invitation with the ad-hoc command, and returns its link and expiry time.
 fn invite(fixture: &TestHost) -> (String, String) {
     let answer = fixture.set_on_host(INVITE).unwrap().unwrap().unwrap();
     let form = answer.children().find_map(DataForm::parse).unwrap();

@@ -18,7 +18,7 @@ use super::{PepFeature, PepSideEffects, PepState, apply_changes, random_id};
 use crate::bookmarks::{self, LEGACY, NODE};
 use crate::private_storage;
 
-/// A bookmark request that is being answered, with the account state that it changes.
+/// The working state for answering one bookmarks IQ: the requester, and a copy of the account's PEP state to update.
 struct BookmarkRequest {
     eventing: PepFeature,
     account: BareJid,

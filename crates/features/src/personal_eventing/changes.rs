@@ -28,7 +28,8 @@ pub(crate) struct PepSideEffects {
 /// An account's in-memory PEP state.
 #[derive(Debug)]
 pub(super) struct PepState {
-    /// The fencing token of the account's actor, which store writes must carry.
+    /// The token that store writes must carry, so that the store can reject them if the account has moved to another
+    /// cluster node.
     fence: WriteFencingToken,
     pub(super) nodes: PubsubNodeMap,
     pub(super) chats: ChatPushSettings,

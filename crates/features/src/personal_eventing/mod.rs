@@ -177,7 +177,8 @@ impl PepFeature {
         }
     }
 
-    /// Calls `look` with a pubsub request processor for the account's PEP nodes.
+    /// Builds the processor that handles pubsub requests for this account's PEP nodes, and passes it to the closure
+    /// `look`.
     pub(crate) fn with_service<T>(
         &self,
         account: AccountView<'_>,
@@ -255,7 +256,8 @@ impl PepFeature {
         self.apply_async_changes(account, ready(Ok(changes)), besides)
     }
 
-    /// Applies PEP node changes that a future computes, for changes that depend on a store read.
+    /// Awaits `changes` and then applies them to the account's PEP nodes. Use this if computing the changes needs a
+    /// store read.
     pub(crate) fn apply_async_changes(
         &self,
         account: AccountView<'_>,

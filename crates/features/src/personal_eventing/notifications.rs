@@ -148,7 +148,7 @@ fn is_implicit(stanza: &Stanza) -> bool {
         && stanza.has(IMPLICIT, PERSONAL_EVENTING)
 }
 
-/// The node that an event is about.
+/// Returns the name of the pubsub node in a notification's `<event/>` element.
 fn node(stanza: &Stanza) -> Option<String> {
     let event = stanza.child("event", ns::PUBSUB_EVENT).ok()??;
     let about = event.children().next()?;

@@ -99,7 +99,7 @@ fn bookmarks_are_the_same_for_old_and_new_clients_xep0402_s5() {
     for room in ["play@conference.montague.lit", "The Ball"] {
         assert!(older.contains(room), "{older}");
     }
-    // Other users can read neither.
+    // Bookmarks are private: even a presence subscriber may not read the PEP node.
     let ask = "<pubsub xmlns='http://jabber.org/protocol/pubsub'>\
         <items node='urn:xmpp:bookmarks:1'/></pubsub>";
     let refused = fixture

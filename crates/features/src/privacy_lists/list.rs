@@ -129,11 +129,10 @@ impl PrivacyList {
         first.map_or(PrivacyAction::Allow, |item| item.action)
     }
 
-    /// Removes and returns the JIDs whose traffic this privacy list denies entirely, regardless of
-    /// its other items. These JIDs can be kept in a XEP-0191 block list (§5) instead.
+    /// Removes the items that unconditionally block all traffic with a JID, and returns those JIDs for the block list
+    /// (XEP-0191 §5).
     ///
-    /// Checking that block list first and then the remaining items has the same effect as the
-    /// original list.
+    /// Checking that block list first and then the remaining items has the same effect as the original list.
     pub(super) fn take_blocked(&mut self) -> Vec<Jid> {
         let mut blocked = Vec::new();
         let mut left: Vec<PrivacyListItem> = Vec::with_capacity(self.items.len());
@@ -229,8 +228,8 @@ impl PrivacyListItem {
         self.action == PrivacyAction::Deny && self.traffic.is_empty()
     }
 
-    /// Whether a later "deny everything" item for the JID `denied` may be moved in front of this
-    /// item. It may if the privacy list then still allows the same traffic.
+    /// Whether an item that blocks all traffic with the JID `denied` can be moved in front of this item without
+    /// changing what the privacy list allows.
     fn allows_reordering(&self, denied: &Jid) -> bool {
         self.action == PrivacyAction::Deny
             || matches!(&self.matcher, PrivacyItemMatcher::Jid(jid) if !covers(jid, denied) && !covers(denied, jid))

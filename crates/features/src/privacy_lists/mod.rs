@@ -165,7 +165,8 @@ impl PrivacyListHandler {
         Ok(())
     }
 
-    /// Applies a change, and pushes the name of the list if its definition changed.
+    /// Handles a request that changes the privacy lists. If it creates, edits or removes a list, the account's sessions
+    /// get a push with that list's name.
     fn change(&self, request: PrivacyListRequest, context: &IqContext<'_>) -> IqAnswer {
         let pushed = match &request {
             PrivacyListRequest::Put(name, _) | PrivacyListRequest::Remove(name) => {
@@ -366,7 +367,7 @@ impl IqHandler for PrivacyListHandler {
     }
 }
 
-/// Lists the active list, the default list and then the names of all lists (§2.3).
+/// Builds the `<query/>` reply that names the active list, the default list and all privacy lists (XEP-0016 §2.3).
 fn names(rules: &PrivacyRules, active: Option<&str>) -> Element {
     let named = |element: &'static str, name: &str| {
         Element::new(element, NAMESPACE).with_attribute("name", name.to_owned())

@@ -21,10 +21,10 @@ use rookery_storage::records::StoredElement;
 /// The store's record kind for privacy lists. There is one record per list, and one that names the default list.
 const KIND: &str = "privacy";
 
-/// The name of the record that names the default list.
+/// Key of the stored record that says which privacy list is the account's default.
 const DEFAULT: &str = "default";
 
-/// Prefix of the record name of a list.
+/// Each privacy list is stored under a key that consists of this prefix and the list's name.
 const LIST: &str = "list/";
 
 /// Name of the implicit default list of an account that has only a block list.
@@ -228,7 +228,7 @@ impl PrivacyRules {
         })
     }
 
-    /// Returns the writes that turn `before` into these rules.
+    /// Returns the store writes that save the differences between the old privacy rules (`before`) and these.
     pub(super) fn writes(&self, before: &Self) -> Vec<AccountRecordWrite> {
         let mut writes = Vec::new();
         for (name, list) in &self.lists.lists {

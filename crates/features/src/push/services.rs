@@ -116,7 +116,7 @@ impl PushServices {
         self.enabled.keys().filter(is_meant).cloned().collect()
     }
 
-    /// Returns `None` if no service is enabled.
+    /// Returns `Some(self)` if at least one push service is enabled, or else `None`.
     pub(super) fn or_none(self) -> Option<Self> {
         (!self.enabled.is_empty()).then_some(self)
     }

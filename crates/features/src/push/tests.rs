@@ -25,7 +25,7 @@ fn sent(fixture: &TestHost) -> Vec<Stanza> {
     fixture.orders().into_iter().filter_map(sent).collect()
 }
 
-/// The push nodes that a message notifies.
+/// Simulates an offline message, and returns the pubsub node of each push notification that it triggers.
 fn pushed_nodes(fixture: &TestHost) -> Vec<String> {
     fixture.waits(MESSAGE, 1);
     let node = |stanza: Stanza| {

@@ -100,7 +100,7 @@ struct AccountManagementIqHandler {
 }
 
 label! {
-    /// The requested action.
+    /// Metric label: the kind of in-band registration request.
     enum RegistrationAction("action") {
         /// Account creation.
         Register = "register",
@@ -112,7 +112,7 @@ label! {
 }
 
 label! {
-    /// The result of a request.
+    /// Metric label: how a request to register, change a password or remove an account ended.
     enum RegistrationOutcome("result") {
         /// The request succeeded.
         Ok = "ok",

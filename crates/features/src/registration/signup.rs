@@ -23,7 +23,7 @@ use crate::FeatureDependencies;
 /// The stream feature that advertises in-band registration (§8).
 const STREAM_FEATURE: &str = "http://jabber.org/features/iq-register";
 
-/// An IP address's limit on username attempts is this many times its limit on registered accounts.
+/// How many usernames an IP address may try for each account that it is allowed to register.
 const NAME_ATTEMPTS_PER_ACCOUNT: u32 = 10;
 
 /// Error text when an IP address exceeds its limit of username attempts.

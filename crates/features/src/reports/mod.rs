@@ -170,7 +170,7 @@ impl AbuseReportsFeature {
             if reason == AbuseReportReason::Missing {
                 continue;
             }
-            tracing::info!(%reporter, %reported, reason = reason.value(), "abuse reported");
+            tracing::info!(%reporter, %reported, reason = reason.value(), "a local user reported spam or abuse");
             let allows_origin = report.child("report-origin", NAMESPACE).is_some();
             let report = config.bounded(report);
             orders.extend(
@@ -194,9 +194,8 @@ impl AbuseReportsFeature {
 impl HostStanzaHandler for AbuseReportsFeature {
     /// Handles another server's report about an account of this host (§5).
     fn receive(&self, message: &Stanza, host: &Arc<VirtualHost>) -> Option<Vec<Stanza>> {
-        // Accept reports only from servers, not from their users. Our host forwards a report under
-        // its own JID, so a remote user could use a report to reach an operator who has blocked
-        // that user.
+        // Accept abuse reports only from server JIDs. Reports reach the operator from the local host's JID, so a remote
+        // user could otherwise use one to message an operator who has blocked them.
         let reporter = message
             .from
             .as_ref()
@@ -213,7 +212,7 @@ impl HostStanzaHandler for AbuseReportsFeature {
         if reason == AbuseReportReason::Missing {
             return Some(Vec::new());
         }
-        tracing::info!(%reporter, %reported, reason = reason.value(), "abuse reported by another server");
+        tracing::info!(%reporter, %reported, reason = reason.value(), "another server reported spam or abuse");
         if !self
             .inner
             .forwarded

@@ -65,7 +65,7 @@ pub struct ProxyAcceptSocketDeps {
     pub router: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
     pub nodes: Option<Arc<dyn ClusterPeerRouting>>,
-    /// Runs a task for each port and each reply.
+    /// The task scope in which the service spawns one task per open TCP port and one per IQ reply.
     pub scope: TaskScope,
 }
 

@@ -90,7 +90,7 @@ impl PresenceActions {
         }
     }
 
-    /// The time `seconds` from now.
+    /// The time `seconds` from now, in milliseconds since the Unix epoch.
     fn in_seconds(&self, seconds: u32) -> u64 {
         self.now + u64::from(seconds) * 1000
     }
@@ -272,7 +272,7 @@ impl PresenceGateway {
         }
     }
 
-    /// Continues an XMPP user's subscription after a check of whether that user is still logged in.
+    /// Handles the result of checking whether an XMPP user who subscribes to a SIP user is still logged in.
     pub(crate) fn handle_session_check(
         &mut self,
         users: &SipAndXmppUserPair,

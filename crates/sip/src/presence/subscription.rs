@@ -25,8 +25,8 @@ const MAX_DEVICES: usize = 16;
 /// The longest pause between attempts to subscribe. The first pause is two seconds, and each one doubles.
 const MAX_RETRY_SECONDS: u32 = 300;
 
-/// A subscription is refreshed at most this long before it expires. The value is SIP's transaction
-/// timeout (32 s) plus a margin.
+/// Maximum time between the refresh of a SIP subscription and its expiry. Slightly longer than SIP's transaction
+/// timeout (32 s), so that a slow refresh still finishes in time.
 const REFRESH_MARGIN_SECONDS: u32 = 40;
 
 /// The phase of a subscription. It decides what happens when the subscription's timer fires.

@@ -49,7 +49,7 @@ pub(super) struct Watchers {
     /// The presence of the XMPP user's available resources or, if there are none, the last
     /// unavailable presence. Empty while the presence is unknown.
     devices: Vec<PresenceTuple>,
-    /// The language of the last presence.
+    /// The language of the XMPP user's latest presence stanza.
     language: Option<String>,
     /// The S/MIME object of the last presence, if it had one (RFC 3923 §4).
     secured: Option<MimeEntity>,

@@ -23,7 +23,7 @@ pub(super) struct ParsedMessage {
     pub(super) refusal: Option<u32>,
 }
 
-/// One item of a byte stream.
+/// One unit read from a SIP connection over TCP or TLS: a message, a keep-alive ping or invalid input.
 #[derive(Debug, PartialEq)]
 pub(super) enum SipFrame {
     Message(Box<ParsedMessage>),

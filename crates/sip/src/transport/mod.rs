@@ -49,7 +49,7 @@ const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     keepalive: Duration::from_secs(60),
 };
 
-/// The sockets and transactions of this node.
+/// The SIP transport layer of this node: its sockets and its SIP transactions in progress.
 pub(crate) struct SipEndpoint {
     config: SipConfig,
     transactions: EndpointInnerRef,

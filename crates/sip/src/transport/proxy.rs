@@ -26,9 +26,8 @@ use crate::metrics::{RequestDirection, ResponseClass};
 /// Timeout for resolving the proxy's name and connecting to it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long to wait for the final response to a SIP request. It is just below the 32 s timeout of
-/// `rsipstack` (RFC 3261 §17.1.2.2), because that timeout would look like a response from the
-/// proxy.
+/// How long to wait for the final response to a SIP request. Must be below the 32 s timeout of `rsipstack` (RFC
+/// 3261 §17.1.2.2), which reports its timeout as if the proxy had sent an error response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(31_900);
 
 /// How long to wait before reconnecting after a failed attempt. Requests fail at once meanwhile.

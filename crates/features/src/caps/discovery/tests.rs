@@ -13,7 +13,7 @@ use rookery_extension::{EmptyRoster, EmptySessionsView, FeatureStateMap};
 
 const NODE: &str = "https://example.org/orchard";
 
-/// An account with its feature state, as its home holds it.
+/// A test account that holds the capabilities that its clients have announced.
 struct CapsAccount<'a> {
     fixture: &'a TestHost,
     jid: BareJid,
@@ -72,7 +72,8 @@ impl<'a> CapsAccount<'a> {
         )
     }
 
-    /// Makes a client available and expects one query.
+    /// Sends presence with the caps hash `ver` from `resource`, and returns the one disco#info query that the server
+    /// must send in response.
     fn asked(&mut self, resource: &str, ver: &str) -> IqToClient {
         let mut questions = self.announce(resource, ver);
         assert_eq!(questions.len(), 1);
@@ -211,7 +212,7 @@ fn unchanged_caps_are_not_queried_again_by_s8_2() {
     assert!(juliet.announce("balcony", &ver).is_empty());
     assert!(juliet.presence("balcony", "<presence/>").is_empty());
     assert_eq!(juliet.features_of("balcony"), Some(vec!["urn:example:a"]));
-    // Another resource.
+    // The features that `balcony` announced do not apply to the account's other resources.
     assert_eq!(juliet.features_of("orchard"), None);
 }
 
@@ -253,7 +254,7 @@ fn an_answer_with_a_mismatched_hash_is_discarded_by_s5_4() {
     liar.answer(&question, &info(&["urn:example:b"]));
     assert_eq!(liar.features_of("x"), None);
     assert_eq!(outcomes(&fixture, "mismatched"), 1);
-    // The next client is queried too.
+    // The forged reply was not cached, so the server also queries the next client that announces this hash.
     let mut juliet = CapsAccount::new(&fixture, "juliet");
     let question = juliet.asked("balcony", &ver);
     juliet.answer(&question, &truth);
@@ -307,7 +308,7 @@ fn unverifiable_caps_apply_to_one_session_by_s5_4() {
     let fixture = TestHost::new();
     let mut juliet = CapsAccount::new(&fixture, "juliet");
     let sha3 = format!("<presence>{}</presence>", hashed("sha3-256", "x"));
-    // §13.
+    // The legacy caps format has no `hash` attribute (XEP-0115 §13).
     let legacy = format!(
         "<presence><c xmlns='{}' node='{NODE}' ver='1' ext='a b'/></presence>",
         ns::CAPS
@@ -385,13 +386,13 @@ fn evicted_caps_are_queried_again() {
     assert_eq!(juliet.features_of("chamber").unwrap().len(), 1);
 }
 
-/// The features of one kind of client, in byte order.
+/// The sorted disco features of three simulated client programs.
 const KINDS: [&[&str]; 3] = [&["a", "b", "c"], &["a", "d"], &["e", "f+notify"]];
 
 #[derive(Clone, Copy, Debug)]
 enum Behaviour {
     Honest,
-    /// Replies as another kind of client.
+    /// The client answers the disco#info query with the features of a different client program.
     Lies,
     /// Replies with two features joined into one.
     Hides,
@@ -423,7 +424,7 @@ fn answer(kind: usize, behaviour: Behaviour) -> Option<Result<Option<Element>, S
 }
 
 proptest! {
-    /// An honest session has its true capabilities or none, regardless of other clients.
+    /// Forged replies from other clients never make the server record wrong capabilities for an honest client.
     #[test]
     fn no_client_can_poison_the_caps_of_another(
         steps in prop::collection::vec((0_usize..3, 0_usize..2, 0_usize..3, behaviour()), 0..40)

@@ -44,7 +44,7 @@ pub(super) struct PrivacyAccount {
     pub(super) kept: FeatureStateMap,
     pub(super) bound: FakeSessions,
     pub(super) contacts: FakeRoster,
-    /// The home's orders, other than those that store state.
+    /// The actions that features have requested, such as sending stanzas, except those that store state.
     pub(super) orders: Vec<FeatureAction>,
 }
 
@@ -242,8 +242,9 @@ impl PrivacyAccount {
         self.features.shows_presence(session, &jid(to), view)
     }
 
-    /// One letter per stanza kind that passes. Inbound: `m`essage, `i`q, `p`resence, `s`ubscription request.
-    /// Outbound: `M`essage, `P`resence.
+    /// Tests which kinds of stanza the filters allow between the account and the JID `with`. Returns one letter for
+    /// each allowed kind. Inbound: `m` message, `i` IQ, `p` presence, `s` subscription request. Outbound: `M` message,
+    /// `P` presence.
     pub(super) fn passes(&self, with: &str) -> String {
         const PING: &str = "<iq type='get' id='1'><ping xmlns='urn:xmpp:ping'/></iq>";
         let account = "juliet@montague.lit";
@@ -261,7 +262,8 @@ impl PrivacyAccount {
         passed.map(|(what, _)| what).collect()
     }
 
-    /// The sessions that a stanza to the bare JID reaches, and whether it is stored offline.
+    /// Returns the resources that may receive a stanza sent to the account's bare JID, separated by spaces. Appends
+    /// `later` if the stanza may be stored offline.
     pub(super) fn reached_by(&self, from: &str, xml: &str) -> String {
         let (account, stanza) = (juliet(), stanza(xml).with_from(jid(from)));
         let view = self.view(&account);

@@ -14,7 +14,8 @@ fn accepted() -> SipResponse {
         .with("Expires", 100)
 }
 
-/// A NOTIFY for `subscribe` with an open tuple for each of `devices`, or without a body.
+/// Builds a NOTIFY in the dialog of the request `subscribe` that shows each of `devices` as online. It has no body if
+/// `devices` is empty.
 fn notify(subscribe: &SipRequest, sequence: u32, state: &str, devices: &[&str]) -> SipRequest {
     let request = SipRequest::new(SipMethod::Notify, String::new(), sequence)
         .with("From", "<sip:romeo@b.example>;tag=r")
@@ -44,7 +45,8 @@ fn requested() -> (Fixture, SipRequest) {
     (fixture, request)
 }
 
-/// An approved subscription that shows the device `phone`.
+/// Sets up an approved subscription in which the SIP user's device `phone` is online. Also returns the SUBSCRIBE
+/// request.
 fn active() -> (Fixture, SipRequest) {
     let (mut fixture, request) = requested();
     fixture.respond(&request, &accepted());

@@ -20,7 +20,8 @@ fn subscribe(to: &str, sequence: u32, seconds: u32) -> SipRequest {
 }
 
 impl Fixture {
-    /// Confirms the only NOTIFY that was sent. Returns its state and body.
+    /// Answers the gateway's only pending request, a NOTIFY, with 200. Returns its `Subscription-State` header and
+    /// body.
     #[track_caller]
     fn take_notify(&mut self) -> (String, String) {
         let request = self.take_request();
@@ -32,7 +33,8 @@ impl Fixture {
     }
 }
 
-/// A watcher whom the XMPP user has not answered yet, and the `To` header of its dialog.
+/// Sets up a SIP user's subscription that the XMPP user has not approved yet. Also returns the SIP dialog's `To`
+/// header.
 fn pending() -> (Fixture, String) {
     let mut fixture = Fixture::new();
     let response = fixture.receive(&subscribe(TO, 1, 3600));
@@ -50,7 +52,7 @@ fn pending() -> (Fixture, String) {
     (fixture, response.text("To").unwrap().to_owned())
 }
 
-/// An approved watcher who sees the device `balcony`.
+/// Sets up a SIP user's approved subscription in which the XMPP user's resource `balcony` is online.
 fn active() -> (Fixture, String) {
     let (mut fixture, to) = pending();
     fixture.send("", "type='subscribed'", "");
