@@ -70,7 +70,7 @@ pub enum AccountError {
     #[error("invalid account JID: {0}")]
     Address(#[from] JidError),
     /// The JID is a bare domain.
-    #[error("invalid account JID: it has no part before an @")]
+    #[error("invalid account JID: it has no localpart (expected user@domain)")]
     NoLocalpart,
     /// The JID's domain is not one of this server's hosts.
     #[error("the host {0} is not served here; add it to the configuration")]

@@ -109,7 +109,8 @@ pub enum AuthConfigError {
     /// A duration setting is out of range. Holds the setting's name and its minimum, in seconds.
     #[error("auth.{0} must be from {1} to 315360000")]
     Seconds(&'static str, u64),
-    /// The rotation age is not below the lifetime, so a token would expire before it is replaced.
+    /// `auth.fast.rotation_seconds` is not below `lifetime_seconds`, so a FAST token would expire before it is
+    /// replaced.
     #[error("auth.fast.rotation_seconds must be less than auth.fast.lifetime_seconds")]
     Rotation,
 }

@@ -103,7 +103,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Builds the message of a client that has this token.
+    /// Builds the SASL initial response with which a client logs in with this FAST token.
     pub(crate) fn initiate(authcid: &str, token: &str, binding: &[u8]) -> Vec<u8> {
         let token = FastTokenSecret(Zeroizing::new(token.to_owned()));
         let hashed = token.hashed("Initiator", binding);

@@ -19,7 +19,7 @@ use crate::metrics::ConnectionRejectReason;
 const MAX_TRACKED_NETWORKS: usize = 65_536;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Counts connections against the limits. Cheap to clone.
+/// Enforces the limits on client connections, in total and per IP network. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientConnectionLimiter {
     shared: Arc<ClientConnectionLimiterState>,

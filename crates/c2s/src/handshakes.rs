@@ -230,7 +230,7 @@ mod tests {
         }
     }
 
-    /// Simulates a session that is always ready.
+    /// Simulates a busy authenticated session, which logs a `.` on each pass of the event loop.
     async fn session(share: Arc<HandshakeCpuAllowance>, log: Log) {
         while !share.remaining.is_closed() {
             log.borrow_mut().push('.');

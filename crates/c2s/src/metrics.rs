@@ -88,7 +88,7 @@ pub struct C2sMetrics {
     pub closed: CounterFamily2<ClientListenerKind, ConnectionCloseReason>,
     /// Connections that were not accepted.
     pub rejected: CounterFamily2<ClientListenerKind, ConnectionRejectReason>,
-    /// Whether each listener is bound.
+    /// Gauge that is 1 for each listener whose socket is bound, and otherwise 0.
     pub up: GaugeFamily<ClientListenerKind>,
     /// TLS handshakes, by listener and result.
     pub handshakes: CounterFamily2<ClientListenerKind, TlsHandshakeResult>,

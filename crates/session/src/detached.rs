@@ -106,8 +106,8 @@ impl SessionActor {
         true
     }
 
-    /// Requeues the unsent stanzas that a closed connection has handed back. They date from before
-    /// stream management was enabled.
+    /// Requeues the stanzas that a closed connection had not sent. Stream management has no copy of them, because they
+    /// were queued before it was enabled.
     ///
     /// They are the oldest, so they go to the front of the queue (RFC 6120 §10.1). If the client
     /// has already resumed, they go to the back instead, because it may have counted the newer

@@ -49,7 +49,7 @@ pub enum SessionToConnectionMessage {
     Bound(Result<Box<SessionBindSuccess>, BindRefused>),
     /// The result of the client's request to resume. Sent once per connection.
     Resumed(Result<Box<ResumedSession>, ResumeRefusal>),
-    /// Stanzas for the client, in order.
+    /// Send these stanzas to the client, in order. The connection must hand back any that it cannot send.
     Deliver(Vec<SessionDelivery>),
     /// Stanzas for the client, in order. The session keeps a copy until the client acknowledges them (XEP-0198 §4), so
     /// the connection need not report whether it has sent them.

@@ -31,7 +31,8 @@ label! {
 label! {
     /// The rate or queue limit that a session reached, as a metric label.
     pub enum SessionLimitLabel("limiter") {
-        /// A client does not read what is sent to it.
+        /// The session's output queue exceeded `session.max_outgoing_bytes`, because the client reads or acknowledges
+        /// too slowly.
         OutgoingBytes = "outgoing_bytes",
         /// The mailbox of the account's actor is full.
         HomeQueue = "home_queue",
@@ -82,13 +83,13 @@ const KINDS: [StanzaType; 17] = [
 pub struct SessionMetrics {
     stanzas: LabeledMetric<Counter, StanzaTrafficLabels>,
     bytes: LabeledMetric<SizeHistogram, (StanzaDirection, StanzaPeerKind)>,
-    /// Times that each limit was reached.
+    /// Counts how often sessions reached each rate or queue limit.
     pub limited: CounterFamily<SessionLimitLabel>,
-    /// Stanzas with a forged `from`.
+    /// Counts the client stanzas whose `from` named another account.
     pub spoofed: Counter,
     /// Duplicate stanzas that were dropped instead of being sent to a client.
     pub duplicates: Counter,
-    /// Metrics shared with other crates.
+    /// The delivery metrics that sessions update together with other parts of the server.
     pub shared: rookery_delivery::DeliveryMetrics,
     clock: Clock,
 }

@@ -14,9 +14,8 @@ const MAX_REQUESTS: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentIqRequests {
     latest: VecDeque<RecentIqRequest>,
-    /// Number of unanswered IQ requests that were evicted because the list was full. For each, one
-    /// unexpected response is let through: it may answer an evicted request whose id the client has
-    /// reused.
+    /// Number of unanswered IQ requests that were evicted from the full list. This many apparent duplicates are still
+    /// delivered, because each may answer an evicted request with the same id.
     forgotten: u32,
 }
 

@@ -186,7 +186,8 @@ impl ResumableStreams {
         }
     }
 
-    /// Removes a stream that has moved to another node, or has ended with no count to report.
+    /// Removes a stream from the registry. Used when it has moved to another node, or has ended without a reliable
+    /// count of handled stanzas to report in `<failed/>`.
     pub(crate) fn forget(&self, id: &ResumptionId) {
         self.index.lock().streams.remove(id);
     }

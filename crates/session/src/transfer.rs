@@ -69,7 +69,7 @@ impl OutgoingSessionMove {
     fn answer(self, answer: Result<(), SessionMoveError>) {
         for waiting in self.answers {
             if waiting.send(answer).is_err() {
-                tracing::debug!("result of a session move dropped: the requester is gone");
+                tracing::debug!("requester stopped waiting for a session's move to another node");
             }
         }
     }
@@ -254,8 +254,8 @@ impl SessionActor {
         })
     }
 
-    /// Cancels the move, and ends the session now, if its new node would end it anyway. Applies
-    /// only while the client's last stanzas are still being processed.
+    /// Ends a session now instead of moving it, if it was told to close while it waits for the client's last stanzas to
+    /// be processed. Its new node would end it anyway.
     ///
     /// Such a session gets no more deliveries. If it kept waiting, it would count a bounced message
     /// as handled, although its client never gets the error.

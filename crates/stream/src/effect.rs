@@ -67,7 +67,7 @@ pub struct PreAuthRequest {
     pub payload: Element,
 }
 
-/// A request to the authenticator.
+/// A step of the client's SASL negotiation, for the authenticator to process.
 #[derive(Clone, PartialEq, Eq)]
 pub enum SaslRequest {
     /// Start a new exchange and discard any exchange in progress (RFC 6120 §6.4.2).
@@ -122,7 +122,7 @@ pub struct Sasl2Options {
     pub device: Option<String>,
     /// The mechanism for which the client requests a token (XEP-0484 §"Client performs initial authentication").
     pub token: Option<String>,
-    /// Present if the client authenticates with a token.
+    /// The client's `<fast/>` options (XEP-0484); `None` unless it logs in with a FAST token.
     pub fast: Option<FastLoginOptions>,
     /// The upgrade tasks that the client supports, in its order (XEP-0480 §"Client requesting SASL upgrades").
     pub upgrades: Vec<String>,

@@ -199,13 +199,14 @@ pub(crate) fn task_data(payload: Element) -> Bytes {
         .to_bytes(ns::CLIENT)
 }
 
-/// `<bound/>` (XEP-0386 §"Performing the bind"), with the archive metadata and the reply to `<enable/>`.
+/// Builds Bind 2's `<bound/>` (XEP-0386 §"Performing the bind"). `outcomes` are its children: the archive metadata and
+/// the reply to `<enable/>`.
 pub(crate) fn bound(outcomes: Vec<Element>) -> Element {
     let bound = Element::new("bound", ns::BIND2);
     outcomes.into_iter().fold(bound, Element::with_child)
 }
 
-/// `<success/>`, with the token and the results of the inline requests.
+/// Serialises a SASL2 `<success/>`, with any FAST token and the results of inline binding or resumption.
 pub(crate) fn success(
     data: Option<&[u8]>,
     identity: &Jid,

@@ -83,6 +83,6 @@ pub struct OfferedSaslMechanisms {
 pub struct Sasl2InlineFeatures {
     /// Namespaces of the session features that a client can enable with Bind 2 (XEP-0386 §"Discovering support").
     pub bind: Vec<&'static str>,
-    /// Whether another stream can be resumed (XEP-0198 §"Inline Stream Resumption").
+    /// Whether a client may resume an earlier stream as part of its SASL2 login (XEP-0198 §"Inline Stream Resumption").
     pub resume: bool,
 }

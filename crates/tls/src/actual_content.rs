@@ -22,7 +22,7 @@ pub enum UnexpectedFileContent {
     Certificate,
     /// A certificate signing request.
     SigningRequest,
-    /// Certificate and key in one binary file.
+    /// A PKCS#12 archive, which holds the certificate and key in one binary file.
     Pkcs12,
     /// A PKCS#7 certificate bundle, as text or binary.
     Pkcs7 {

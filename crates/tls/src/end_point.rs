@@ -8,8 +8,8 @@ use x509_parser::x509::AlgorithmIdentifier;
 /// Computes the channel binding `tls-server-end-point`: the hash of the server's DER certificate,
 /// made with the hash function of its signature algorithm.
 ///
-/// None where the standard leaves it undefined: the signature algorithm uses no hash function of its
-/// own (Ed25519) or several, or is one that we do not know.
+/// Returns `None` if the signature algorithm is unknown, or if RFC 5929 leaves the binding undefined: the algorithm
+/// uses no separate hash function (Ed25519), or several.
 pub fn server_end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let hash = hash_of_signature(&parsed.signature_algorithm)?;
@@ -39,7 +39,7 @@ impl SignatureHashAlgorithm {
     /// Looks up a hash function by its object identifier. MD5 and SHA-1 count as SHA-256 (RFC 5929 §4.1).
     fn by_identifier(identifier: &str) -> Option<Self> {
         match identifier {
-            // MD5, SHA-1 and SHA-256
+            // The object identifiers of MD5, SHA-1 and SHA-256, in that order.
             "1.2.840.113549.2.5" | "1.3.14.3.2.26" | "2.16.840.1.101.3.4.2.1" => Some(Self::Sha256),
             "2.16.840.1.101.3.4.2.2" => Some(Self::Sha384),
             "2.16.840.1.101.3.4.2.3" => Some(Self::Sha512),

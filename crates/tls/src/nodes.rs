@@ -197,7 +197,7 @@ impl fmt::Debug for NodeTls {
 // === impl NodeRustlsConfigs ===
 
 impl NodeRustlsConfigs {
-    /// Builds both configurations from the contents of the three files.
+    /// Builds the rustls server and client configurations from the contents of the certificate, key and CA files.
     fn make(
         paths: &[PathBuf],
         contents: &FileContents,

@@ -167,7 +167,8 @@ fn missing_issuer_warning(
     pair: &CertificateChainAndKey,
 ) -> Option<CertificateWarning> {
     let own = &pair.leaf;
-    // The chain is ordered, so the leaf is either self-signed or issued by the next certificate.
+    // The chain is ordered, so if the file holds the leaf's issuer, that is the leaf itself (self-signed) or the next
+    // certificate.
     let mut issuers = std::iter::once(own).chain(pair.rest_of_chain.first());
     if issuers.any(|issuer| issuer.has_issued(own)) {
         return None;

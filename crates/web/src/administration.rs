@@ -16,7 +16,7 @@ use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 use serde_json::{Map, Value};
 use tokio::sync::oneshot;
 
-/// How long a request may take to arrive.
+/// Timeout for receiving the body of an administration request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 label! {

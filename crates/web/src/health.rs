@@ -35,7 +35,7 @@ label! {
     pub enum ReadinessGate("gate") {
         /// The configuration is loaded.
         Config = "config",
-        /// The store answers.
+        /// The data store responds to requests.
         Store = "store",
         /// All listeners are bound.
         Listeners = "listeners",
@@ -203,7 +203,7 @@ impl NodeHealth {
         closed.map(|(gate, _)| gate.value().to_owned()).collect()
     }
 
-    /// The thread heartbeats.
+    /// The time of each thread's last heartbeat, from which blocked threads are detected.
     pub fn heartbeats(&self) -> &ThreadHeartbeats {
         &self.inner.heartbeats
     }

@@ -1,4 +1,5 @@
-//! Counts the metric series that a node exposes, which determines their storage cost.
+//! Counts the Prometheus time series that a node exposes, so that operators can estimate the cost of storing its
+//! metrics.
 
 use std::fmt::Write;
 

@@ -60,9 +60,9 @@ pub(crate) struct ClientStream {
     sent: VecDeque<Stanza>,
     /// The `h` value that the server last sent.
     acknowledged: u32,
-    /// Value of `handled` when the client last answered an IQ request.
+    /// Number of stanzas that the client had received when it last answered an IQ request.
     answered: u32,
-    /// The last logged message that the client received.
+    /// The last stored message that the client received.
     last: Option<SessionDelivery>,
 }
 

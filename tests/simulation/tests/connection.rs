@@ -75,7 +75,7 @@ pub(crate) struct Connection {
     held: Vec<ToClient>,
     session: Option<ConnectedSession>,
     is_bound: bool,
-    /// The flow-control credit that the client's latest batch of stanzas counts against.
+    /// The flow control counter that shows whether the server is still processing the client's latest batch of stanzas.
     credit: Option<Arc<SenderCredit>>,
     /// Whether the session was notified that the connection is closed.
     is_closed: bool,
@@ -184,7 +184,8 @@ impl Connection {
         self.credit = Some(credit);
     }
 
-    /// Reports that the client has read a stanza that the session does not keep.
+    /// Tells the session that the client has read a stanza. Used for stanzas that stream management (XEP-0198) does not
+    /// track.
     pub(crate) fn has_written(&self, delivery: &SessionDelivery) {
         let Some(session) = &self.session else {
             return;
@@ -245,7 +246,7 @@ impl Connection {
         self.to_client.extend(self.held.drain(..));
     }
 
-    /// Asks a session to move to this connection.
+    /// Asks a session to resume on this connection (XEP-0198).
     fn ask(&mut self, session: &Addr<SessionActor>, takeover: SessionTakeoverRequest) {
         if session.try_send(takeover).is_err() {
             let failed = SmFailure::new(Condition::ItemNotFound);
@@ -257,7 +258,8 @@ impl Connection {
     fn resumed(&mut self, answer: Result<Box<ResumedSession>, ResumeRefusal>) {
         let has_waited = self.asked != Some(Instant::now());
         match answer {
-            // This connection has closed meanwhile. Dropping the answer detaches the session again.
+            // This connection has closed meanwhile. Dropping the successful resume result tells the session that it has
+            // no connection again.
             Ok(_) if self.is_closed => {}
             Ok(resumed) => {
                 self.context.record(Hazard::Resumed);

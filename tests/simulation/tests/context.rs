@@ -1,4 +1,5 @@
-//! State shared by all parts of a run: random generators, the active mutant, the checker and the hazard counts.
+//! State shared by all parts of a simulation run: random generators, the injected bug (mutant), the checker, and the
+//! counts of faults and races.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl RunContext {
         })
     }
 
-    /// Whether this mutant is active.
+    /// Whether this deliberate bug (mutant) is injected in the current simulation run.
     pub(crate) fn has(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
     }
@@ -65,7 +66,7 @@ impl RunContext {
         self.is_failing.store(false, Ordering::Relaxed);
     }
 
-    /// Calls `decide` with the account's random generator for `what`.
+    /// Calls `decide` with a random generator that is specific to this account and to the purpose `what`.
     ///
     /// Each account has its own generators, because simultaneous events of several accounts run in any order.
     pub(crate) fn with_rng<T>(
@@ -79,7 +80,7 @@ impl RunContext {
         decide(rng.or_insert_with(|| Random::of(self.seed, what, account.as_str())))
     }
 
-    /// Calls `decide` with the node's random generator for `what`.
+    /// Calls `decide` with a random generator that is specific to this node and to the purpose `what`.
     pub(crate) fn with_node_rng<T>(
         &self,
         what: &'static str,

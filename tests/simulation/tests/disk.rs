@@ -21,18 +21,19 @@ pub(crate) struct Disk(Mutex<DiskState>);
 struct DiskState {
     log: Arc<MemoryMessageLog>,
     journal: Vec<JournalEntry>,
-    /// Number of durable journal entries: all of them, unless a mutant is active.
+    /// Number of journal entries that survive a power loss. That is all of them, unless a deliberate bug is injected.
     durable: usize,
     rows: BTreeMap<(BareJid, StoredMessageId), RowInfo>,
 }
 
-/// The checker's view of a row in the log.
+/// What the checker needs to know about a message in the message log.
 #[derive(Clone, Debug)]
 pub(crate) struct RowInfo {
-    /// Number of the message in the row.
+    /// The sequence number that the simulation gave the message.
     pub(crate) number: u64,
     pub(crate) is_owed: bool,
-    /// Whether the row was never owed: it is the sender's copy, or the recipient's offline queue was full.
+    /// Whether the message was stored for the archive only, not for delivery: it is the sender's copy, or the
+    /// recipient's offline queue was full.
     pub(crate) is_only_archived: bool,
 }
 
@@ -45,7 +46,8 @@ enum JournalEntry {
 // === impl Disk ===
 
 impl Disk {
-    /// Returns the log, for operations that change no rows.
+    /// Returns the in-memory message log. Do not append or confirm messages through it, because that would bypass the
+    /// journal.
     pub(crate) fn log(&self) -> Arc<MemoryMessageLog> {
         Arc::clone(&self.0.lock().log)
     }
@@ -99,7 +101,7 @@ impl Disk {
         self.0.lock().rows.contains_key(&(account.clone(), row))
     }
 
-    /// The rows in the archive of a room, with the numbers of their messages.
+    /// Returns the storage id and the simulation's sequence number of each message in a room's archive.
     pub(crate) fn archive(&self, room: &BareJid) -> Vec<(StoredMessageId, u64)> {
         let all = ArchivePageQuery {
             limit: usize::MAX,
@@ -115,7 +117,7 @@ impl Disk {
         page.rows.into_iter().filter_map(numbered).collect()
     }
 
-    /// Returns the rows of all accounts, in log order.
+    /// Returns the stored messages of all accounts, each account's in the order in which they were stored.
     pub(crate) fn rows(&self) -> Vec<(BareJid, StoredMessageId, RowInfo)> {
         let state = self.0.lock();
         let rows = state.rows.iter();

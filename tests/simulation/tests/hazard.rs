@@ -1,4 +1,4 @@
-//! Coverage counters for faults and races. A run without any proves nothing.
+//! Counts the faults and races that occur in simulation runs, to show that the runs really exercise them.
 
 use std::collections::BTreeMap;
 

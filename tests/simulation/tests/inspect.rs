@@ -1,4 +1,4 @@
-//! Helpers that extract message numbers, row ids and carbon directions from stanzas.
+//! Helpers that extract sequence numbers, storage ids and carbon directions from the simulation's stanzas.
 
 use rookery_delivery::{PeerMessage, RoutedPayload};
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType, StoredMessageId, ns};
@@ -10,7 +10,7 @@ pub(crate) fn number(stanza: &Stanza) -> Option<u64> {
     numbered(stanza, "m")
 }
 
-/// The number in an id with this prefix.
+/// Parses a stanza id of the form `<prefix><number>`, and returns the number.
 pub(crate) fn numbered(stanza: &Stanza, prefix: &str) -> Option<u64> {
     stanza.id.as_deref()?.strip_prefix(prefix)?.parse().ok()
 }
@@ -22,7 +22,8 @@ pub(crate) fn items(stanza: &Stanza) -> impl Iterator<Item = u64> {
     items.filter_map(|rest| rest.split_once('\'')?.0.parse().ok())
 }
 
-/// Finds the number of a serialised message, also inside a carbon copy. Row ids never start with `m`.
+/// Finds the `N` of `id='mN'` in a serialised message, also inside a carbon copy. A `<stanza-id/>` cannot match,
+/// because its id never starts with `m`.
 pub(crate) fn number_in(payload: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(payload).ok()?;
     let (_, after) = text.split_once(" id='m")?;
@@ -38,7 +39,7 @@ pub(crate) fn carbon(stanza: &Stanza) -> Option<bool> {
     stanza.has("sent", ns::CARBONS).then_some(true)
 }
 
-/// Returns the row id in the `<stanza-id/>` that the account added.
+/// Returns the message's storage id, from the `<stanza-id/>` (XEP-0359) whose `by` is `account`.
 pub(crate) fn row(stanza: &Stanza, account: &BareJid) -> Option<StoredMessageId> {
     if !stanza.has("stanza-id", ns::STANZA_ID) {
         return None;
@@ -56,7 +57,7 @@ fn attribute<'a>(attributes: &'a str, name: &str) -> Option<&'a str> {
     value.strip_suffix('\'')
 }
 
-/// Returns the row id inside a carbon copy.
+/// Returns the storage id of the message inside a carbon copy, from its `<stanza-id/>` (XEP-0359).
 pub(crate) fn row_in(payload: &[u8]) -> Option<StoredMessageId> {
     let text = std::str::from_utf8(payload).ok()?;
     let (_, after) = text.split_once("<stanza-id ")?;

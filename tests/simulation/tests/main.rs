@@ -1,4 +1,4 @@
-//! Deterministic simulation: the server's own homes and sessions on one thread with a paused clock.
+//! Deterministic simulation: runs the server's real account actors and sessions on one thread with a paused clock.
 //!
 //! A seed decides what clients do and which faults occur, so one seed is one run. The server's guarantees must hold
 //! throughout. `SIMULATION_SEED=N` executes one run and prints its events. `SIMULATION_SEEDS=N` executes that many
@@ -57,7 +57,7 @@ const MAX_RUNS_PER_MUTANT: u64 = 2500;
 /// Number of seeds that are executed twice to check determinism.
 const DETERMINISM_RUNS: u64 = 100;
 
-/// A run that is polled this often without its clock advancing is in a busy loop.
+/// Number of polls without simulated time advancing after which a simulation counts as stuck in a busy loop.
 const MAX_POLLS_PER_INSTANT: u32 = 20_000;
 
 /// Result of one run.
@@ -115,7 +115,8 @@ fn run(
 /// Drives a run to its end. Returns false if it is abandoned because its tasks never become idle.
 async fn unless_spinning(run: impl Future<Output = ()>) -> bool {
     let (mut run, mut since, mut polls) = (pin!(run), Instant::now(), 0);
-    // The runtime polls this future between any two batches of tasks.
+    // Count polls to detect a busy loop. The runtime polls this future after each batch of tasks, so the count grows as
+    // long as any task keeps running.
     poll_fn(|cx| {
         let now = Instant::now();
         polls = if now == since { polls + 1 } else { 0 };

@@ -1,4 +1,4 @@
-//! Mutants: deliberate bugs, injected at the server's ports, that the checker must detect.
+//! Mutants: deliberate bugs, injected at the server's internal interfaces, that the checker must detect.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -6,43 +6,43 @@ pub(crate) enum Mutant {
     // Mutants in the message log:
     /// The log acknowledges an append before it is durable.
     AnswerBeforeDurable,
-    /// The log drops confirmations.
+    /// The message log ignores requests to mark messages as delivered.
     ForgetConfirmation,
-    /// The log reports success for a confirmation that failed.
+    /// The message log fails to mark messages as delivered, but reports success.
     ForgetRefusedConfirmation,
-    /// The log never answers a confirmation.
+    /// The message log never answers a request to mark messages as delivered.
     ConfirmHangs,
-    /// A row is read with a different id than it was appended with.
+    /// The message log returns a message with a different id than it was stored with.
     ChangeRowId,
-    /// A read skips a row.
+    /// A read of the message log skips a message.
     SkipRow,
-    /// The rows of a batch are appended in reverse order.
+    /// The message log stores a batch of messages in reverse order.
     AppendBackwards,
-    /// Owed rows are read in reverse order.
+    /// The message log returns the undelivered messages in reverse order.
     ReadBackwards,
-    // Mutants between a session and the home of its account:
-    /// A stanza is acknowledged to its sender before it is settled.
+    // Mutants between a session and its account's actor:
+    /// The server acknowledges a stanza to its sender before it is stored, delivered or bounced.
     CountTooEarly,
     /// A message is dropped before it reaches its recipient.
     DropMessage,
-    /// A settled stanza is never acknowledged to its sender.
+    /// The server finishes processing a stanza, but never acknowledges it to its sender.
     ForgetToSettle,
-    /// A later batch is handled before an earlier one.
+    /// A later batch of a client's stanzas is handled before an earlier one.
     Overtake,
     /// Messages to a full JID overtake those to the bare JID.
     FullAddressFirst,
-    /// The home is not notified that a client has disconnected.
+    /// The account's actor is not notified that a client has disconnected.
     ForgetDisconnect,
-    /// The home is not notified that a client has reconnected.
+    /// The account's actor is not notified that a client has reconnected.
     ForgetReconnect,
-    /// The home is not notified of the messages queued for a disconnected client.
+    /// The account's actor is not notified of the messages queued for a disconnected client.
     ForgetQueuedMessages,
     /// An ending session does not return its undelivered stanzas.
     ForgetUndelivered,
     /// An answered request also gets an error when the responder's session ends.
     ForgetAnswer,
-    // Mutants between a home and a session:
-    /// A session receives a batch in reverse order.
+    // Mutants between an account's actor and a session:
+    /// A session receives a batch of stanzas in reverse order.
     NewestFirst,
     /// A carbon copy is duplicated.
     CopyTwice,
@@ -50,34 +50,35 @@ pub(crate) enum Mutant {
     LoseCopy,
     /// The recipient of a message also gets a carbon copy of it.
     CopyToRecipient,
-    /// The recipient of a carbon copy confirms the row.
+    /// A session that gets only a carbon copy marks the original message as delivered.
     ConfirmCarbon,
-    /// A session confirms rows without waiting for the client's acknowledgement.
+    /// A session marks stored messages as delivered without waiting for the client's acknowledgement.
     ConfirmWhenSent,
     /// An error reply is duplicated.
     AnswerTwice,
     /// The queue of a client is unbounded.
     UnboundedQueue,
     // Mutants between nodes:
-    /// The log accepts appends from a former home.
+    /// The message log accepts writes from a node that no longer handles the account.
     ForgetEpochs,
-    /// Sessions register with a new home without their state.
+    /// When an account's actor moves to another node, its sessions register there without their saved state.
     RegisterWithoutState,
-    /// Sessions register with a new home without their unconfirmed rows.
+    /// When an account's actor moves to another node, its sessions register there without listing the stored messages
+    /// that their clients have yet to acknowledge.
     RegisterWithoutRows,
-    /// New stanzas go to the next home before earlier ones are settled.
+    /// When an account's actor moves, new stanzas go to its new node before the old node has finished the earlier ones.
     SendAhead,
     /// A batch of peer messages is handled in reverse order.
     ReceiveBackwards,
-    /// Some messages are lost.
+    /// Some messages between nodes are lost.
     LoseBetweenNodes,
-    /// Some messages are sent twice.
+    /// Some messages between nodes are sent twice.
     SendTwice,
     /// Some carbon copies are lost.
     LoseCopyBetweenNodes,
     /// An ended session does not release its resource.
     KeepResource,
-    /// Stanzas that a dead node has not settled are dropped.
+    /// Stanzas that a crashed node had not finished processing are dropped instead of being resent.
     ForgetUnsettled,
     /// Some room messages are lost.
     LoseRoomMessage,

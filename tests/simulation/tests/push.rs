@@ -58,8 +58,8 @@ impl UndeliveredMessageHandler for PushObserver {
             self.context.record(Hazard::PushSent);
             self.context.checker().pushed(account.jid, number);
         }
-        // Return an action that has no effect. Without any action, the home would report these
-        // messages again.
+        // Return an action that has no effect. Without any action, the account's actor would report these messages
+        // again.
         vec![FeatureAction::UnsubscribeFromPushes("calls")]
     }
 

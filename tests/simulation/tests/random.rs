@@ -9,10 +9,10 @@ impl Random {
         Self(seed.wrapping_mul(0xd129_0d3b_3c4f_5a69))
     }
 
-    /// Creates an independent generator for each purpose and subject.
+    /// Creates an independent generator for one purpose (`what`) and one account or node (`subject`).
     pub(crate) fn of(seed: u64, what: &str, subject: &str) -> Self {
         let bytes = what.bytes().chain(subject.bytes());
-        // FNV-1a
+        // Hash the purpose and subject with FNV-1a, and mix the result into the seed.
         let digest = bytes.fold(0xcbf2_9ce4_8422_2325, |digest: u64, byte| {
             (digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });

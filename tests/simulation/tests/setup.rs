@@ -4,20 +4,21 @@
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Setup {
     pub(crate) nodes: usize,
-    /// Queues are short, so that stanzas are refused.
+    /// Whether the server's queues are made so short that they overflow and reject stanzas.
     pub(crate) has_short_queues: bool,
-    /// Clients join the rooms, and a user of another server is in each.
+    /// Whether clients join the rooms. Each room then also has an occupant from a remote server.
     pub(crate) has_rooms: bool,
     /// Clients use the pubsub service, the remote domain and the component.
     pub(crate) has_services: bool,
-    /// Nodes drain and restart, and nothing crashes or fails. No exception to a guarantee applies.
+    /// Whether nodes only drain and restart, without crashes or other faults. All delivery guarantees must then hold
+    /// without exception.
     pub(crate) is_graceful: bool,
     /// The names of new nodes and of the remote domain take seconds to resolve.
     pub(crate) has_slow_dns: bool,
 }
 
 impl Setup {
-    /// The setup of a generated run.
+    /// Derives the setup of a randomly generated simulation from its seed.
     pub(crate) fn of(seed: u64) -> Self {
         let is_graceful = seed % 11 < 2;
         Self {

@@ -52,8 +52,8 @@ impl LoginFailure {
     }
 }
 
-/// Returns the named mechanism if it is offered. Token mechanisms also require the client to send `<fast/>`
-/// (XEP-0484 §"Client authenticates using FAST").
+/// Looks up the SASL mechanism `name`, and fails unless this stream offers it. A FAST token mechanism also requires the
+/// client to send `<fast/>` (XEP-0484 §"Client authenticates using FAST").
 pub(super) fn require_offered_mechanism(
     login: &SaslLogin,
     name: &str,

@@ -59,7 +59,7 @@ pub(crate) struct AuthenticatorState {
 pub struct AuthenticatorDependencies {
     /// The store of accounts and client records.
     pub store: Arc<dyn AccountDataStore>,
-    /// The task scope whose runtime hashes passwords on its blocking threads.
+    /// The group of background tasks in which passwords are hashed, on its runtime's blocking threads.
     pub scope: TaskScope,
     /// Time source for token expiry and the failed-login limit.
     pub clock: Clock,
@@ -214,7 +214,7 @@ impl Authenticator {
         }
     }
 
-    /// Counts a login that timed out.
+    /// Counts a login timeout in the metrics, if a SASL exchange was in progress.
     pub fn timed_out(&self, login: &SaslLogin) {
         if let Some(mechanism) = login.mechanism() {
             self.count(login, Some(mechanism), LoginResult::Timeout);

@@ -83,8 +83,8 @@ async fn deleting_an_account_leaves_a_removal_notice_for_its_contacts() {
             .await
             .unwrap()
     );
-    // The user `nurse` has pre-approved the account that is deleted, and `tybalt` another account
-    // whose name has the same prefix.
+    // `nurse` has pre-approved a subscription from `romeo`, who is deleted. `tybalt` has pre-approved a different JID
+    // that merely starts with Romeo's.
     for (account, approved) in [
         (&nurse, &romeo),
         (&tybalt, &BareJid::parse("romeo@localhost.net").unwrap()),
@@ -164,7 +164,7 @@ async fn addresses_that_rfc_7622_does_not_allow_are_refused() {
         refused("juliet@localhost/balcony").await,
         AccountError::Address(_)
     ));
-    // An account from an old server may have such a name (RFC 6122), but a new account may not.
+    // This localpart, a Roman numeral character, was valid under RFC 6122. A new account may not use it.
     assert!(matches!(
         refused("\u{2163}@localhost").await,
         AccountError::Address(_)

@@ -59,7 +59,8 @@ impl Server {
         self.authenticator.begin("localhost", Some(tls()), origin())
     }
 
-    /// Every authenticated client counts as having a session.
+    /// Runs one SASL step to completion. A successful login is counted in the metrics as if it had also bound a
+    /// resource.
     async fn step(&self, login: SaslLogin, request: LoginRequest) -> (SaslLogin, LoginReply) {
         let (login, reply) = match self.authenticator.step(login, request) {
             LoginStepResult::Done(login, reply) => (login, reply),

@@ -530,7 +530,7 @@ async fn upgrade_tasks_replace_outdated_keys_one_at_a_time_xep_0480() {
     success(server.plain(wishes).await.1);
 }
 
-/// Gives the account keys imported from another server.
+/// Replaces the test account's SCRAM keys with `kept`, as an import from another server would.
 async fn import_keys(server: &Server, kept: ScramCredentials) {
     let set = server.store.set_credentials(&juliet(), kept).await;
     assert_eq!(set, Ok(true));

@@ -17,7 +17,7 @@ const CLEAR: ScramChannelBindingInputs<'static> = ScramChannelBindingInputs {
     tls: None,
 };
 
-/// The keys of `pencil` with the salt of an example.
+/// Derives the SCRAM keys of the test password, with the base64 salt and iteration count of a standard's example.
 fn example_keys(hash: ScramHash, salt: &str, iterations: u32) -> ScramKeys {
     let salt = STANDARD.decode(salt).unwrap();
     let salted = crate::scram::hash::hi(hash, PASSWORD.as_bytes(), &salt, iterations);
@@ -171,7 +171,7 @@ fn a_wrong_password_or_an_unknown_user_is_an_invalid_proof() {
     let proof = wrong.last(&message).unwrap().message;
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Proof));
 
-    // Even a client that knows the password for the decoy's keys is refused.
+    // A login to an unknown account fails even if the client's password matches the keys that the server uses for it.
     let right = Client::new(hash, "juliet", PASSWORD);
     let server = ScramAwaitingKeys::new(hash, &CLEAR, right.first().as_bytes()).unwrap();
     let (server, message) = server.answer(credentials().sha256, false, "nonce", None);
@@ -272,7 +272,8 @@ fn a_client_that_is_bound_to_another_channel_is_refused() {
 #[test]
 fn tampered_gs2_header_is_detected() {
     let hash = ScramHash::Sha256;
-    // The client sent `y`; an attacker changed it to `n`, so that the server does not object.
+    // The client sent the channel binding flag `y`. An attacker changes it to `n`, to hide the downgrade from the
+    // server.
     let client = Client {
         gs2: "y,,".to_owned(),
         ..Client::new(hash, "juliet", PASSWORD)
@@ -341,7 +342,8 @@ fn client_detects_a_tampered_mechanism_list_by_xep_0474() {
     let (_, message) = answer(&shortened, &real_hash);
     assert!(shortened.last(&message).is_none(), "the client notices");
 
-    // The attacker also changes the hash to match what the client saw, but the proof covers the hash.
+    // The attacker also forges the downgrade protection hash (XEP-0474) to match the list that the client saw. The
+    // login still fails, because the client's proof signs that hash.
     let forged = STANDARD.encode(crate::scram::hash::h(
         hash,
         shortened.listed.as_ref().unwrap().as_bytes(),

@@ -171,8 +171,8 @@ impl C2sConnection {
                 );
                 self.mark_session_bound(jid);
                 if self.context.drain.is_draining() {
-                    // The node may have told its sessions to close for the drain before this
-                    // session existed, so close this one here.
+                    // The node is shutting down, and may have sent its close request to all sessions before this one
+                    // existed. So close this session here.
                     self.shut_down(SessionCloseReason::SystemShutdown, ctx);
                 }
             }

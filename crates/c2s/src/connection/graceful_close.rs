@@ -26,7 +26,7 @@ const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum socket reads per wake-up before yielding to other connections.
 const MAX_READS_PER_POLL: usize = 4;
 
-/// State of a graceful close, with the deadline of that state.
+/// The stage that the orderly shutdown of a client's socket has reached, with the deadline of that stage.
 #[derive(Debug, Default)]
 pub(super) enum GracefulClose {
     /// The close has not started.

@@ -243,7 +243,7 @@ impl C2sConnection {
                     return self.on_transport_closed(ConnectionCloseReason::Client);
                 }
                 Err(ClientTransportError::Tls(error)) => {
-                    tracing::debug!(peer = %self.info.peer, %error, "TLS failed");
+                    tracing::debug!(peer = %self.info.peer, %error, "client disconnected: TLS error while reading");
                     return self.on_transport_closed(ConnectionCloseReason::Tls);
                 }
                 Err(ClientTransportError::Socket(error)) => {
@@ -376,7 +376,7 @@ impl C2sConnection {
         let mut piece = Vec::new();
         self.outgoing.next_chunk(&mut piece);
         if let Err(error) = self.transport.send(&piece) {
-            tracing::debug!(peer = %self.info.peer, %error, "TLS failed");
+            tracing::debug!(peer = %self.info.peer, %error, "client disconnected: TLS error while writing");
             self.on_transport_closed(ConnectionCloseReason::Tls);
             return false;
         }

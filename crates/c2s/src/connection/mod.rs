@@ -115,7 +115,7 @@ struct ClientConnectionInfo {
 struct LoginTelemetry {
     /// Records the login's result in the metrics, once the client has authenticated.
     authenticated: Option<LoginMetricGuard>,
-    /// Present if the login is traced.
+    /// The login's trace span; `None` if the login is not traced.
     span: Option<TraceSpan>,
 }
 
@@ -136,7 +136,7 @@ enum ConnectionPhase {
     Open,
     /// The stream is ending. Further stanzas from the session are not sent to the client.
     Closing(ConnectionCloseReason),
-    /// Both sides have finished. The remaining output is flushed.
+    /// The stream has ended on both sides. The remaining output is being written before the socket closes.
     Disconnecting(ConnectionCloseReason),
 }
 

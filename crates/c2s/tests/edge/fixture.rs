@@ -1,4 +1,4 @@
-//! Test fixture: client listeners on loopback, fake account homes, and a raw byte client.
+//! Test fixture: client listeners on loopback, fake account actors, and a client that sends raw bytes.
 #![expect(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -42,14 +42,15 @@ const BIND: &str = "<iq type='set' id='b'><bind xmlns='urn:ietf:params:xml:ns:xm
 
 /// How long a test waits for something that must happen.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
-/// Initial number of bind permits, until a test pauses binds.
+/// How many bind requests the fake account actors may answer. Large enough never to block, unless a test calls
+/// `hold_binds`.
 const BIND_PERMITS: usize = 1_000;
 
 /// The test account, whose password is `PASSWORD`.
 const JULIET: &str = "juliet";
 const PASSWORD: &str = "wherefore";
 
-/// An event that the fake homes received.
+/// A call that a session made to the fake account actors.
 pub(crate) enum Event {
     Bound(Arc<dyn SessionDeliverySink>),
     Submitted(Vec<Stanza>),
@@ -66,7 +67,7 @@ struct FakeHomes {
     submitted: AtomicUsize,
     // One permit for each bind request that may be answered.
     binds: Arc<Semaphore>,
-    /// The home's behaviour when a session is about to move.
+    /// Callback that runs when a session asks to pause its deliveries for a move to another node.
     suspend: OnceLock<Suspend>,
 }
 
@@ -98,7 +99,7 @@ impl std::fmt::Debug for FakeHomes {
 
 impl FakeHomes {
     fn record(&self, event: Event) {
-        // The test may have finished already.
+        // Ignore a failed send: the test may have finished and dropped the receiver.
         drop(self.events.send(event));
     }
 }
@@ -238,12 +239,13 @@ impl Fixture {
         }
     }
 
-    /// The sessions, as other nodes see them, and the arbiter that runs them.
+    /// Returns the interface through which other nodes reach this node's sessions, and the worker thread that runs
+    /// them.
     pub(crate) fn local_sessions(&self) -> (Arc<dyn LocalSessions>, ArbiterHandle) {
         (self.listening.local_sessions(), self.arbiter.clone())
     }
 
-    /// Sets the home's behaviour when a session is about to move.
+    /// Sets the callback that runs when a session asks to pause its deliveries for a move to another node.
     pub(crate) fn on_suspend(&self, suspend: Suspend) {
         assert!(self.homes.suspend.set(suspend).is_ok());
     }
@@ -272,7 +274,7 @@ impl Fixture {
             .expect("an event from the fake homes")
     }
 
-    /// Whether the homes get no call for this long.
+    /// Whether no session calls the fake account actors within `time`.
     pub(crate) fn is_quiet_for(&self, time: Duration) -> bool {
         self.events.recv_timeout(time).is_err()
     }
@@ -285,7 +287,7 @@ impl Fixture {
         }
     }
 
-    /// The next client state (active or inactive) that the home receives.
+    /// Waits until a session reports its client as active or inactive (XEP-0352), and returns that state.
     pub(crate) fn client_state(&self) -> ClientState {
         self.wait_for(|event| match event {
             Event::Connected(state) => Some(state),
@@ -293,7 +295,7 @@ impl Fixture {
         })
     }
 
-    /// The port of the session that was bound last.
+    /// Waits until a session binds a resource, and returns the handle for delivering stanzas to it.
     pub(crate) fn port(&self) -> Arc<dyn SessionDeliverySink> {
         self.wait_for(|event| match event {
             Event::Bound(port) => Some(port),
@@ -301,7 +303,7 @@ impl Fixture {
         })
     }
 
-    /// The pending stanzas that a detached session reports to its home.
+    /// Waits until a session reports that it has lost its connection, and returns the messages queued for its client.
     pub(crate) fn detached(&self) -> Vec<SessionDelivery> {
         self.wait_for(|event| match event {
             Event::Detached(waiting) => Some(waiting),
@@ -309,7 +311,7 @@ impl Fixture {
         })
     }
 
-    /// The stanzas that a session returned when it ended.
+    /// Waits until a session ends, and returns the stanzas that it could not deliver.
     pub(crate) fn undelivered(&self) -> Vec<SessionDelivery> {
         self.wait_for(|event| match event {
             Event::Unbound(undelivered) => Some(undelivered),

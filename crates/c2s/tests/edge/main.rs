@@ -1,4 +1,4 @@
-//! Tests of connections and sessions over real sockets, with fake account homes.
+//! Tests of connections and sessions over real sockets, with fake account actors.
 
 mod fixture;
 mod scram;
@@ -51,7 +51,7 @@ fn undelivered_stanzas_are_returned_in_order_after_a_reset() {
     let mut client = fixture.client();
     client.log_in();
     let port = fixture.port();
-    // Send more than the kernel buffers of both sides hold, in stanzas that fit the session's budget.
+    // Send more than the kernel's socket buffers hold, but stay within the session's output limit.
     let sent =
         (0..30_u32).take_while(|id| port.deliver(vec![chat(&id.to_string(), 200_000)]).is_ok());
     let sent: Vec<_> = sent.collect();
@@ -86,7 +86,8 @@ fn slow_reader_is_closed_with_policy_violation_at_its_budget() {
         .count();
     drop(client);
     let undelivered = fixture.undelivered().len();
-    // A stanza that the socket had not accepted may be both delivered and returned; none is lost.
+    // No stanza may be lost: each is read by the client or handed back as undelivered. One that was still being written
+    // may be both.
     assert!(
         undelivered <= taken && read + undelivered >= taken,
         "{read}, {undelivered} of {taken}"
@@ -178,7 +179,7 @@ fn unread_error_replies_pause_reading_from_the_client() {
     let mut client = fixture.client();
     client.log_in();
     client.set_write_timeout(Duration::from_secs(1));
-    // An invalid recipient, so each error reply is much longer than the stanza.
+    // Use an invalid recipient, so that each short stanza causes a much longer error reply.
     let faults = "<message to='@'/>".repeat(4_000);
     let mut sent = 0;
     while client.try_send(&faults) {
@@ -230,7 +231,8 @@ fn ended_session_rejects_further_deliveries_s10_1() {
     let port = fixture.port();
     client.send("</stream:stream>");
     assert!(fixture.undelivered().is_empty());
-    // If it had been accepted, it would be returned after the stanzas that the home received meanwhile.
+    // An ended session must reject the stanza. Otherwise it would hand the stanza back late, and newer ones would
+    // overtake it.
     let refused = port.deliver(vec![chat("late", 1)]).unwrap_err();
     assert_eq!(refused.why, BatchRejectReason::Gone);
 }
@@ -437,7 +439,7 @@ fn limits_apply_to_client_addresses_behind_a_trusted_proxy() {
     let fixture = Fixture::start(behind_a_proxy);
     let v2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x02\x7f\0\0\x01\x10\0\x14\x66";
     let (mut one, mut two) = (fixture.client(), fixture.client());
-    // The stream follows immediately, and the header arrives in pieces.
+    // Send the PROXY header in two pieces, followed at once by the XMPP stream header.
     one.send("PROXY TCP4 192.0.2.1 127.");
     one.send("0.0.1 4000 5222\r\n");
     one.open();

@@ -21,7 +21,7 @@ pub(crate) fn hello(user: &str) -> String {
     STANDARD.encode(format!("n,,{}", first(user)))
 }
 
-/// `client-final-message`, in base 64, for `server-first-message` in base 64.
+/// Builds SCRAM's `client-final-message` in reply to `challenge`, the `server-first-message`. Both are in base64.
 pub(crate) fn proof(user: &str, password: &str, challenge: &str) -> String {
     let server_first = String::from_utf8(STANDARD.decode(challenge).unwrap()).unwrap();
     let parts: Vec<&str> = server_first.split(',').collect();

@@ -20,10 +20,11 @@ use rookery_stanza::BareJid;
 use crate::fixture::{Event, Fixture};
 use crate::stream_management::{ids, managed_client, message, owed, resume};
 
-/// The home's state for the session, which must survive the transfer.
+/// Sample data that the account's actor keeps about the session. It must survive the move to another node.
 const HOME_STATE: &[u8] = b"known";
 
-/// A fake cluster: the routing table, the link between the nodes, and the home of an account with one session.
+/// A fake two-node cluster: the routing table, the link between the nodes, and the actor of an account with one
+/// session.
 #[derive(Debug, Default)]
 struct FakeCluster {
     nodes: OnceLock<[(Arc<dyn LocalSessions>, ArbiterHandle); 2]>,
@@ -34,11 +35,11 @@ struct FakeCluster {
     is_saving: AtomicBool,
 }
 
-/// Delivers stanzas to the session's node, and buffers them during a transfer.
+/// Fake account actor: delivers stanzas to the session, and buffers them while the session moves between nodes.
 #[derive(Debug, Default)]
 struct Home {
     port: Option<Arc<dyn SessionDeliverySink>>,
-    /// The port of the suspended session, during a transfer.
+    /// The delivery handle of the session on its old node, kept while the session moves.
     former: Option<Arc<dyn SessionDeliverySink>>,
     waiting: Vec<SessionDelivery>,
 }
@@ -66,7 +67,7 @@ impl FakeCluster {
         self.home.lock().deliver(delivery);
     }
 
-    /// Pauses delivery.
+    /// Pauses deliveries to the session, so that it can move to another node.
     fn suspend(&self) {
         let mut home = self.home.lock();
         let port = home.port.take().unwrap();
@@ -74,7 +75,7 @@ impl FakeCluster {
         home.former = Some(port);
     }
 
-    /// Delivers to the new location from now on.
+    /// Resumes deliveries through `port`, the session's handle on its new node, starting with the buffered stanzas.
     fn arrive(&self, port: Arc<dyn SessionDeliverySink>) {
         let mut home = self.home.lock();
         home.port = Some(port);
@@ -308,7 +309,7 @@ fn detached_session_survives_shutdown_when_the_node_saves_sessions() {
     assert!(answer.contains("<resumed "), "{answer}");
 }
 
-/// A client that moves between nodes while messages arrive.
+/// Moves a session between two nodes many times while messages arrive for it.
 #[test]
 fn repeated_transfers_deliver_each_message_once_and_in_order() {
     const MOVES: usize = 60;

@@ -1,4 +1,4 @@
-//! Tests of stream management (XEP-0198) over real sockets, with fake account homes.
+//! Tests of stream management (XEP-0198) over real sockets, with fake account actors.
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::sync::Arc;
@@ -33,7 +33,8 @@ pub(crate) fn owed(id: &str, order: u64) -> SessionDelivery {
     }
 }
 
-/// Logs in and enables stream management. Returns the client, its session's port and the resumption id.
+/// Logs in and enables stream management. Returns the client, the handle for delivering to its session, and the
+/// resumption id.
 pub(crate) fn managed_client(fixture: &Fixture) -> (Client, Arc<dyn SessionDeliverySink>, String) {
     let mut client = fixture.client();
     client.authenticate_as_juliet();
@@ -68,7 +69,7 @@ pub(crate) fn ids(deliveries: &[SessionDelivery]) -> Vec<&str> {
 fn stanzas_are_acknowledged_only_once_settled_s4() {
     let fixture = Fixture::start(|_| {});
     let (mut client, _, _) = managed_client(&fixture);
-    // A stanza usually settles quickly, so the ack waits for it.
+    // The server briefly delays its `<a/>` until the message is processed, so the count includes the message.
     client.send("<message id='0'><body>hi</body></message><r xmlns='urn:xmpp:sm:3'/>");
     assert!(
         client

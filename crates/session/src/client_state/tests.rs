@@ -233,7 +233,7 @@ fn the_buffer_survives_a_disconnect_and_a_resumed_client_is_active_s5_2() {
 /// An input to the `InactiveClientFilter`.
 #[derive(Clone, Debug)]
 enum Event {
-    /// The home delivers stanzas, each with its sender and kind.
+    /// A batch of stanzas arrives for the client. Each is given as a sender number and a kind of stanza.
     Deliver(Vec<(u8, StanzaShape)>),
     Indicate(ClientState),
     /// The connection is lost.
@@ -314,8 +314,8 @@ fn presence(deliveries: &[SessionDelivery]) -> BTreeMap<Jid, usize> {
 }
 
 proptest! {
-    /// Every stanza arrives in order unless a later one replaced it, so the client ends with the same presence and
-    /// chat states as without the gate.
+    /// Every stanza arrives in order unless a later one replaced it, so the client ends with the same presence and chat
+    /// states as without the filter.
     #[test]
     fn no_stanza_is_lost_reordered_or_stale(
         events in prop::collection::vec(event(), 1..30),

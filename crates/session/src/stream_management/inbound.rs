@@ -12,8 +12,8 @@ pub struct InboundStanzaCounter {
     pub(super) received: u64,
     /// The handled count: all stanzas up to this number have been delivered, stored or bounced.
     pub(super) settled: u64,
-    /// For each stanza that the handled count does not cover yet, whether the server has finished
-    /// processing it. The first flag is always false, or the count would have advanced.
+    /// One flag for each stanza received after number `settled`: whether the server has finished processing it. The
+    /// first flag is always false, or `settled` would have advanced.
     ahead: VecDeque<bool>,
     /// Number of stanzas that had been received when the client last sent `<r/>`.
     pub(super) asked: u64,

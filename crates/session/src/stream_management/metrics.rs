@@ -79,11 +79,11 @@ label! {
 /// Metrics of stream management (XEP-0198) on all streams.
 #[derive(Clone, Debug)]
 pub struct StreamManagementMetrics {
-    /// Streams with stream management.
+    /// Current number of streams with stream management enabled, by whether they are resumable.
     pub streams: GaugeFamily<StreamManagementMode>,
-    /// Sessions without a connection.
+    /// Current number of sessions that have lost their connection and wait to be resumed.
     pub detached: Gauge,
-    /// Resume requests that wait until the old connection's stanzas are delivered, stored or bounced.
+    /// Current number of resume requests that wait until the old connection's stanzas are delivered, stored or bounced.
     pub waiting: Gauge,
     unacknowledged: Gauge,
     max_unacknowledged: MaxGauge,
@@ -93,7 +93,7 @@ pub struct StreamManagementMetrics {
     pub resume_seconds: HistogramFamily<ResumedSessionOrigin>,
     /// Stanzas that were sent again when a stream was resumed.
     pub replayed: Counter,
-    /// Sessions that lost their connection and began to wait for resumption.
+    /// Counts the sessions that lost their connection and began to wait for resumption.
     pub lost: Counter,
     /// Clients that did not answer `<r/>` in time.
     pub ack_timeouts: Counter,
@@ -101,7 +101,7 @@ pub struct StreamManagementMetrics {
     pub ended: CounterFamily<DetachedSessionEndReason>,
     /// Sessions that ended when their connection was lost, because the node had no room to keep them for resumption.
     pub detach_refused: Counter,
-    /// Streams that ended because the client did not acknowledge.
+    /// Counts the streams that the server ended because the client left too many stanzas unacknowledged.
     pub queue_limit: Counter,
     resumptions: CounterFamily2<ResumedSessionOrigin, ResumeResult>,
 }

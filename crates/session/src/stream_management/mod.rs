@@ -40,14 +40,14 @@ pub use outbound::{
 pub(crate) use record::UnackedStanzaProto;
 pub use resumption::{ResumeLookupResult, ResumeRequester, ResumptionId, may_resume};
 
-/// The stream management of one session.
+/// The stream management (XEP-0198) state machine of one session.
 #[derive(Clone, Debug, Default)]
 pub struct StreamManagement {
     limits: StreamManagementLimits,
     managed: Option<EnabledSmState>,
 }
 
-/// The state once stream management is enabled.
+/// A session's stanza counters, unacknowledged stanzas and resumption state, once stream management is enabled.
 #[derive(Clone, Debug)]
 struct EnabledSmState {
     inbound: InboundStanzaCounter,

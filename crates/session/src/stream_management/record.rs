@@ -14,7 +14,7 @@ use super::{
 
 #[derive(Clone, PartialEq, Message)]
 struct StreamManagementProto {
-    /// `None` while stream management is off.
+    /// The counters, queue and resumption state; `None` if the client has not enabled stream management.
     #[prost(message, optional, tag = "1")]
     managed: Option<EnabledSmStateProto>,
 }

@@ -69,7 +69,8 @@ pub struct StreamNegotiation {
     /// Number of authentication attempts that the client has made on this connection.
     auth_attempts: u8,
     bind_attempts: u8,
-    /// Host to redirect the client to, as soon as a redirect may be sent.
+    /// The host for a pending `see-other-host` redirect. It is sent once the stream is open and, if STARTTLS is
+    /// offered, encrypted.
     redirect: Option<Box<str>>,
     /// Whether unprocessed frames may remain in the buffer, because the last call of `receive`
     /// reached its limit of actions (`MAX_EFFECTS_PER_CALL`).

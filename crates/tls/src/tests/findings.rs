@@ -37,7 +37,7 @@ fn intermediate(root: &Authority) -> (Authority, String) {
     (Authority { params, key }, certificate)
 }
 
-/// The findings for a certificate of example.net with this chain.
+/// Returns the warnings for a certificate file of example.net that holds `own`, followed by `chain`.
 fn found(own: &CertificateAndKey, chain: &[&str]) -> Vec<CertificateWarning> {
     let directory = Directory::new();
     let config = directory.default(own);
@@ -113,7 +113,8 @@ fn missing_intermediate_causes_a_warning() {
     let words = "lacks the certificate of CN=Intermediate";
     assert_warning(&found(&own, &[]), words);
     assert_eq!(found(&own, &[&certificate]), [], "the root may be omitted");
-    // The CA is not public, but the root in the file did not sign the certificate, so an intermediate is missing.
+    // Also warn for a private CA: the file holds a root that did not sign the certificate, so an intermediate must be
+    // missing.
     assert_warning(
         &found(&middle.issue(&["example.net"]), &[&root.pem()]),
         words,
@@ -128,7 +129,8 @@ fn private_ca_and_self_signed_certificates_cause_no_definite_warning() {
     assert_eq!(found(&own, &[&certificate]), []);
     assert_eq!(found(&own, &[&certificate, &root.pem()]), []);
     assert_eq!(found(&root.issue(&["example.net"]), &[&root.pem()]), []);
-    // The server cannot know whether clients trust the issuer.
+    // Without the root in the file, the warning is only tentative: the server cannot know whether clients trust the
+    // issuer.
     let [
         CertificateWarning {
             is_certain: false, ..

@@ -258,7 +258,7 @@ fn tickets_of_rfc_8446_s4_6_1_are_sent_with_the_first_application_data() {
         let config = client_config(authority.roots(), &[version], None);
         let mut client = connect(config, "example.net");
         let mut session = acceptor.session().unwrap();
-        // The urgent output alone must complete the handshake.
+        // The handshake must complete with only what `take_urgent_output` returns, which excludes session tickets.
         while client.is_handshaking() || session.is_handshaking() {
             to_session(&mut client, &mut session).unwrap();
             let mut wire = Vec::new();
@@ -304,7 +304,7 @@ fn close_notify_is_distinguished_from_a_dropped_connection() {
     assert!(plaintext.is_empty());
 }
 
-/// For each flight of the client, whether the session expects a key exchange.
+/// Runs a handshake. Returns what `awaits_key_exchange` reported before each group of messages from the client.
 fn exchanges(config: rustls::ClientConfig, acceptor: &ClientTlsAcceptor) -> Vec<bool> {
     let mut client = connect(config, "example.net");
     let mut session = acceptor.session().unwrap();
@@ -325,7 +325,7 @@ fn keys_are_exchanged_once_in_a_handshake_by_rfc_8446_s2() {
     let acceptor = served(&authority, &[]);
     let config = |version| client_config(authority.roots(), &[version], None);
     assert_eq!(exchanges(config(&TLS13), &acceptor), [true, false]);
-    // RFC 5246 §7.3: the client's share comes in its second flight.
+    // In TLS 1.2, the client sends its key share only in its second group of messages (RFC 5246 §7.3).
     assert_eq!(exchanges(config(&TLS12), &acceptor), [true, true]);
 
     // RFC 8446 §2.1: a key share for a group that the server does not support causes a `HelloRetryRequest`.

@@ -41,8 +41,8 @@ proptest! {
         wire[at] ^= flip;
         let mut plaintext = BytesMut::new();
         let result = session.receive(&wire, &mut plaintext);
-        // A receiver ignores the type and version in the record header (RFC 8446 §5.1), and a larger
-        // length leaves the record incomplete.
+        // Corrupting the 5-byte record header need not cause an error. TLS ignores its first three bytes, the type and
+        // version (RFC 8446 §5.1), and a larger length just makes the receiver wait for more data.
         let unharmed = at < 3 && plaintext == b"<message/>"[..];
         prop_assert!(unharmed || plaintext.is_empty());
         prop_assert!(at < 5 || result.is_err());

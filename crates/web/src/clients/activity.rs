@@ -26,7 +26,7 @@ pub(super) struct HttpConnectionActivity {
     /// latest request.
     pub(super) is_proxy: bool,
     permit: RefCell<Option<AddressConnectionSlot>>,
-    /// Whether a handler is running. Handlers have timeouts of their own.
+    /// Whether a request handler is running. The idle timeout is suspended meanwhile, because handlers have their own.
     is_handling: Cell<bool>,
     last_progress: Cell<Instant>,
     /// Cancelled when the client has closed its side.

@@ -43,9 +43,9 @@ pub(super) enum ServerOutputFrame {
 pub(super) enum WebSocketMessageKind {
     /// `<open/>`, converted to a stream header.
     Open(Vec<u8>),
-    /// An element of the stream.
+    /// A stanza or other first-level element, to be passed on to the XMPP stream.
     Element,
-    /// `<close/>`.
+    /// `<close/>`: the client ends its stream.
     Close,
 }
 

@@ -25,7 +25,7 @@ pub(super) struct WebSocketFraming {
     /// The fragments of an incomplete message.
     fragments: Option<BytesMut>,
     from_server: XmppOutputFrameSplitter,
-    /// The client has opened a stream, and the server has not answered yet.
+    /// Whether the client has sent `<open/>`, and the server's stream header has yet to follow.
     awaits_stream_header: bool,
     /// Whether a close frame was sent, after which nothing more may be sent (RFC 6455 §5.5.1).
     has_closed: bool,
@@ -245,7 +245,8 @@ mod tests {
         Frame::Close(Some(CloseReason::from(code)))
     }
 
-    /// Feeds these messages in. Returns the stream, the replies, and whether the connection stays open.
+    /// Passes a client's WebSocket bytes to the framing. Returns the decoded XMPP stream, the reply frames, and whether
+    /// the connection stays open.
     fn receive(socket: &mut WebSocketFraming, bytes: &[u8]) -> (String, Vec<Frame>, bool) {
         let (mut stream, mut answer) = (BytesMut::new(), BytesMut::new());
         let is_open = socket.receive(bytes, &mut stream, &mut answer);

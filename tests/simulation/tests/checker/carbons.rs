@@ -20,7 +20,8 @@ pub(super) struct CarbonRecipients {
 }
 
 impl Checker {
-    /// Records which sessions must get a copy of a logged message that was addressed to the sessions in `to`.
+    /// Records which sessions of `account` must get a carbon copy of the stored message `number`. The sessions in `to`
+    /// get the original instead.
     pub(super) fn expect_copies(
         &mut self,
         (account, number): (&BareJid, u64),
@@ -42,7 +43,8 @@ impl Checker {
         copied.is_received = is_received;
     }
 
-    /// Stops expecting copies of in-flight messages for a session, or of all messages if `all` is set.
+    /// Stops expecting that the session `stream` gets carbon copies of the messages that are still in flight. If `all`
+    /// is set, no copy of any earlier message is expected.
     pub(super) fn excuse_copies(&mut self, stream: StreamId, all: bool) {
         for ((_, number), copied) in &mut self.copied {
             let message = self.messages.get(number);
@@ -55,8 +57,8 @@ impl Checker {
         }
     }
 
-    /// Stops expecting carbon copies of an account's in-flight messages after its home has moved.
-    /// Those copies are only in the archive.
+    /// Stops expecting carbon copies of an account's in-flight messages, because its actor has moved to another node.
+    /// Clients find those messages only in the archive.
     pub(super) fn excuse_copies_of(&mut self, account: &BareJid) {
         let messages = &self.messages;
         let is_settled = |number: &u64| {
@@ -75,7 +77,8 @@ impl Checker {
         }
     }
 
-    /// Checks a copy that a home delivers to a session.
+    /// Checks a carbon copy that the account's actor delivers to the session `to`: the session must have enabled
+    /// carbons, and must not have sent or received the message.
     pub(super) fn copied(&mut self, account: &BareJid, number: u64, to: StreamId) {
         let wants = self
             .sessions
@@ -96,8 +99,8 @@ impl Checker {
         let is_second = copied.made.contains(&to);
         copied.made.push(to);
         let has_it = copied.direct.contains(&to);
-        // After a crash, a home may deliver a carbon copy of a message that the session already
-        // has. The session must drop it, which `copy` checks.
+        // After a crash, the account's actor may deliver a carbon copy of a message that the session already has. The
+        // session must drop it, which `Checker::copy` checks.
         self.require(!has_it || self.has_member_crashed, || {
             format!("{to:?} of {account} has message {number}, and is handed a copy")
         });
@@ -106,7 +109,7 @@ impl Checker {
         });
     }
 
-    /// Checks a copy that a client reads.
+    /// Checks that a carbon copy that a client reads is neither a duplicate nor out of order.
     pub(crate) fn copy(
         &mut self,
         at: &BareJid,
@@ -114,7 +117,8 @@ impl Checker {
         (number, row): (u64, Option<StoredMessageId>),
         is_sent: bool,
     ) {
-        // An unstored message is sent again, with its copies, when a session returns it.
+        // Skip messages that are not stored. If a session ends without delivering one, the server sends it again, so
+        // its carbon copies may be duplicated.
         let message = self.messages.get(&number);
         if message.is_none_or(|message| !message.is_owed) {
             return;

@@ -9,7 +9,8 @@ use crate::disk::Disk;
 use crate::hazard::Hazard;
 
 impl Checker {
-    /// Records a crash. The node loses its in-flight work and the confirmations that it had not stored.
+    /// Records a node crash. The node loses its in-flight stanzas, and the delivery confirmations that it had not
+    /// stored yet.
     pub(crate) fn crashed(&mut self, (node, is_alone): (usize, bool), disk: &Disk) -> Vec<Hazard> {
         self.copied.clear();
         self.has_crashed = true;

@@ -7,7 +7,8 @@ use crate::disk::Disk;
 use crate::hazard::Hazard;
 
 impl Checker {
-    /// Checks the logs, messages and requests. `living` holds the streams that are still connected.
+    /// Checks at the end of a simulation that no message was lost, or stored twice or out of order, and that the IQ
+    /// requests were answered. `living` holds the client streams that are still connected.
     pub(crate) fn final_check(&mut self, disk: &Disk, living: &BTreeSet<StreamId>) -> Vec<Hazard> {
         self.check_copies();
         self.check_copies_read(living);

@@ -1,4 +1,5 @@
-//! Tracks each account's log: stored rows, uncertain appends, and the messages that may therefore arrive late.
+//! Tracks writes to each account's message log: which messages are stored, and which may arrive late because a write
+//! had an unknown outcome.
 
 use std::time::Duration;
 
@@ -10,20 +11,20 @@ use super::{Checker, StreamId, TrackedMessage};
 use crate::hazard::Hazard;
 use crate::inspect;
 
-/// A row that the log is asked to append for an account.
+/// A message that the server is appending to an account's message log.
 #[derive(Debug)]
 pub(crate) struct PendingRow {
     account: BareJid,
-    /// `None` if the row is not a client's chat message.
+    /// The number that the simulation gave the message; `None` if it is not a client's chat message.
     number: Option<u64>,
     is_owed: bool,
-    /// The sessions that the row is addressed to, and whether each was already bound. `None` if the row is for the
-    /// next session that takes messages.
+    /// The sessions that the message is addressed to, each with whether it had already bound its resource. `None` for
+    /// an offline message, which goes to the next available session.
     to: Option<Vec<(StreamId, bool)>>,
 }
 
 impl Checker {
-    /// Describes the rows of an append that is starting.
+    /// Builds the checker's records of the messages that the server is about to append to the message log.
     pub(crate) fn appending(&self, messages: &[NewMessageRow]) -> Vec<PendingRow> {
         let rows = messages.iter().map(|row| PendingRow {
             account: row.account.clone(),
@@ -34,13 +35,14 @@ impl Checker {
         rows.collect()
     }
 
-    /// Records that a node has opened an entity's message log, which locks out the entity's earlier
-    /// homes.
+    /// Records that a node has opened the message log of the account or room `key`. From now on, no other node may
+    /// append to it.
     pub(crate) fn opens(&mut self, node: usize, key: &BareJid) {
         self.owners.insert(key.clone(), node);
     }
 
-    /// Checks that only the node that opened a log last appends to it.
+    /// Checks that `node`, which is appending to the message log of `key`, is the node that opened that log most
+    /// recently.
     pub(crate) fn writes(&mut self, node: usize, key: &BareJid) {
         let owner = self.owners.get(key).copied().unwrap_or(node);
         self.require(owner == node, || {
@@ -100,34 +102,38 @@ impl Checker {
             }
         }
         if known.is_empty() && self.is_clustered {
-            // Exception: an offline message may be in flight to a session on another node that ends before it arrives.
+            // Exception: in a cluster, an offline message may arrive late. It may first be sent to a session on another
+            // node that ends before the message gets there.
             self.late.insert((account.clone(), number));
         }
         if known.len() > 1 {
             hazards.push(Hazard::RowHandedToSeveral);
         }
-        // Sessions that have yet to register with a new home get no copies from a former one.
+        // Expect no carbon copies just after the account's actor has moved to another node, because its sessions may
+        // not have registered there yet.
         let moved = self.moved.get(&account).map(Instant::elapsed);
-        // Exception: a crash may lose a copy, and the resent message need not produce it again.
+        // Exception: a crash may lose a carbon copy, and resending the message need not produce the copy again.
         if !is_repeat && moved.is_none_or(|moved| moved > Duration::from_secs(1)) {
             self.expect_copies((&account, number), known);
         }
         hazards
     }
 
-    /// Records the sessions that a row was addressed to as soon as the row is written, because the
+    /// Records which sessions a stored message is addressed to. Called as soon as the message is written, because the
     /// node may crash before the write returns.
     pub(crate) fn written(&mut self, pending: &PendingRow, row: StoredMessageId) {
         if let Some(to) = &pending.to {
             let bound = to.iter().filter(|(_, is_bound)| *is_bound);
             let bound = bound.map(|(id, _)| *id).collect();
-            // Keep the first addressees: sessions that bound before the append was retried do not count.
+            // If the write is a retry, keep the recipients of the first attempt. Sessions that were bound since then do
+            // not count.
             let key = (pending.account.clone(), row);
             self.addressees.entry(key).or_insert(bound);
         }
     }
 
-    /// Records that the log has stored the confirmation of these rows. Returns whether an earlier attempt failed.
+    /// Records that the message log has marked these messages as delivered. Returns whether an earlier attempt to do so
+    /// failed.
     pub(crate) fn confirmed(&mut self, account: &BareJid, rows: &[StoredMessageId]) -> bool {
         self.log_event(|| format!("   the log has confirmed {rows:?} of {account}"));
         let rows = rows.iter().map(|row| (account.clone(), *row));
@@ -137,7 +143,7 @@ impl Checker {
         is_again
     }
 
-    /// Records that the log has failed to store a confirmation.
+    /// Records that the message log has failed to mark these messages as delivered.
     pub(crate) fn not_confirmed(&mut self, account: &BareJid, rows: &[StoredMessageId]) {
         self.log_event(|| format!("   the log has failed to confirm {rows:?} of {account}"));
         let rows = rows.iter().map(|row| (account.clone(), *row));
@@ -145,7 +151,7 @@ impl Checker {
         self.ever_unpersisted.extend(rows);
     }
 
-    /// Allows an account's unconfirmed messages to arrive late, because a read has failed.
+    /// Allows an account's undelivered messages to arrive late, because a read of its message log has failed.
     pub(crate) fn is_late(&mut self, account: &BareJid) {
         let rows = self.numbers.iter().filter(|(row, _)| row.0 == *account);
         let left = rows.filter(|(row, _)| !self.confirmed.contains(row));
@@ -153,7 +159,8 @@ impl Checker {
         self.late.extend(left);
     }
 
-    /// Records a store timeout. The home does not know the operation's outcome, and handles later events late.
+    /// Records that a store operation of this account has timed out. The account's undelivered messages may then arrive
+    /// late, and carbon copies of its in-flight messages may be missing.
     pub(crate) fn store_timed_out(&mut self, account: &BareJid) {
         self.has_hung = true;
         self.is_late(account);

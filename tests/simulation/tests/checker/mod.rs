@@ -1,8 +1,8 @@
 //! Checker of the server's guarantees. It runs on every output of the server, and at the end of a run.
 //!
-//! * P1: a message acknowledged with `<a h/>` has reached a client of its recipient, or is owed, or is archived because
-//!   the offline queue was full, or has bounced. Its id never changes. Each client gets it once, and never again
-//!   after confirming it.
+//! * P1: a message acknowledged with `<a h/>` has reached a client of its recipient, or is stored for later delivery
+//!   ("owed"), or is only archived because the offline queue was full, or has bounced. Its id never changes. Each
+//!   client gets it once, and never again after confirming it.
 //! * P3: messages from one session to one account, whether to its bare or a full JID, are logged and seen by each
 //!   session in sending order. Each session receives messages in log order.
 //! * P4: each message is accounted for, and each request gets one answer.
@@ -14,8 +14,8 @@
 //!
 //! A comment that starts with "Exception" marks an exception that `docs/architecture/guarantees.md` states.
 //!
-//! The checker sees only the server's ports: calls from sessions to homes, deliveries, and the answers of the log.
-//! It infers the state of a home from these: see [`sessions`].
+//! The checker sees only the server's interfaces: calls from sessions to their account's actor (its *home*),
+//! deliveries, and the answers of the message log. It infers the state of that actor from these: see [`sessions`].
 
 mod carbons;
 mod crashes;
@@ -60,11 +60,11 @@ pub(crate) struct TrackedMessage {
     pub(crate) to: BareJid,
     /// Whether other clients get carbon copies of it (XEP-0280 §6.1).
     pub(crate) is_copied: bool,
-    /// Whether it must be stored until a client has it.
+    /// Whether the server must store the message until a client of the recipient has received it.
     pub(crate) is_owed: bool,
     pub(crate) at: Instant,
-    /// The sender's flow-control credit, which is released once the message is stored, delivered or
-    /// bounced.
+    /// The flow control counter of the sender's in-flight stanzas. It drops to zero once the message is stored,
+    /// delivered or bounced.
     pub(crate) credit: Option<Arc<SenderCredit>>,
     /// Whether the server has acknowledged the message with `<a h/>`.
     pub(crate) is_counted: bool,
@@ -72,7 +72,7 @@ pub(crate) struct TrackedMessage {
     is_bounced: bool,
     /// Whether the server has rejected the message. The error reply may have been lost in a crash.
     is_refused: bool,
-    /// Whether the log failed to store the sender's copy.
+    /// Whether storing the message in the sender's own archive failed.
     is_uncopied: bool,
     /// Whether a client of the recipient has read it.
     has_arrived: bool,
@@ -82,14 +82,14 @@ pub(crate) struct TrackedMessage {
 #[derive(Debug)]
 pub(crate) struct TrackedRequest {
     stream: StreamId,
-    /// Whether the server has read it.
+    /// Whether the server has read the IQ request from the client's connection.
     is_read: bool,
-    /// The session that it was delivered to.
+    /// The session that the IQ request was delivered to.
     handed: Option<StreamId>,
     /// Whether the request reached a client and no answer was seen. The answer may have been lost
     /// with the connection.
     is_left_to_client: bool,
-    /// Whether it was pending when all nodes of a cluster stopped, or when a shutdown timed out.
+    /// Whether the IQ request was pending when all nodes stopped or a shutdown timed out. It may then stay unanswered.
     hit_full_stop: bool,
     is_answered: bool,
 }
@@ -102,37 +102,38 @@ pub(crate) struct Checker {
     sessions: BTreeMap<StreamId, TrackedSession>,
     /// The accounts of the sessions that have ended.
     ended: BTreeMap<StreamId, BareJid>,
-    /// The node that opened each log last.
+    /// For each account or room, the node that most recently opened its message log.
     owners: BTreeMap<BareJid, usize>,
     /// The IQ requests whose answer was delivered to the requester's session.
     handed_answers: BTreeSet<(StreamId, u64)>,
     seen: BTreeMap<StreamId, ReceiveRecord>,
     copied: BTreeMap<(BareJid, u64), CarbonRecipients>,
-    /// The row id of each message in each log, and the reverse map.
+    /// The storage id of each message, by account and message number. `numbers` is the reverse map.
     ids: BTreeMap<(BareJid, u64), StoredMessageId>,
     numbers: BTreeMap<(BareJid, StoredMessageId), u64>,
-    /// The sessions that a row was addressed or first delivered to. Other sessions may receive it late.
+    /// For each stored message, the sessions that it was addressed or first delivered to. Other sessions may receive it
+    /// out of order.
     addressees: BTreeMap<(BareJid, StoredMessageId), Vec<StreamId>>,
-    /// Rows that arrived while a connected client could receive them, and so need no push notification.
+    /// Stored messages that need no push notification, because the recipient had a connected client when they arrived.
     attended: BTreeSet<(BareJid, StoredMessageId)>,
-    /// Messages that may arrive late: their read failed, or their append failed but may have taken effect.
+    /// Messages that may arrive out of order, because reading them from the store failed, or writing them had an
+    /// unknown outcome.
     late: BTreeSet<(BareJid, u64)>,
-    /// Rows whose confirmation the log has stored, and rows whose confirmation it has failed to store.
+    /// Messages that the store has marked as delivered. `unpersisted` holds those for which that write failed.
     confirmed: BTreeSet<(BareJid, StoredMessageId)>,
     unpersisted: BTreeSet<(BareJid, StoredMessageId)>,
-    /// Rows whose confirmation has failed at least once.
+    /// Messages that the store has failed at least once to mark as delivered.
     ever_unpersisted: BTreeSet<(BareJid, StoredMessageId)>,
-    /// The rows that the client at each full JID has confirmed.
+    /// The stored messages whose receipt each client has confirmed, by the client's full JID.
     client_has: BTreeSet<(Jid, StoredMessageId)>,
-    /// Messages that have triggered a push notification, and (next field) those that may have
-    /// triggered one.
+    /// Messages that have triggered a push notification. `perhaps_pushed` holds those for which that is uncertain.
     pushed: BTreeSet<(BareJid, u64)>,
     perhaps_pushed: BTreeSet<(BareJid, u64)>,
-    /// When the home of each account last started on another node.
+    /// When each account's actor last moved to another node.
     moved: BTreeMap<BareJid, Instant>,
-    /// Accounts whose homes have started.
+    /// Accounts whose actor has started at least once.
     begun: BTreeSet<BareJid>,
-    /// What each stream has received in each room since it joined, and all messages sent to rooms.
+    /// Each client's membership of each room, with the room messages that it has received since it joined.
     occupancy: BTreeMap<(BareJid, StreamId), TrackedOccupant>,
     room_messages: BTreeMap<u64, TrackedRoomMessage>,
     traffic: ServiceTraffic,
@@ -142,7 +143,7 @@ pub(crate) struct Checker {
     pub(crate) has_member_crashed: bool,
     /// Whether the process of any node has ended.
     has_exited: bool,
-    /// Whether the store has left a home waiting for 15 seconds.
+    /// Whether a store operation has timed out, which takes 15 seconds.
     has_hung: bool,
     /// Whether any node has crashed.
     has_crashed: bool,
@@ -181,8 +182,7 @@ impl TrackedMessage {
         }
     }
 
-    /// Whether the server has stored, delivered or bounced the message, and so released the
-    /// sender's credit.
+    /// Whether the server has finished processing the message: it is stored, delivered or bounced.
     fn is_settled(&self) -> bool {
         let credit = self.credit.as_ref();
         credit.is_none_or(|credit| credit.in_flight().stanzas == 0)
@@ -230,7 +230,8 @@ impl Checker {
         self.trace = (self.trace.rotate_left(5) ^ number).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
 
-    /// Adds what a client reads, and when, to the trace.
+    /// Adds the time, sender and recipient of a stanza that a client reads to the event hash, which detects
+    /// nondeterminism.
     pub(crate) fn trace_read(&mut self, stream: StreamId, stanza: &Stanza) {
         let at = self.since.get_or_insert_with(Instant::now).elapsed();
         self.trace(u64::try_from(at.as_millis()).unwrap() ^ stream.0 << 48);
@@ -253,7 +254,8 @@ impl Checker {
         }
     }
 
-    /// Records a batch that a session submits to its home. `is_refused` means that the home's queue was full.
+    /// Records stanzas that a session passes to its account's actor. `is_refused` means that the actor's queue was
+    /// full.
     pub(crate) fn submitted(&mut self, batch: &[Stanza], is_refused: bool) {
         for stanza in batch {
             self.log_event(|| {
@@ -281,7 +283,7 @@ impl Checker {
         }
     }
 
-    /// Checks that messages and row ids correspond one to one in an account's log.
+    /// Checks that a message always has the same id in an account's message log, and that no other message has that id.
     fn check_stable_id(&mut self, account: &BareJid, number: u64, row: StoredMessageId) {
         let id = *self.ids.entry((account.clone(), number)).or_insert(row);
         self.require(id == row, || {
@@ -294,7 +296,7 @@ impl Checker {
         });
     }
 
-    /// Records and checks a delivery from a home to a session.
+    /// Records and checks a stanza that an account's actor delivers to the session `to`.
     pub(crate) fn handed(
         &mut self,
         to: StreamId,
@@ -344,8 +346,8 @@ impl Checker {
                 hazards.push(Hazard::NewMessageDuringReplay);
             }
             self.row_handed((&account, to), (number, row, is_delayed), disk);
-            // The home may have routed this message to the full JID before it handled the session's
-            // presence, which does not wait for the store.
+            // A message to the full JID may have been routed before the session's latest presence took effect, and
+            // still arrive after it: messages wait for the store, but presence does not.
             let is_early = stanza.to.as_ref().is_some_and(Jid::is_full)
                 && self
                     .sessions
@@ -362,8 +364,8 @@ impl Checker {
         hazards
     }
 
-    /// Records a delivery to a session that has ended without its home knowing yet. That session
-    /// still counts as the message's first addressee.
+    /// Records a delivery to a session that has just ended, before its account's actor knows that. The session still
+    /// counts as the message's first recipient.
     fn handed_to_ended(&mut self, to: StreamId, delivery: &SessionDelivery) -> Vec<Hazard> {
         if let (Some(account), Some(row)) = (self.ended.get(&to), delivery.recovery.row()) {
             self.addressees
@@ -373,7 +375,8 @@ impl Checker {
         Vec::new()
     }
 
-    /// Records an error for a message, and checks that a fault explains it.
+    /// Records that a message has bounced. A message that must be stored may bounce only if the simulation has injected
+    /// faults.
     fn failed(&mut self, to: StreamId, number: u64) -> Option<Hazard> {
         let message = self.messages.get_mut(&number)?;
         message.is_bounced = true;
@@ -409,7 +412,8 @@ impl Checker {
         });
         let jid = self.sessions.get(&to).map(|session| session.jid.clone());
         let client_has = jid.is_some_and(|jid| self.client_has.contains(&(jid, row)));
-        // Exception: the store failed to save a confirmation, and the home that knew of it has moved or restarted.
+        // Exception: a client may get a message again if the store failed to mark it as delivered, and the account's
+        // actor has since moved or restarted.
         let is_unpersisted = self.ever_unpersisted.contains(&key) && (has_moved || self.has_exited);
         self.require(
             !client_has || self.has_member_crashed || is_unpersisted,
@@ -418,14 +422,14 @@ impl Checker {
         self.addressees.entry(key).or_insert_with(|| vec![to]);
     }
 
-    /// Records that a session has confirmed these rows for its client.
+    /// Records that `client` has confirmed receipt of these stored messages.
     pub(crate) fn client_confirms(&mut self, client: &Jid, rows: &[StoredMessageId]) {
         self.log_event(|| format!("   {client} has {rows:?}"));
         let rows = rows.iter().map(|row| (client.clone(), *row));
         self.client_has.extend(rows);
     }
 
-    /// Records that a client has read a request.
+    /// Records that a client has read an IQ request, and checks that the request is in order.
     pub(crate) fn requested(&mut self, stream: StreamId, number: u64) {
         if let Some(asked) = self.requests.get_mut(&number) {
             asked.is_left_to_client = true;
@@ -434,7 +438,8 @@ impl Checker {
         }
     }
 
-    /// Checks that a session is handed only one answer, except after a crash. The session drops a second one.
+    /// Checks that a session gets only one response to an IQ request. After a crash it may get a second one, which it
+    /// drops.
     pub(crate) fn answer_handed(&mut self, stream: StreamId, number: u64) {
         let is_new = self.handed_answers.insert((stream, number));
         self.require(is_new || self.has_member_crashed, || {
@@ -442,12 +447,12 @@ impl Checker {
         });
     }
 
-    /// Checks an answer that a client reads.
+    /// Checks that an IQ response that a client reads is the first one to its request.
     pub(crate) fn answered(&mut self, stream: StreamId, number: u64) {
         let Some(asked) = self.requests.get_mut(&number) else {
             return self.violate(|| format!("request {number} was never sent"));
         };
-        // A later session with the same address may get an answer that it has not asked for.
+        // A later session with the same full JID may get the response to an earlier session's IQ request.
         let is_allowed = asked.stream != stream || !std::mem::replace(&mut asked.is_answered, true);
         self.require(is_allowed, || {
             format!("request {number} was answered twice")

@@ -7,25 +7,28 @@ use rookery_stanza::{BareJid, StoredMessageId};
 use super::sessions::TrackedSession;
 use super::{Checker, StreamId};
 
-/// What one stream has received.
+/// The stanzas that one client session has received, for detecting duplicates and reordering.
 #[derive(Debug, Default)]
 pub(super) struct ReceiveRecord {
-    /// The last undelayed message and the last request from each sending stream.
+    /// For each sender, the number of its last message that arrived without `<delay/>`. `requests` holds the same for
+    /// IQ requests.
     messages: BTreeMap<StreamId, u64>,
     requests: BTreeMap<StreamId, u64>,
-    /// The rows that were delivered to the session.
+    /// Ids of the stored messages that were delivered to the session.
     rows: BTreeSet<StoredMessageId>,
     /// The messages that the client has read.
     pub(super) read: BTreeSet<u64>,
-    /// Carbon copies that were delivered to the session, and those that the client has read.
+    /// Numbers of the messages whose carbon copy was delivered to the session. `copies` holds those that the client has
+    /// read.
     pub(super) given_copies: BTreeSet<u64>,
     pub(super) copies: BTreeSet<(u64, bool)>,
-    /// The highest row received without a delay, and the highest overall.
+    /// Id of the newest stored message that arrived without `<delay/>`. `highest` includes delayed ones.
     live: Option<StoredMessageId>,
     highest: Option<StoredMessageId>,
-    /// The highest row received while the session took messages for the bare JID.
+    /// Id of the newest stored message that arrived while the session was available for messages to the bare JID.
     taken: Option<StoredMessageId>,
-    /// Rows delivered while the session took no messages for the bare JID, and rows for which that is uncertain.
+    /// Stored messages that were delivered while the session received only messages to its full JID. `perhaps_direct`
+    /// holds those for which that is uncertain.
     direct_only: BTreeSet<StoredMessageId>,
     perhaps_direct: BTreeSet<StoredMessageId>,
 }
@@ -37,7 +40,8 @@ impl ReceiveRecord {
         self.rows.insert(row);
     }
 
-    /// Records that the client reads a row. Returns the newer row that has overtaken it, if any.
+    /// Records that the client reads the stored message `row`. If it is out of order, returns the id of the newer
+    /// message that came first.
     fn overtaken_by(&mut self, row: StoredMessageId) -> Option<StoredMessageId> {
         let is_direct_only = self.direct_only.contains(&row);
         let before = if is_direct_only {
@@ -56,10 +60,10 @@ impl ReceiveRecord {
 // === impl Checker ===
 
 impl Checker {
-    /// Records whether the session took messages for the bare JID when it got a row.
+    /// Records whether the session was available for messages to the bare JID when it got the stored message `row`.
     ///
-    /// If it did not, it gets only messages to its full JID, and older ones for the bare JID may still follow. A
-    /// delayed message may date from when it still took them.
+    /// If it was not, older messages to the bare JID may still follow without violating the order. A message with
+    /// `<delay/>` counts as uncertain, because it may date from when the session was available.
     pub(super) fn classify_row(
         &mut self,
         to: StreamId,
@@ -75,7 +79,7 @@ impl Checker {
         }
     }
 
-    /// Checks that a client gets a stream's request in sending order (RFC 6120 §10.1).
+    /// Checks that an IQ request does not arrive after later stanzas of the same sender (RFC 6120 §10.1).
     pub(super) fn request_in_order(&mut self, stream: StreamId, from: StreamId, number: u64) {
         let seen = self.seen.entry(stream).or_default();
         let request = seen.requests.insert(from, number);
@@ -83,9 +87,9 @@ impl Checker {
         self.check_order(stream, (from, number), before);
     }
 
-    /// Checks that a client gets a stream's undelayed message in sending order.
+    /// Checks that a message without `<delay/>` does not arrive after later stanzas of the same sender.
     ///
-    /// A request may overtake an unstored message, which can wait behind stored ones.
+    /// An IQ request may overtake a message that is not stored, because that message can be queued behind stored ones.
     fn message_in_order(
         &mut self,
         stream: StreamId,
@@ -109,7 +113,7 @@ impl Checker {
         });
     }
 
-    /// Checks that undelayed rows arrive in log order.
+    /// Checks that stored messages without `<delay/>` reach a client in the order in which they were stored.
     pub(super) fn live(&mut self, stream: StreamId, row: StoredMessageId) {
         let seen = self.seen.entry(stream).or_default();
         let before = seen.live.replace(row);
@@ -118,7 +122,7 @@ impl Checker {
         });
     }
 
-    /// Checks a message that a client reads.
+    /// Checks a message that a client reads: it must be for this account, in order, and not a duplicate.
     pub(crate) fn message(
         &mut self,
         at: &BareJid,
@@ -139,8 +143,7 @@ impl Checker {
             // reading it.
             let may_repeat = match row {
                 None => self.has_member_crashed || is_delayed,
-                // Exception: a message may be repeated if the store failed to save its
-                // confirmation. See `row_handed`.
+                // Exception: a message may arrive twice if the store failed to mark it as delivered. See `row_handed`.
                 Some(row) => self.ever_unpersisted.contains(&(at.clone(), row)),
             };
             return self.require(may_repeat, || {
@@ -177,7 +180,8 @@ impl Checker {
         });
     }
 
-    /// Whether a row was addressed to this session, or to the next session that takes messages.
+    /// Whether the stored message `row` was addressed to the session `stream`. Also true for an offline message that
+    /// has not been delivered to any session yet.
     pub(super) fn is_addressee(
         &self,
         account: &BareJid,

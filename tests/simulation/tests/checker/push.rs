@@ -1,4 +1,4 @@
-//! Checks that undelivered (owed) messages trigger push notifications (XEP-0357).
+//! Checks that messages stored for later delivery trigger push notifications (XEP-0357).
 
 use rookery_stanza::{BareJid, StoredMessageId};
 use tokio::time::Instant;
@@ -11,14 +11,16 @@ impl Checker {
     pub(crate) fn pushed(&mut self, account: &BareJid, number: u64) {
         self.log_event(|| format!("   {account} gets a push for message {number}"));
         let is_new = self.pushed.insert((account.clone(), number));
-        // A home that moves away may push for a message that it has just accepted, and so may the next home.
+        // If the account's actor has moved to another node, the old and the new node may both send a push notification
+        // for the same message.
         let may_be = self.moved.contains_key(account);
         self.require(is_new || may_be, || {
             format!("{account} gets two pushes for message {number}")
         });
     }
 
-    /// Records the start of a home. Returns whether it ran before, in which case its record of pushes is lost.
+    /// Records that an account's actor starts. Returns whether this is a restart, after which the server no longer
+    /// knows which push notifications it has sent.
     pub(crate) fn home_begins(&mut self, account: &BareJid) -> bool {
         let is_again = !self.begun.insert(account.clone());
         if is_again {
@@ -31,8 +33,8 @@ impl Checker {
         is_again
     }
 
-    /// Forgets which pushes were sent for accounts whose homes are gone, because the server has
-    /// lost that record too.
+    /// Forgets which push notifications were sent to the accounts that `is_gone` selects. Their actors have stopped, so
+    /// the server has lost that record too.
     pub(super) fn forget_pushes(&mut self, is_gone: impl Fn(&BareJid) -> bool) {
         self.pushed.retain(|(account, _)| !is_gone(account));
         let rows = self.numbers.iter();
@@ -41,7 +43,8 @@ impl Checker {
         self.perhaps_pushed.extend(left);
     }
 
-    /// Records rows that a session has returned. They need no push if another connected client can receive them.
+    /// Records the undelivered messages of a session that has ended. They need no push notification if another client
+    /// of the account is connected.
     pub(super) fn rows_returned(&mut self, account: &BareJid, rows: &[StoredMessageId]) {
         if self.is_attended(account) {
             let rows = rows.iter().map(|row| (account.clone(), *row));
@@ -49,17 +52,18 @@ impl Checker {
         }
     }
 
-    /// Checks, when the server is idle, that every owed message has triggered a push notification.
+    /// Checks, when the server is idle, that every message stored for later delivery has triggered a push notification.
     pub(crate) fn check_pushes(&mut self, disk: &Disk) {
         for (account, row, info) in disk.rows() {
             if !info.is_owed {
                 continue;
             }
-            // A crashed home may have skipped the push because a client was connected.
+            // A node that has since crashed may have skipped the push notification, because a client was connected at
+            // the time.
             let may_be = self.has_member_crashed && self.moved.contains_key(&account);
             let (message, row) = ((account.clone(), info.number), (account, row));
-            // A message whose confirmation could not be stored needs no push, because a client
-            // already has it.
+            // A message that the store failed to mark as delivered needs no push notification, because a client already
+            // has it.
             let is_pushed = may_be
                 || self.unpersisted.contains(&row)
                 || self.pushed.contains(&message)

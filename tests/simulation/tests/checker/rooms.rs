@@ -10,7 +10,7 @@ use crate::inspect;
 
 const USER: &str = "http://jabber.org/protocol/muc#user";
 
-/// A stream that has asked to join a room.
+/// The checker's record of a client that has asked to join a room.
 #[derive(Debug)]
 pub(super) struct TrackedOccupant {
     jid: Jid,
@@ -26,7 +26,7 @@ pub(super) struct TrackedOccupant {
 pub(super) struct TrackedRoomMessage {
     room: BareJid,
     stream: StreamId,
-    /// Whether the sender has read its reflection, or an error.
+    /// Whether the sender has read the room's echo of the message, or an error.
     is_answered: bool,
     is_refused: bool,
 }
@@ -67,8 +67,8 @@ impl Checker {
             let last = self.room_messages.keys().next_back().copied().unwrap_or(0);
             let occupant = self.occupancy.get_mut(&(room, stream))?;
             if codes.any(|code| code == "110") {
-                // If queues were full, the room may have removed the occupant meanwhile, and the
-                // presence that says so may have been rejected.
+                // With faults enabled, treat each self-presence as a new join. The room may have removed the occupant
+                // meanwhile, and a full queue may have dropped the presence that reports that.
                 occupant.was_removed |= kind == PresenceType::Unavailable;
                 let since = occupant.inside_since.filter(|_| !self.has_failed);
                 occupant.inside_since =
@@ -105,7 +105,8 @@ impl Checker {
         Some(Hazard::RoomMessageRead)
     }
 
-    /// Final check of a room against its archive, its occupants and the streams that are still connected.
+    /// Checks a room at the end of a simulation. Each connected client that joined must still be an occupant, and must
+    /// have received every message archived since.
     pub(crate) fn check_room(
         &mut self,
         room: &BareJid,
@@ -121,12 +122,13 @@ impl Checker {
                 .inside_since
                 .filter(|_| occupants.contains(&occupant.jid))
             else {
-                // Exception: a room removes an occupant whose home refuses a stanza. Its client finds out by XEP-0410.
+                // Exception: a room removes an occupant whose account is too busy to accept a stanza. The client
+                // detects that with a self-ping (XEP-0410).
                 if !self.has_failed {
                     violations.push(format!("{stream:?} has to rejoin {room}"));
                 }
-                // Exception: a room that moves waits only 5 seconds for its outgoing stanzas. The
-                // removal of an earlier stream with the same JID may therefore arrive late.
+                // Exception: a room that moves to another node waits only 5 seconds for its outgoing stanzas. A client
+                // may therefore get a late "removed" presence that was meant for an earlier session with the same JID.
                 if self.has_hung && occupant.was_removed {
                     known.insert(&occupant.jid);
                 }

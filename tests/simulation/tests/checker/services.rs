@@ -9,7 +9,7 @@ use crate::hazard::Hazard;
 use crate::inspect;
 use crate::node::{COMPONENT, PUBSUB, ROOMS};
 
-/// The stanzas sent to the services, and their outcomes.
+/// The stanzas that clients sent to the pubsub service, the remote domain and the component, and what became of them.
 #[derive(Debug, Default)]
 pub(super) struct ServiceTraffic {
     outgoing: BTreeMap<u64, OutgoingMessage>,
@@ -57,21 +57,22 @@ impl Checker {
         self.traffic.outgoing.get_mut(&number)
     }
 
-    /// Records that `<a h/>` has acknowledged a stanza.
+    /// Records that the server has acknowledged (XEP-0198) a client's message to the remote domain or the component.
     pub(crate) fn acknowledged_outgoing(&mut self, stanza: &Stanza) {
         if let Some(outgoing) = self.outgoing(stanza) {
             outgoing.is_acknowledged = true;
         }
     }
 
-    /// Records an error that is in flight to the sender.
+    /// Records that the server has generated an error reply to a message for the remote domain or the component.
     pub(super) fn outgoing_refused(&mut self, error: &Stanza) {
         if let Some(outgoing) = self.outgoing(error) {
             outgoing.is_refused = true;
         }
     }
 
-    /// Checks a stanza that a client reads. Without faults, only a reconnecting component may cause an error.
+    /// If a client reads a bounce of its message to the remote domain or the component, checks that it is justified.
+    /// Only messages to the component, which reconnects, may bounce without injected faults.
     pub(crate) fn outgoing_bounced(&mut self, stanza: &Stanza) {
         if let Some(outgoing) = self.outgoing(stanza).filter(|_| stanza.is_error()) {
             outgoing.is_refused = true;
@@ -104,7 +105,8 @@ impl Checker {
                 format!("out{number} of {stream:?} arrives after {before:?}")
             });
         }
-        // Exception: stanzas that a crashed node had written but not reported are written again.
+        // Exception: a stanza may arrive twice if a node crashed after writing it to the socket, but before reporting
+        // it as sent.
         self.require(!is_repeat || self.has_member_crashed, || {
             format!("out{number} arrives twice")
         });
@@ -117,8 +119,8 @@ impl Checker {
 
     /// Records that a saved session has been restored.
     pub(super) fn is_restored(&mut self, stream: StreamId) {
-        // Exception: a saved session counts as offline while other nodes serve, so it misses the
-        // pubsub items published meanwhile.
+        // Exception: during a cluster restart, a session that is saved on disk counts as offline. It misses the pubsub
+        // items that are published on other nodes meanwhile.
         let last = self.traffic.publications.keys().next_back().copied();
         let subscriber = self.traffic.subscribers.get_mut(&stream);
         if let Some((since, _)) = subscriber.filter(|_| self.is_clustered) {
@@ -158,7 +160,7 @@ impl Checker {
         if let Some(number) = inspect::numbered(stanza, "publish") {
             let publication = publications.get_mut(&number)?;
             publication.is_accepted |= is_result;
-            // A later session with the same address may get an answer that it has not asked for.
+            // A later session with the same full JID may get the response to an earlier session's publish request.
             let is_allowed = publication.stream != stream
                 || !std::mem::replace(&mut publication.is_answered, true);
             self.require(is_allowed, || format!("publish{number} is answered twice"));
@@ -186,7 +188,8 @@ impl Checker {
         Some(Hazard::NotificationRead)
     }
 
-    /// Final check of the services. `living` holds the streams that are still connected.
+    /// Checks at the end of a simulation that no acknowledged message to the remote domain or the component, and no
+    /// pubsub item, was lost. `living` holds the client streams that are still connected.
     pub(crate) fn check_services(&mut self, living: &BTreeSet<StreamId>) {
         let (traffic, mut violations) = (&self.traffic, Vec::new());
         for (number, it) in &traffic.outgoing {

@@ -1,6 +1,7 @@
-//! Session state, inferred from the calls between sessions and homes.
+//! The checker's view of each session, inferred from the calls between the session and its account's actor.
 //!
-//! A home may not yet have handled a call. Such state counts as uncertain, and the checks allow both outcomes.
+//! That actor may not have handled a call yet. The affected state then counts as uncertain, and the checks allow both
+//! outcomes.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ enum MoveProgress {
     No,
     /// The session has asked to move.
     Leaves,
-    /// The session has arrived or the move was abandoned, but its home may not know yet.
+    /// The session has reached its new node, or the move was cancelled. The account's actor may not know yet.
     Arrived,
 }
 
@@ -27,7 +28,7 @@ pub(super) struct TrackedSession {
     pub(super) jid: Jid,
     /// The session's node, if known.
     pub(super) node: Option<usize>,
-    /// Whether its node has serialised it for another node.
+    /// Whether the session has been serialised and is on its way to another node.
     is_in_transit: bool,
     /// Whether it is saved on disk during a restart of all nodes.
     is_saved: bool,
@@ -36,14 +37,15 @@ pub(super) struct TrackedSession {
     moving: MoveProgress,
     carbons: bool,
     is_bound: bool,
-    /// Whether its home may have stopped delivering to it.
+    /// Whether the session is about to end, so that the account's actor may have stopped delivering to it.
     may_end: bool,
     /// Whether its client has lost its connection.
     is_away: bool,
-    /// Whether the session receives messages for the bare JID, according to its last presence and
-    /// to the last presence that its home broadcast.
+    /// Whether the session's priority is non-negative, so that it gets messages to the bare JID. The first value is
+    /// from the client's last presence, the second from the last one that the server broadcast.
     takes: (bool, Option<bool>),
-    /// The number of the last message sent before the home last broadcast the session's presence.
+    /// The number of the last chat message that was sent before the session's priority last changed sign, as broadcast
+    /// by the server.
     pub(super) broadcast_after: u64,
 }
 
@@ -70,7 +72,7 @@ impl TrackedSession {
         self.carbons && self.is_bound && !self.may_end && self.moving == MoveProgress::No
     }
 
-    /// Whether the session takes messages for the bare JID, or `None` if that is uncertain.
+    /// Whether the session is available for messages to the bare JID; `None` while that is uncertain.
     pub(super) fn takes(&self) -> Option<bool> {
         let (said, told) = self.takes;
         told.filter(|told| *told == said)
@@ -116,7 +118,7 @@ impl Checker {
         }
     }
 
-    /// Records that a session's home may stop delivering to it.
+    /// Records that a session is about to end, so that the account's actor may stop delivering to it.
     pub(crate) fn may_end(&mut self, stream: StreamId) {
         if let Some(session) = self.sessions.get_mut(&stream) {
             session.may_end = true;
@@ -124,7 +126,7 @@ impl Checker {
         }
     }
 
-    /// Records that a session ends and returns these rows.
+    /// Records that a session ends. `rows` are the ids of the stored messages that it did not deliver.
     pub(crate) fn ends(&mut self, stream: StreamId, rows: &[StoredMessageId]) -> Vec<Hazard> {
         self.log_event(|| format!("   {stream:?} ends and returns {rows:?}"));
         self.may_end(stream);
@@ -152,14 +154,16 @@ impl Checker {
         }
     }
 
-    /// Marks all priorities as uncertain, because the homes that knew them may be gone.
+    /// Marks the presence priority of every session as uncertain. A node has stopped, and the server may have lost
+    /// them.
     pub(super) fn forget_priorities(&mut self) {
         for session in self.sessions.values_mut() {
             session.takes.1 = None;
         }
     }
 
-    /// Completes a session's move: a delivery shows that its home knows its new node.
+    /// Marks a session's move to another node as complete. Called on each delivery, which proves that the account's
+    /// actor knows the new node.
     pub(super) fn finish_move(&mut self, stream: StreamId) {
         if let Some(session) = self.sessions.get_mut(&stream)
             && session.moving == MoveProgress::Arrived
@@ -181,7 +185,7 @@ impl Checker {
     pub(crate) fn moves(&mut self, stream: StreamId, node: usize) -> bool {
         self.log_event(|| format!("   {stream:?} has come to node {node}"));
         if let Some(account) = self.sessions.get(&stream).map(|it| it.jid.bare()) {
-            // Messages that were in flight may trigger another push.
+            // After the session's move, messages that were in flight may trigger a second push notification.
             self.forget_pushes(|gone| *gone == account);
         }
         let session = self.sessions.get_mut(&stream);
@@ -191,7 +195,7 @@ impl Checker {
         let session = self.sessions.get_mut(&stream);
         session.is_some_and(|session| {
             session.moving = MoveProgress::Leaves;
-            // A session moves without its connection.
+            // A session that has changed nodes is disconnected, because its connection does not move with it.
             session.is_away |= session.node != Some(node);
             session.has_arrived_at(node);
             session.carbons
@@ -205,7 +209,8 @@ impl Checker {
         }
     }
 
-    /// Removes the sessions of a node that has ended. The fate of a session in transit is unknown until it reports.
+    /// Removes the sessions of a stopped node. A session that is moving between nodes may have survived, so it is kept,
+    /// with its node marked as unknown.
     pub(super) fn remove_sessions_of(&mut self, node: usize) {
         for copied in self.copied.values_mut() {
             let is_lost = |it: &TrackedSession| !it.is_in_transit && it.node == Some(node);
@@ -217,7 +222,8 @@ impl Checker {
         going.for_each(|session| session.node = None);
     }
 
-    /// Resolves the sessions that were in transit when a node ended, by whether the routing table still has them.
+    /// Removes the sessions that were lost while moving between nodes: their node is unknown, and the routing table
+    /// (`is_listed`) no longer has them.
     pub(crate) fn locate(&mut self, is_listed: impl Fn(&Jid, StreamId) -> bool) {
         self.sessions
             .retain(|id, session| session.node.is_some() || is_listed(&session.jid, *id));
@@ -226,8 +232,8 @@ impl Checker {
 
     /// Records that all nodes have stopped. They will start one after the other.
     pub(crate) fn stopped_fully(&mut self) {
-        // Exception: a session is unreachable until its node is back, so another node may answer a
-        // pending request in its place.
+        // Exception: during a full restart, a session is unreachable until its node is back. Another node may answer an
+        // IQ request on its behalf meanwhile.
         let handed = self.requests.values_mut().filter(|it| it.handed.is_some());
         handed.for_each(|asked| asked.hit_full_stop |= self.is_clustered);
         self.sessions.values_mut().for_each(|it| it.is_saved = true);
@@ -235,7 +241,7 @@ impl Checker {
 
     /// Records that a node has saved its sessions although its shutdown timed out.
     pub(crate) fn saved_late(&mut self) {
-        // Exception: such a node drops the requests that still wait for the store.
+        // Exception: a node whose shutdown times out drops the IQ requests that still wait for the store.
         let requests = self.requests.values_mut();
         requests.for_each(|asked| asked.hit_full_stop |= asked.handed.is_none());
     }
@@ -258,7 +264,8 @@ impl Checker {
         }
     }
 
-    /// Records a session's own reflected presence, which shows that its home has applied it (RFC 6121 §4.2.2).
+    /// Records the priority in a presence that the server echoes to its sender (RFC 6121 §4.2.2). The echo shows that
+    /// the priority has taken effect.
     pub(super) fn handed_presence(&mut self, stream: StreamId, presence: &Stanza) {
         if let Some(session) = self.sessions.get_mut(&stream)
             && presence.from.as_ref() == Some(&session.jid)
@@ -291,7 +298,8 @@ impl Checker {
         sessions.filter(|(_, session)| session.jid.bare_str() == account.as_str())
     }
 
-    /// Returns the sessions that a row is addressed to, if it has addressees, and whether each is already bound.
+    /// Returns the sessions that a stored message is addressed to, each with whether it has bound its resource. `None`
+    /// if the message is addressed to no session.
     pub(super) fn routed(
         &self,
         account: &BareJid,
@@ -308,7 +316,7 @@ impl Checker {
         Some(sessions.map(|(id, it)| (*id, it.is_bound)).collect())
     }
 
-    /// Whether an account has a connected client that may take messages for the bare JID.
+    /// Whether an account has a connected client that is, or may be, available for messages to the bare JID.
     pub(super) fn is_attended(&self, account: &BareJid) -> bool {
         self.of(account)
             .any(|(_, session)| !session.is_away && session.takes() != Some(false))

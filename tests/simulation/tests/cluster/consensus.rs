@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 pub(super) const VERSIONS: ProtocolVersionRange = ProtocolVersionRange { min: 1, max: 1 };
 
-/// The committed log and the leader's routing table, which applies each entry immediately.
+/// The simulated Raft log, with the leader's routing table. Each committed entry is applied to that table at once.
 #[derive(Debug, Default)]
 pub(super) struct ConsensusLog {
     log: Mutex<Vec<RoutingCommand>>,

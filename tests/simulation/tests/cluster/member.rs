@@ -1,4 +1,4 @@
-//! One process of a cluster member: its routing table, which lags behind the log, and its proposals.
+//! Simulated Raft follower: proposes commands, and applies the log to its own routing table after a delay.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(super) struct Member {
 // === impl Member ===
 
 impl Member {
-    /// Registers a new process and applies all entries committed so far.
+    /// Registers a newly started node process with the cluster, and builds its routing table from the Raft log so far.
     pub(super) fn register(
         context: &Arc<RunContext>,
         consensus: &Arc<ConsensusLog>,
@@ -118,7 +118,7 @@ impl ReplicatedLog for Member {
                 self.context.with_node_rng(what, self.node, rng)
             };
             if once_in_ten("lost answer") {
-                // The answer is lost, so the command is proposed again.
+                // Simulate a lost reply from the Raft leader: the node proposes the same command again.
                 self.context.record(Hazard::ProposedTwice);
                 self.context.pause("proposal", self.node).await;
                 self.process.until_reachable().await;

@@ -142,7 +142,7 @@ impl Cluster {
 // === impl ClusterHandle ===
 
 impl ClusterHandle {
-    /// Connects the node's homes and services to the cluster.
+    /// Starts passing cluster events and stanzas from other nodes to this node's account actors (`homes`) and services.
     pub(crate) fn open(
         &self,
         homes: Arc<dyn ClusterEventHandler>,

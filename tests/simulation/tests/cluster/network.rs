@@ -23,11 +23,11 @@ use crate::context::RunContext;
 use crate::hazard::Hazard;
 use crate::node::NodeProcess;
 
-/// Endpoints by cluster address.
+/// The simulated network: maps each node's cluster address to the services that handle its incoming calls.
 #[derive(Debug, Default)]
 pub(super) struct Network(Mutex<BTreeMap<Arc<str>, Endpoint>>);
 
-/// The receiving side of a node's newest process.
+/// The services of a node's current process that handle calls from other nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
     pub(super) process: Arc<NodeProcess>,
@@ -80,7 +80,8 @@ impl Network {
 // === impl SimulatedPeers ===
 
 impl SimulatedPeers {
-    /// Resolves an address and waits until a request has reached its node.
+    /// Simulates the DNS lookup and network latency of a call to the node at `address`, and returns that node's
+    /// endpoint.
     async fn reach(&self, address: &str) -> Endpoint {
         if !self.resolved.lock().contains(address) {
             self.context.resolve(self.node, 1500).await;
@@ -124,7 +125,7 @@ impl SimulatedPeers {
         .boxed()
     }
 
-    /// Delays the progress reports that the receiver sends back.
+    /// Adds network latency to the acknowledgements that the receiving node sends back.
     fn answers(self, remote: Endpoint, answers: PeerAckStream) -> PeerAckStream {
         let answers = answers.then(move |answer: Result<Progress, Status>| {
             let (peers, remote) = (self.clone(), remote.clone());

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use super::{COMPONENT, NodeProcess, REMOTE_USER};
 use crate::context::RunContext;
 
-/// An ordered queue to a peer outside the cluster.
+/// A simulated connection to the remote server or to the component, with its queue of outgoing stanzas.
 #[derive(Debug)]
 pub(crate) struct ExternalLink {
     context: Arc<RunContext>,
@@ -74,7 +74,7 @@ impl ExternalLink {
                 }
                 self.context.pause("socket", self.process.node).await;
                 self.process.until_running().await;
-                // One write empties the queue.
+                // Deliver all queued stanzas at once, as a single socket write would.
                 for written in std::mem::take(&mut *self.queue.lock()) {
                     let hazard = self.context.checker().outside_reads(&written.stanza);
                     self.context.record_all(hazard.into_iter().collect());

@@ -1,4 +1,5 @@
-//! Wrapper around the port from sessions to homes. It reports each call to the checker, then applies the mutants.
+//! Wrapper around the calls from sessions to account actors. It reports each call to the checker, then injects any
+//! deliberate bug (mutant).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +25,7 @@ use crate::disk::Disk;
 use crate::hazard::Hazard;
 use crate::mutant::Mutant;
 
-/// The `AccountActors` port that the sessions of a node call.
+/// Wraps a node's `AccountActors`, to report the calls of sessions to the checker and to inject faults.
 #[derive(Clone)]
 pub(super) struct InstrumentedHomes {
     pub(super) context: Arc<RunContext>,
@@ -35,14 +36,14 @@ pub(super) struct InstrumentedHomes {
     mutant_state: Arc<MutantState>,
 }
 
-/// State that the mutants keep between calls.
+/// State that the deliberate bugs (mutants) keep between calls.
 #[derive(Default)]
 struct MutantState {
-    /// Each session's last batch, held back so that the next one overtakes it.
+    /// Each session's last batch of stanzas, which `Mutant::Overtake` holds back until after the next one.
     overtaken: Mutex<BTreeMap<SessionId, (Vec<Stanza>, FlowControlPermit)>>,
-    /// Permits that are never released.
+    /// Flow control guards that `Mutant::ForgetToSettle` keeps forever, so that their stanzas are never acknowledged.
     forgotten: Mutex<Vec<FlowControlPermit>>,
-    /// The last request delivered to each session.
+    /// The last IQ request delivered to each session, for `Mutant::ForgetAnswer`.
     requests: Mutex<BTreeMap<SessionId, SessionDelivery>>,
 }
 
@@ -65,7 +66,8 @@ impl InstrumentedHomes {
         }
     }
 
-    /// Decides at random, while faults are on, whether the home's queue is full.
+    /// Decides at random whether to simulate a full mailbox of the account's actor. Always false while fault injection
+    /// is off.
     fn is_busy(&self, session: &SessionKey) -> bool {
         let account = session.jid.bare();
         let is_busy = self.context.is_failing()
@@ -76,7 +78,7 @@ impl InstrumentedHomes {
         is_busy
     }
 
-    /// Records a request that was delivered to a session.
+    /// Remembers an IQ request that was delivered to a session, if `Mutant::ForgetAnswer` is active.
     pub(super) fn asked(&self, session: SessionId, request: &SessionDelivery) {
         if self.context.has(Mutant::ForgetAnswer) {
             let mut requests = self.mutant_state.requests.lock();
@@ -125,7 +127,7 @@ impl InstrumentedHomes {
     }
 }
 
-/// Creates a permit that belongs to no client's credit.
+/// Creates a dummy flow control guard that counts against no client's limit on stanzas in flight.
 fn unowned_permit() -> FlowControlPermit {
     let load = StanzaAndByteCount {
         stanzas: 1,

@@ -49,9 +49,10 @@ pub(super) struct FaultyLog {
     context: Arc<RunContext>,
     process: Arc<NodeProcess>,
     disk: Arc<Disk>,
-    /// Locks that order appends: one for each room, and one for all accounts, which share batches.
+    /// Locks that keep writes to the message log in order. Each room has its own. All accounts share the one with the
+    /// key `None`, because one write can span several accounts.
     append_locks: Mutex<BTreeMap<Option<BareJid>, Arc<tokio::sync::Mutex<()>>>>,
-    /// When the log last stored a confirmation for each account.
+    /// When a message of each account was last marked as delivered.
     confirmed_at: Mutex<BTreeMap<BareJid, Instant>>,
 }
 
@@ -65,7 +66,7 @@ struct PendingAppend<'a> {
 // === impl StoreFault ===
 
 impl StoreFault {
-    /// How long a home waits for the store.
+    /// How long an account's actor waits for the store.
     const TIMEOUT: Duration = Duration::from_secs(15);
 
     /// How long a hanging operation takes: longer than the timeout.
@@ -116,7 +117,7 @@ pub(super) async fn pause(context: &RunContext, what: &'static str, account: &Ba
 // === impl PendingAppend ===
 
 impl PendingAppend<'_> {
-    /// Reports the rows that the log has written to the checker.
+    /// Tells the checker which messages are now on disk, although the write has not returned yet.
     fn written(&self, appended: &[AppendOutcome]) {
         let mut checker = self.context.checker();
         for (row, appended) in self.rows.iter().zip(appended) {
@@ -126,7 +127,7 @@ impl PendingAppend<'_> {
         }
     }
 
-    /// Reports the appended rows to the checker.
+    /// Tells the checker that the write has returned, and which messages it stored.
     fn answered(mut self, appended: &[AppendOutcome]) {
         let mut checker = self.context.checker();
         for (row, appended) in std::mem::take(&mut self.rows).into_iter().zip(appended) {
@@ -229,7 +230,7 @@ impl FaultyLog {
     fn write_rows(&self, mut messages: Vec<NewMessageRow>) -> Vec<AppendOutcome> {
         let is_backwards = self.context.has(Mutant::AppendBackwards);
         if is_backwards {
-            // Swap the ids too, or the log would refuse the rows.
+            // Reverse the messages but keep their ids ascending, or the message log would reject them.
             let ids: Vec<StoredMessageId> = messages.iter().map(|row| row.id).collect();
             messages.reverse();
             if messages

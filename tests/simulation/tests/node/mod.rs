@@ -70,7 +70,8 @@ pub(crate) fn rooms() -> [BareJid; 3] {
 /// How long a session waits for its client to resume it.
 pub(crate) const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Limits of one client's queue, in bytes and unacknowledged stanzas. Both exceed what a home reads at once.
+/// Limit of one client's output queue, in bytes; `MAX_UNACKNOWLEDGED` limits it in stanzas. Both exceed what the server
+/// reads from the message log at once.
 const MAX_OUTGOING_BYTES: usize = 32 * 1024;
 const MAX_UNACKNOWLEDGED: usize = 150;
 
@@ -100,7 +101,7 @@ pub(crate) struct Node {
     metrics: Metrics,
     scope: TaskScope,
     account_tasks: TaskScope,
-    /// `None` on a single node.
+    /// The node's handle to the cluster; `None` on a standalone server.
     pub(crate) joined: Option<ClusterHandle>,
     pub(crate) services: NodeServices,
     component_stream: Cell<Option<u64>>,
@@ -108,7 +109,7 @@ pub(crate) struct Node {
     pub(crate) is_open: Cell<bool>,
 }
 
-/// Metrics that the homes of a node export.
+/// The stanza and session counts that a node's account actors export as metrics.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeMetrics {
     pub(crate) accepted: u64,
@@ -205,7 +206,7 @@ impl Node {
         Rc::new(node)
     }
 
-    /// Makes the node's homes and sessions reachable for other nodes.
+    /// Makes the node's account actors and sessions reachable from other nodes.
     fn admit(&self, homes: InstrumentedHomes) {
         self.router
             .set_local_sessions(Arc::clone(&self.local_sessions));
@@ -262,9 +263,9 @@ impl Node {
         self.router.submit(vec![(stanza, None)], permit);
     }
 
-    /// Reads the metrics of the node's homes, which update them once a second.
+    /// Reads the metrics of the node's account actors, which update them once a second.
     pub(crate) async fn measured(&self) -> NodeMetrics {
-        // A shard's reply shows that it has handled all earlier messages.
+        // Query the session count first: once the actors have replied, they have handled all earlier messages.
         let sessions = self.router.sessions().await as u64;
         let mut measured = NodeMetrics {
             sessions,
@@ -310,7 +311,7 @@ fn nodes_port(
     })
 }
 
-/// Returns the port through which the node's sessions reach the home of any account.
+/// Returns the interface through which the node's sessions reach the actor of any account, on any node.
 fn session_homes(
     router: &AccountRouter,
     joined: Option<&ClusterHandle>,

@@ -1,4 +1,4 @@
-//! Wrappers around the ports between nodes. They report to the checker and apply the mutants.
+//! Wrappers around the interfaces between nodes. They report to the checker and inject deliberate bugs (mutants).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::hazard::Hazard;
 use crate::inspect;
 use crate::mutant::Mutant;
 
-/// The `ClusterPeerRouting` port through which a node's homes send to other nodes.
+/// Wraps a node's `ClusterPeerRouting`, to observe and tamper with the messages that it sends to other nodes.
 #[derive(Debug)]
 pub(super) struct InstrumentedNodes {
     pub(super) context: Arc<RunContext>,
@@ -31,21 +31,21 @@ pub(super) struct InstrumentedNodes {
     pub(super) nodes: Arc<dyn ClusterPeerRouting>,
 }
 
-/// The `ClusterEventHandler` through which a node's homes receive from other nodes.
+/// Wraps a node's `ClusterEventHandler`, to observe and tamper with the messages that it receives from other nodes.
 #[derive(Debug)]
 pub(super) struct InstrumentedHandler {
     pub(super) homes: InstrumentedHomes,
     pub(super) handler: Arc<dyn ClusterEventHandler>,
 }
 
-/// The `SessionTransfer` port through which sessions move to other nodes.
+/// Wraps a node's `SessionTransfer`, to tell the checker when sessions move to other nodes.
 #[derive(Debug)]
 pub(super) struct InstrumentedTransfer {
     pub(super) context: Arc<RunContext>,
     pub(super) session_transfer: Arc<dyn SessionTransfer>,
 }
 
-/// The `LocalSessions` port through which other nodes reach this node's sessions.
+/// Wraps a node's `LocalSessions`, through which other nodes reach its sessions, to report to the checker.
 #[derive(Debug)]
 pub(super) struct InstrumentedSessions {
     pub(super) homes: InstrumentedHomes,
@@ -80,7 +80,7 @@ impl InstrumentedNodes {
         }
     }
 
-    /// Whether this mutant is active and triggers on this call.
+    /// Whether to inject this deliberate bug now. If it is active, it affects 5 % of the calls, at random.
     fn triggers(&self, mutant: Mutant) -> bool {
         self.context.has(mutant)
             && (self.context).with_node_rng("mistake", self.node, |rng| rng.happens(50))
@@ -160,7 +160,8 @@ impl ClusterPeerRouting for InstrumentedNodes {
 // === impl InstrumentedHandler ===
 
 impl InstrumentedHandler {
-    /// Applies the mutants that omit part of a session's registration.
+    /// Injects the deliberate bugs that drop a session's state or unacknowledged messages when the session registers
+    /// with its account's actor on a new node.
     fn forget(&self, session: &mut SessionRegistration) {
         if self.homes.context.has(Mutant::RegisterWithoutState) {
             session.state.clear();
@@ -223,7 +224,7 @@ impl ClusterEventHandler for InstrumentedHandler {
             if context.has(Mutant::ForgetUnsettled) {
                 unsettled.clear();
             }
-            // Delay the crash notification at random, to simulate busy homes.
+            // Delay the crash notification at random, to simulate busy account actors.
             let late = context.with_node_rng("fell", self.homes.node, |rng| rng.below(200));
             sleep(Duration::from_millis(late as u64)).await;
             self.handler.node_down(node, unsettled).await;

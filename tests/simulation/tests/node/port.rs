@@ -1,6 +1,7 @@
-//! Wrapper around the port from a home to one of its sessions.
+//! Wrapper around the deliveries from an account's actor to one of its sessions.
 //!
-//! It applies the home's mutants, reports the delivery to the checker, and then applies the session's mutants.
+//! It injects the deliberate bugs (mutants) that model that actor, reports the delivery to the checker, and then
+//! injects those that model the session.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::hazard::Hazard;
 use crate::inspect;
 use crate::mutant::Mutant;
 
-/// The `SessionDeliverySink` that a home delivers to.
+/// Wraps a session's `SessionDeliverySink`, to report deliveries to the checker and to inject deliberate bugs.
 #[derive(Debug)]
 pub(super) struct InstrumentedPort {
     session: SessionKey,
@@ -49,7 +50,7 @@ impl InstrumentedPort {
         self.homes.context.has(mutant)
     }
 
-    /// Applies the mutants that model bugs in a home.
+    /// Injects the deliberate bugs (mutants) that model a faulty account actor.
     fn mutate_in_home(&self, batch: &mut Vec<SessionDelivery>) {
         let is_copy = |one: &SessionDelivery| inspect::carbon(&one.stanza).is_some();
         if self.has(Mutant::CopyTwice) {

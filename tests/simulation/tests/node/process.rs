@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 /// Liveness of a process. The calls of a killed process never return and have no effect.
 #[derive(Debug, Default)]
 pub(crate) struct NodeProcess {
-    /// Cloned by each session that is still binding, so the reference count tracks them.
+    /// Counts the sessions that are still binding a resource: each holds a clone of this `Arc`.
     pub(super) binding: std::sync::Arc<()>,
     /// Index of the node.
     pub(crate) node: usize,
@@ -16,7 +16,7 @@ pub(crate) struct NodeProcess {
     changed: Notify,
 }
 
-/// State of a process, from best to worst.
+/// State of a simulated node process, ordered from healthy to dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ProcessState {
     Running = 0,

@@ -1,4 +1,5 @@
-//! The services of a node: the server's own rooms and pubsub, and the modelled sockets.
+//! The services of a simulated node: the real MUC and pubsub code, and fake connections to a remote server and a
+//! component.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ pub(crate) struct NodeServices {
     pub(super) all: DomainServices,
 }
 
-/// What the services need to run.
+/// Dependencies of a node's MUC and pubsub services.
 pub(super) struct ServiceRuntime {
     pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) log: Arc<dyn MessageLog>,

@@ -71,7 +71,7 @@ impl Node {
         ShutdownOutcome { saved, late_step }
     }
 
-    /// Moves the resumable sessions to other nodes. False if no other node serves.
+    /// Moves the resumable sessions to other nodes. Returns false if no other node is available to take them.
     async fn give_sessions(&self) -> bool {
         let Some(peers) = self.joined.as_ref().map(ClusterHandle::peer_sessions) else {
             return false;
@@ -90,7 +90,8 @@ impl Node {
             .await;
         let Some(saving) = saving else {
             let has_sessions = async || {
-                // The server waits for the connection of a session that is still binding, and closes it afterwards.
+                // Like the real server, wait for sessions that are still binding a resource, and close them once they
+                // are bound.
                 let is_binding = Arc::strong_count(&self.process.binding) > 1;
                 self.router
                     .close_all(SessionCloseReason::SystemShutdown)

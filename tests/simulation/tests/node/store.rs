@@ -20,7 +20,7 @@ use crate::hazard::Hazard;
 
 type StoreReturn<T> = Result<T, StoreError>;
 
-/// A store on the shared in-memory accounts that injects faults.
+/// An account store that wraps the shared in-memory store and injects faults.
 #[derive(Debug)]
 pub(super) struct FaultyStore {
     context: Arc<RunContext>,
@@ -43,7 +43,7 @@ impl FaultyStore {
         }
     }
 
-    /// Rejects a write whose epoch is older than the account's current one.
+    /// Rejects a write with an outdated fencing token, which means that another node has taken over the account.
     async fn pass_fence(&self, account: &BareJid, fence: WriteFencingToken) -> StoreReturn<()> {
         let Some(epoch) = fence.epoch() else {
             return Ok(());
@@ -60,7 +60,8 @@ impl FaultyStore {
 
 #[async_trait]
 impl AccountRecordStore for FaultyStore {
-    /// Called whenever a home starts.
+    /// Loads the account, and tells the checker that the account's actor is starting: it loads the account on every
+    /// start.
     async fn load_account(
         &self,
         account: &BareJid,

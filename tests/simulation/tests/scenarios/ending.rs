@@ -21,8 +21,8 @@ fn two_sessions_with_one_jid_join_a_room_on_a_frozen_node() {
     });
 }
 
-/// Regression: a carbon copy waited for a read of the message log. The original's recipient logged
-/// out meanwhile, so that read delivered the original too.
+/// Regression: a session got both a message and its carbon copy. While the copy waited for a read of the message log,
+/// the original's recipient logged out, so that read delivered the original too.
 #[test]
 fn the_offline_recipient_ends_while_a_carbon_waits() {
     run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
@@ -46,8 +46,8 @@ fn the_offline_recipient_ends_while_a_carbon_waits() {
     });
 }
 
-/// An unstored message was resent after a crash that also ended its recipient. It reached another session behind later
-/// messages, and nothing marked it as late.
+/// Regression: a message that is not stored was resent after a crash had ended its recipient's session. It reached
+/// another session out of order, and was not marked as delayed.
 #[test]
 fn an_unstored_message_is_resent_after_its_recipient_crashed() {
     run_scenario(CHAT, async |sim| {
@@ -67,7 +67,8 @@ fn an_unstored_message_is_resent_after_its_recipient_crashed() {
     });
 }
 
-/// A node acknowledged a request for a session that had just ended, and crashed before it had returned the request.
+/// Regression: an IQ request for a session that had just ended was lost. The session's node acknowledged the request,
+/// and crashed before handing it back for rerouting.
 #[test]
 fn a_node_crashes_while_it_returns_a_request() {
     run_scenario(CHAT, async |sim| {
@@ -83,8 +84,8 @@ fn a_node_crashes_while_it_returns_a_request() {
     });
 }
 
-/// A session's queue overflowed while it was moving. It went on to count a refused message as handled, although it
-/// could no longer get the error.
+/// Regression: a session's queue overflowed while it was moving to another node. The session then acknowledged a
+/// bounced message, although its client could no longer get the error.
 #[test]
 fn a_moving_session_overflows_before_its_message_is_refused() {
     let setup = Setup {
@@ -112,8 +113,8 @@ fn a_moving_session_overflows_before_its_message_is_refused() {
     });
 }
 
-/// An unstored message to the bare JID waited for a moving session when the account's home moved. The next home sent it
-/// to all sessions again.
+/// Regression: a message to the bare JID was delivered twice. It was not stored, and was queued for a moving session
+/// when the account's actor moved too. The new node sent it to all sessions again.
 #[test]
 fn a_home_moves_while_a_message_waits_for_one_of_two_sessions() {
     run_scenario(CHAT, async |sim| {

@@ -33,7 +33,7 @@ fn run_scenario(setup: Setup, script: impl AsyncFn(&mut Simulator)) {
     run_scenario_from(0, setup, script);
 }
 
-/// Runs the seeds from `first` on, for a bug that few timings trigger.
+/// Runs a scenario with consecutive seeds that start at `first`. Use it for a bug that only a few seeds trigger.
 fn run_scenario_from(first: u64, setup: Setup, script: impl AsyncFn(&mut Simulator)) {
     let one = env_number("SIMULATION_SEED");
     let count = env_number("SIMULATION_SEEDS").unwrap_or(SEEDS_PER_SCENARIO);
@@ -43,8 +43,8 @@ fn run_scenario_from(first: u64, setup: Setup, script: impl AsyncFn(&mut Simulat
     assert_eq!(violations.collect::<Vec<_>>(), [""; 0]);
 }
 
-/// Seeds 5988 and 7118: stanzas that were queued before `<enable/>` and not yet written arrived
-/// after later ones.
+/// Regression (seeds 5988, 7118): stanzas that were queued before `<enable/>` and not yet written arrived after later
+/// ones.
 #[test]
 fn a_connection_is_lost_while_stream_management_begins() {
     run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
@@ -61,7 +61,8 @@ fn a_connection_is_lost_while_stream_management_begins() {
     });
 }
 
-/// Seed 11462: a message had waited 15 seconds for a frozen node, and bounced as overdue at the next home.
+/// Regression (seed 11462): a message waited 15 seconds for a frozen node. The node that took over the recipient's
+/// account then bounced it as too old.
 #[test]
 fn a_message_waits_for_a_frozen_home() {
     run_scenario(CHAT, async |sim| {
@@ -75,8 +76,8 @@ fn a_message_waits_for_a_frozen_home() {
     });
 }
 
-/// Seeds 12190 and 20494: the sender's next home resent a delivered message. It was routed again and copied to a
-/// client that already had it.
+/// Regression (seeds 12190, 20494): the node that took over a sender's account resent a delivered message. A client
+/// that already had the message got a carbon copy of it.
 #[test]
 fn a_delivered_message_is_resent_after_priorities_changed() {
     run_scenario(CHAT, async |sim| {
@@ -96,10 +97,10 @@ fn a_delivered_message_is_resent_after_priorities_changed() {
     });
 }
 
-/// Seeds 11974, 16444, 18927 and 24996: a node crashed while a session moved.
+/// Regression (seeds 11974, 16444, 18927, 24996): a node crashed while a session was moving between nodes.
 ///
-/// The checker lost track of the session and its pending request, and the home trusted stale reports from the
-/// session's former node.
+/// The checker lost track of the session and its pending IQ request, and the account's actor trusted stale reports from
+/// the session's former node.
 #[test]
 fn a_node_crashes_while_a_session_moves() {
     run_scenario(CHAT, async |sim| {
@@ -116,7 +117,7 @@ fn a_node_crashes_while_a_session_moves() {
     });
 }
 
-/// Seed 12429: the queue to the home's node was full, and the answer to a request was dropped.
+/// Regression (seed 12429): an IQ response was dropped because the queue to the node with the account's actor was full.
 #[test]
 fn an_iq_reply_survives_a_full_peer_queue() {
     let setup = Setup {
@@ -136,7 +137,8 @@ fn an_iq_reply_survives_a_full_peer_queue() {
     });
 }
 
-/// Seed 21717: the home's answer to an abandoned move was matched to the next move, so the session left too early.
+/// Regression (seed 21717): a session moved to another node too early. It mistook the reply of the account's actor to a
+/// cancelled move for the reply to its next move.
 #[test]
 fn a_session_begins_to_move_twice() {
     run_scenario(CHAT, async |sim| {
@@ -151,9 +153,9 @@ fn a_session_begins_to_move_twice() {
     });
 }
 
-/// Seed 22572: the store refused one message and stored the next, and the errors were lost in a crash.
+/// Regression (seed 22572): the store rejected one message and stored the next, and a crash lost the error replies.
 ///
-/// An exception covers the order of these two; all other guarantees must hold.
+/// These two messages may arrive out of order, which is a documented exception. All other guarantees must hold.
 #[test]
 fn the_store_fails_and_then_the_home_crashes() {
     run_scenario(CHAT, async |sim| {
@@ -168,7 +170,8 @@ fn the_store_fails_and_then_the_home_crashes() {
     });
 }
 
-/// Seeds 16062 and 24516: a join was stored although the client was refused, and the room forgot the refusal.
+/// Regression (seeds 16062, 24516): a client got an error for its room join, but the join was stored anyway. After
+/// moving to another node, the room treated the client as an occupant.
 #[test]
 fn the_store_fails_during_a_join_and_the_room_moves() {
     run_scenario(ROOMS, async |sim| {
@@ -185,7 +188,7 @@ fn the_store_fails_during_a_join_and_the_room_moves() {
     });
 }
 
-/// Seed 18477: after a failed write the room resent old messages, even to a client that had newer ones.
+/// Regression (seed 18477): after a failed write, a room resent old messages, even to a client that had newer ones.
 #[test]
 fn a_room_reloads_after_a_failed_write() {
     run_scenario(ROOMS, async |sim| {
@@ -199,7 +202,8 @@ fn a_room_reloads_after_a_failed_write() {
     });
 }
 
-/// Seed 22638: stanzas that a home had buffered for a moving session were resent after newer room messages.
+/// Regression (seed 22638): stanzas that were buffered while a session moved between nodes arrived after newer room
+/// messages.
 #[test]
 fn a_session_and_its_home_move_during_room_traffic() {
     run_scenario(ROOMS, async |sim| {
@@ -218,7 +222,8 @@ fn a_session_and_its_home_move_during_room_traffic() {
     });
 }
 
-/// A request was in flight to a session on a frozen node, and the account's home moved there. It was never answered.
+/// Regression: an IQ request to a session on a frozen node was never answered, because the account's actor moved to
+/// that node while the request was in flight.
 #[test]
 fn a_request_to_a_frozen_node_is_answered_after_the_last_session_ends() {
     run_scenario(CHAT, async |sim| {
@@ -232,7 +237,8 @@ fn a_request_to_a_frozen_node_is_answered_after_the_last_session_ends() {
     });
 }
 
-/// A session's departure was delayed, and reached the room after the join of the next session with the same JID.
+/// Regression: an ended session's unavailable presence was delayed, and reached the room after a new session with the
+/// same JID had joined.
 #[test]
 fn a_client_logs_in_again_on_another_node_and_joins() {
     let setup = Setup {
@@ -250,8 +256,8 @@ fn a_client_logs_in_again_on_another_node_and_joins() {
     });
 }
 
-/// Seed 3434: offline messages went to a session that was ending, and so reached the account's
-/// other session after newer messages.
+/// Regression (seed 3434): offline messages went to a session that was ending, and so reached the account's other
+/// session after newer messages.
 #[test]
 fn a_session_ends_while_its_offline_messages_are_read() {
     run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
@@ -278,8 +284,8 @@ fn a_session_ends_while_its_offline_messages_are_read() {
     });
 }
 
-/// Seed 32013: a room message survived a crash, but its sender's join did not. Both were resent, and the sender
-/// never got the reflection.
+/// Regression (seed 32013): a room message survived a crash, but its sender's join did not. Both were resent, and the
+/// room never echoed the message to the sender.
 #[test]
 fn a_room_crashes_between_a_message_and_the_join_of_its_sender() {
     run_scenario(ROOMS, async |sim| {
@@ -306,8 +312,8 @@ fn a_room_crashes_between_a_message_and_the_join_of_its_sender() {
     });
 }
 
-/// An account's former home crashed while a message was still in flight. That message was resent
-/// after a later one.
+/// Regression: an account's actor moved, and its former node crashed while a message was still in flight. That message
+/// was resent after a later one.
 #[test]
 fn a_former_home_crashes_with_an_unsettled_message() {
     run_scenario(CHAT, async |sim| {
@@ -325,7 +331,8 @@ fn a_former_home_crashes_with_an_unsettled_message() {
     });
 }
 
-/// A client logged in again while a room's node was down. The departure of its former session then removed it.
+/// Regression: a client logged in again while a room's node was down. The unavailable presence of its old session then
+/// removed the new session from the room.
 #[test]
 fn a_client_logs_in_again_elsewhere_while_a_room_is_down() {
     run_scenario(ROOMS, async |sim| {
@@ -341,8 +348,8 @@ fn a_client_logs_in_again_elsewhere_while_a_room_is_down() {
     });
 }
 
-/// Seed 34680621490951: a home moved to a node and away again while that node waited for the former
-/// home to return its unprocessed stanzas.
+/// Regression (seed 34680621490951): an account's actor moved to a node and away again, while that node still waited
+/// for the previous node to hand over the account's unprocessed stanzas.
 #[test]
 fn failed_logins_move_a_home_back_and_forth() {
     run_scenario_from(700, CHAT, async |sim| {
@@ -360,8 +367,8 @@ fn failed_logins_move_a_home_back_and_forth() {
     });
 }
 
-/// Seed 52000000014301: a home that could not reload its account handled a resumption, did not send the new session
-/// state to the session's node, and crashed.
+/// Regression (seed 52000000014301): a client resumed its session while the account's actor could not read the store.
+/// That actor did not send the new session state to the session's node, and then crashed.
 #[test]
 fn a_session_resumes_while_its_home_cannot_reload() {
     run_scenario(CHAT, async |sim| {

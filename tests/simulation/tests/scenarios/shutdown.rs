@@ -47,8 +47,8 @@ fn occupants_stay_in_rooms_across_a_full_cluster_restart() {
     });
 }
 
-/// Seed 31694: the home was too busy to accept the report of a lost connection. The session was saved as if it had
-/// been reported, so its client never got a push notification.
+/// Regression (seed 31694): a disconnected client never got a push notification. The account's actor was too busy to
+/// accept the report of the lost connection, but the session was saved as if it had.
 #[test]
 fn connections_are_lost_just_before_a_restart() {
     run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
@@ -65,7 +65,8 @@ fn connections_are_lost_just_before_a_restart() {
     });
 }
 
-/// Seed 36670: a session waited to be saved while its home moved to another node, and blocked both shutdowns.
+/// Regression (seed 36670): two nodes could not shut down, because a session waited to be saved while its account's
+/// actor moved from one to the other.
 #[test]
 fn a_home_moves_away_while_all_nodes_stop() {
     run_scenario(CHAT, async |sim| {
@@ -77,7 +78,8 @@ fn a_home_moves_away_while_all_nodes_stop() {
     });
 }
 
-/// Seed 21637: a room moved while its message waited for name resolution, so a remote occupant was sent it again.
+/// Regression (seed 21637): an occupant on a remote server got a room message twice, because the room moved to another
+/// node while the message waited for DNS resolution.
 #[test]
 fn rooms_move_while_the_link_to_a_remote_occupant_is_slow() {
     run_scenario(ALL, async |sim| {
@@ -90,7 +92,8 @@ fn rooms_move_while_the_link_to_a_remote_occupant_is_slow() {
     });
 }
 
-/// Seed 52000000034260: a session and its home moved while a confirmation was still being written.
+/// Regression (seed 52000000034260): a session and its account's actor moved to another node while the store was still
+/// marking messages as delivered.
 #[test]
 fn a_session_moves_just_after_it_has_confirmed_messages() {
     run_scenario(CHAT, async |sim| {
@@ -104,7 +107,8 @@ fn a_session_moves_just_after_it_has_confirmed_messages() {
     });
 }
 
-/// Seed 52000000018814: the request to close a displaced session reached its new node before the session did.
+/// Regression (seed 52000000018814): a new login took the resource of a session that was moving to another node. The
+/// request to close that session reached the node before the session did.
 #[test]
 fn a_resource_is_claimed_while_its_session_moves() {
     run_scenario(CHAT, async |sim| {
@@ -116,8 +120,8 @@ fn a_resource_is_claimed_while_its_session_moves() {
     });
 }
 
-/// Seeds 53000000033959 and 54000000076902: a room waited for the saved sessions of another node, and blocked the
-/// shutdown of its own node or of one that had sent it stanzas.
+/// Regression (seeds 53000000033959, 54000000076902): after a restart, a room waited for another node to restore its
+/// sessions. That blocked the shutdown of the room's node, or of a node that had sent it stanzas.
 #[test]
 fn all_nodes_stop_again_just_after_a_restart() {
     run_scenario(ALL, async |sim| {
@@ -128,8 +132,8 @@ fn all_nodes_stop_again_just_after_a_restart() {
     });
 }
 
-/// The last node served so briefly that the others missed its return. Their rooms kept waiting for its saved sessions,
-/// and blocked its shutdown.
+/// Regression: after a full restart, the last node stopped again before the others noticed that it was back. Their
+/// rooms kept waiting for it to restore its sessions, which blocked its shutdown.
 #[test]
 fn the_last_node_to_return_stops_again_at_once() {
     run_scenario(ALL, async |sim| {
@@ -141,8 +145,8 @@ fn the_last_node_to_return_stops_again_at_once() {
     });
 }
 
-/// A client confirmed a message that a moving session still waited for. The next home's scan of the log was delayed by
-/// the store, and gave the client the message again.
+/// Regression: a client got a message again after acknowledging it. The account's actor had moved, and a slow read of
+/// the message log on its new node still listed the message, which another, moving session was waiting for.
 #[test]
 fn a_message_is_confirmed_before_the_next_home_has_read_the_log() {
     run_scenario_from(550, CHAT, async |sim| {
@@ -163,8 +167,8 @@ fn a_message_is_confirmed_before_the_next_home_has_read_the_log() {
     });
 }
 
-/// Two tasks waited for the same delivery confirmations to be stored. Each mistook the other for a
-/// pending write, so both waited forever.
+/// Regression: two tasks waited for the same delivery confirmations to be stored. Each mistook the other for a pending
+/// write, so both waited forever.
 #[test]
 fn stanzas_arrive_while_a_moving_session_waits_for_its_confirmations() {
     run_scenario(CHAT, async |sim| {

@@ -161,7 +161,8 @@ impl Simulator {
         }
     }
 
-    /// Has a client send a stanza with the next number, if it is online.
+    /// Builds a stanza with the simulation's next sequence number, and sends it from client `at` if that client is
+    /// online.
     fn send_numbered(
         &mut self,
         at: usize,

@@ -156,7 +156,8 @@ impl Simulator {
         is_news
     }
 
-    /// Has the server read a client's input, up to the first item that it must answer before it reads more.
+    /// Lets the server read up to `count` items from a client. Stops after a bind request, a resume request or the end
+    /// of the stream.
     fn server_reads(&mut self, link: ConnectionKey, count: usize) {
         let connection = Rc::clone(&self.connections[&link]);
         let mut written = Vec::new();

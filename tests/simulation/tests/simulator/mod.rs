@@ -235,8 +235,8 @@ impl Simulator {
         }
     }
 
-    /// Checks the idle state: homes know which sessions are connected and which are detached, every owed message has
-    /// triggered a push notification, and every message is settled.
+    /// Checks the idle server: its session counts are right, no stanza is still being processed, and every message
+    /// stored for later delivery has triggered a push notification.
     async fn check_idle_state(&mut self) {
         let mut differs = None;
         for _ in 0..3 {
@@ -244,7 +244,7 @@ impl Simulator {
             if differs.is_none() {
                 break;
             }
-            // A session may have ended just now.
+            // Wait and measure again: a session may have just ended, and the metrics are updated only once a second.
             sleep(Duration::from_secs(1)).await;
         }
         let mut checker = self.context.checker();
@@ -255,7 +255,7 @@ impl Simulator {
         checker.check_pushes(&self.stores.disk);
     }
 
-    /// Returns the actual and the expected metrics of all homes, if they differ.
+    /// Returns the actual and the expected stanza and session counts, summed over all nodes, if they differ.
     async fn measure(&self) -> Option<(NodeMetrics, NodeMetrics)> {
         let mut measured = NodeMetrics::default();
         for node in &self.nodes {

@@ -11,13 +11,13 @@ use super::Simulator;
 use crate::hazard::Hazard;
 use crate::node::{Node, ProcessState, ShutdownOutcome};
 
-/// How long an unreachable node keeps serving.
+/// How long a node keeps serving clients after it has lost contact with the cluster.
 const LEASE_DURATION: Duration = Duration::from_secs(10);
 
 /// Time after which the other nodes declare an unreachable node dead.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How often the simulator checks whether a node has stopped or opened.
+/// How often the simulator checks whether a node has finished its shutdown or its startup.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Receives the outcome of a graceful shutdown.
@@ -28,7 +28,7 @@ pub(super) type ShutdownSlot = Rc<RefCell<Option<ShutdownOutcome>>>;
 pub(super) enum NodeEvent {
     /// The freeze or partition ends.
     Recovers,
-    /// The node's lease expires, which ends its process.
+    /// The node has been cut off from the cluster for `LEASE_DURATION`, so its process exits.
     LeaseExpires,
     /// The other nodes declare the node dead.
     DeclaredDead,
@@ -93,7 +93,7 @@ impl Simulator {
         self.plan(after, node, NodeEvent::Starts);
     }
 
-    /// A silent node loses its lease, is declared dead and is replaced.
+    /// Schedules what happens to a node that stays unreachable: it stops serving, is declared dead and is replaced.
     pub(super) fn declare_dead_later(&mut self, node: usize) {
         self.plan(LEASE_DURATION, node, NodeEvent::LeaseExpires);
         self.replace(node, FAILURE_TIMEOUT);
@@ -122,7 +122,7 @@ impl Simulator {
         self.restart(|sim| sim.random.below(30) as u64);
     }
 
-    /// Restarts all nodes, which begin to stop at exactly the same time.
+    /// Restarts all nodes. They all begin to stop after exactly `millis` milliseconds.
     pub(crate) fn restart_all_after(&mut self, millis: u64) {
         self.restart(|_| millis);
     }
@@ -184,7 +184,7 @@ impl Simulator {
         }
     }
 
-    /// The component connects to another node, if it was connected to this one or to none.
+    /// Connects the external component to a random running node, if it is disconnected or was connected to `node`.
     fn move_component_from(&mut self, node: usize) {
         if self.context.setup.has_services && self.component.is_none_or(|it| it == node) {
             let nodes = self.open_nodes();

@@ -13,7 +13,7 @@ use crate::node::ProcessState;
 impl Simulator {
     /// Logs in a client such as `romeo/one`, with stream management and carbons.
     ///
-    /// The first client of an account determines the node of its home.
+    /// The account's actor starts on the node where its first client logs in.
     pub(crate) async fn log_in(&mut self, name: &str, node: usize) -> usize {
         let at = self.begin_login(name, node);
         self.settle(Duration::from_millis(500)).await;
@@ -60,7 +60,7 @@ impl Simulator {
         }
     }
 
-    /// Runs until no stop, start or fault of a node is pending.
+    /// Runs the simulation until all scheduled node stops, starts and faults have happened.
     pub(crate) async fn until_nodes_serve(&mut self) {
         while !self.planned.is_empty() {
             self.run_for(1).await;

@@ -1,4 +1,4 @@
-//! XEP-0198: one test per rule. `model.rs` has the random runs.
+//! Tests of stream management, one for each rule of XEP-0198. The property tests are in `model.rs`.
 
 mod model;
 mod record;
@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use super::*;
 
-/// A message whose id is `number`. With a `position`, it is stored in the message log.
+/// Builds a chat message whose id is `number`. If `position` is set, the message counts as stored at that position of
+/// the message log.
 fn delivery(number: u64, position: Option<u64>) -> SessionDelivery {
     let mut delivery =
         SessionDelivery::from(Stanza::message(MessageType::Chat).with_id(number.to_string()));
@@ -40,7 +41,8 @@ fn enabled() -> StreamManagement {
     management
 }
 
-/// Stream management whose queue holds the messages 1 to `count`, all awaited.
+/// Creates a stream management state that has sent `count` stored messages, numbered from 1. The client has
+/// acknowledged none of them.
 fn with_queue(count: u64) -> StreamManagement {
     let mut management = enabled();
     for number in 1..=count {
@@ -49,7 +51,7 @@ fn with_queue(count: u64) -> StreamManagement {
     management
 }
 
-/// A readable form of an effect.
+/// Renders stream management actions as text, for assertions.
 fn shown(effects: &[StreamManagementEffect]) -> Vec<String> {
     let show = |effect: &StreamManagementEffect| match effect {
         StreamManagementEffect::Reply(reply) => {
@@ -419,7 +421,7 @@ fn an_answered_iq_request_is_not_bounced_when_the_session_ends_rfc6120_s8_2_3() 
         management.sent(&ask(id).into(), 1);
     }
     management.on_iq_response(&ask("one").result_reply(None));
-    // The requester chooses the ids.
+    // An IQ response with the same id but to another requester must not count: ids are unique only per requester.
     let mut another = ask("two").result_reply(None);
     another.to = Some("nurse@example.net/orchard".parse().unwrap());
     management.on_iq_response(&another);

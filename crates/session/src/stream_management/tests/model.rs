@@ -1,4 +1,5 @@
-//! Random runs of a client and a server, with lost connections and saved sessions.
+//! Property tests of stream management: random exchanges between a client and a server, with lost connections and saved
+//! sessions.
 //!
 //! Invariants: the client handles each of the server's stanzas exactly once and in order, and neither side's count
 //! covers a stanza that was not handled.
@@ -17,12 +18,12 @@ use super::super::{
 };
 use super::{delivery, enabled};
 
-/// One step of a run.
+/// One randomly chosen step of the simulated exchange between client and server.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// The server sends a stanza; `awaited` if it is stored in the message log.
+    /// The server sends a stanza. `awaited` makes it a stored message, for which the server needs an acknowledgement.
     Send { awaited: bool },
-    /// The server ends a batch.
+    /// The server finishes sending a batch of stanzas, and sends `<r/>` if one is due.
     Flush,
     /// The client reads the next element, and acknowledges if it is `<r/>`.
     ClientRead,
@@ -32,9 +33,10 @@ enum Event {
     Receive,
     /// The client sends `<r/>`.
     Request,
-    /// One of the client's in-flight stanzas is settled.
+    /// The server finishes processing one of the client's stanzas, chosen by this index.
     Settle(prop::sample::Index),
-    /// The connection is lost with everything in transit. The session is optionally saved, then resumed.
+    /// The connection is lost with all data in transit, and the client resumes. If `written` is set, the server's state
+    /// is serialised and restored in between.
     Disconnect { written: bool },
     /// The clock advances by this many seconds.
     AdvanceClock(u64),
@@ -50,14 +52,16 @@ enum OnWire {
 struct StreamSimulation {
     server: StreamManagement,
     now: Instant,
-    /// The initial value of both counts: 0, or near 2^32 so that they wrap around.
+    /// The initial value of the inbound and outbound stanza counts: 0, or near 2^32 so that they wrap around.
     start: u64,
     wire: VecDeque<OnWire>,
-    /// Stanzas of the server: sent, handled by the client, confirmed by the server.
+    /// Number of stanzas that the server has sent. The client has received `handled` of them, and the server has seen
+    /// `confirmed` acknowledged.
     sent: u64,
     handled: u64,
     confirmed: u64,
-    /// Stanzas of the client: the unsettled numbers, the total received, and the last `h` sent to the client.
+    /// Sequence numbers of the client's stanzas that the server is still processing. `received` counts all of the
+    /// client's stanzas, and `last_ack` is the last `h` sent to the client.
     unsettled: Vec<u64>,
     received: u64,
     last_ack: u32,
@@ -188,7 +192,8 @@ impl StreamSimulation {
         }
     }
 
-    /// Checks an `h` sent to the client: it must cover exactly the stanzas before the first unsettled one.
+    /// Checks an `h` sent to the client: it must cover exactly the stanzas before the first one that is still being
+    /// processed.
     fn check_ack(&mut self, last_ack: u32) {
         let first = self.unsettled.iter().min();
         let settled = first.map_or(self.start + self.received, |first| first - 1);
@@ -235,8 +240,8 @@ impl StreamSimulation {
         }
     }
 
-    /// Drains the connection, then checks that every stanza of the server is confirmed and that the client's `<r/>`
-    /// is answered with its full count.
+    /// Delivers everything in transit. Then checks that the client has acknowledged all of the server's stanzas, and
+    /// that the server acknowledges all of the client's.
     fn finish(mut self) {
         while let Some(number) = self.unsettled.pop() {
             let reply = self.server.settled(number);

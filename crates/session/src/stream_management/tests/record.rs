@@ -9,7 +9,8 @@ use super::super::{ResumptionId, StreamManagement, UnacknowledgedQueue};
 use super::{delivery, enabled, ids, with_queue};
 use crate::stream_management::{EnabledSmState, InboundStanzaCounter};
 
-/// Must stay decodable for ever: never change these bytes, only add new samples.
+/// A serialised stream management state that every future version must be able to decode. Never change these bytes; add
+/// a new sample instead.
 const GOLDEN: &[u8] = b"\x08\x01\x12\x4b\x0a\x49\
     \x0a\x14\x0a\x0fsome-long-sm-id\x10\xac\x02\
     \x10\x03\x18\x01\x22\x01\x03\x28\x02\x30\x01\x38\x05\

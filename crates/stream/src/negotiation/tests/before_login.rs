@@ -105,7 +105,7 @@ fn other_malformed_stanzas_are_not_authorized_rfc6120_s4_3_5() {
     }
 }
 
-/// Together, these requests exceed every pre-authentication limit.
+/// Sends thousands of registration requests, which together would exceed the size and time limits before login.
 #[test]
 fn one_stream_can_register_any_number_of_accounts_xep0077_s3_1_1() {
     let mut test = TestStream::greeted();

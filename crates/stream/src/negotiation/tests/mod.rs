@@ -249,7 +249,7 @@ fn written(effects: &[StreamEffect]) -> String {
         }
         StreamEffect::Nonza(element) => format!("[nonza {}]", element.name()),
         StreamEffect::StanzaFault(fault) => format!("[fault {}]", fault.error.condition.as_str()),
-        // The limit is reported separately from the error, and the `limits` tests check it.
+        // Render an exceeded limit like any other stream error. The tests in `limits.rs` check which limit it was.
         StreamEffect::Closing(StreamEndReason::Exceeded(..)) => "[closing Error]".into(),
         StreamEffect::Closing(ending) => {
             let text = format!("{ending:?}");

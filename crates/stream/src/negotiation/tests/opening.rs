@@ -222,7 +222,8 @@ fn garbage_is_answered_by_a_header_and_an_error_s4_9_1_2() {
     }
 }
 
-/// sendxmpp puts its host name in `from`, and other tools the system user name.
+/// Some clients send a `from` that is not an account: sendxmpp sends its host name, and other tools the system user
+/// name.
 #[test]
 fn a_from_that_names_no_account_is_ignored_on_every_stream_s4_7_1() {
     for (from, to) in [

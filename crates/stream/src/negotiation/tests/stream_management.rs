@@ -82,7 +82,8 @@ fn elements_that_clients_do_not_send_are_unsupported_rfc6120_s4_9_3_24() {
         &TestStream::greeted().feed(inactive),
         "unsupported-stanza-type",
     );
-    // It is offered after authentication, but has no effect yet (XEP-0352, "Discovering support").
+    // After authentication, `<inactive/>` is accepted, but has no effect until a resource is bound (XEP-0352,
+    // "Discovering support").
     assert_eq!(TestStream::authenticated().feed(inactive), "");
 }
 

@@ -15,7 +15,7 @@ use super::super::metrics::HttpRejectionReason;
 use super::super::translation::root_element;
 use super::other_node;
 
-/// How long a body may take to arrive.
+/// Timeout for receiving the body of a BOSH request.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A complete request body.
@@ -27,11 +27,11 @@ pub(super) struct BoshRequestBody {
     _permits: Option<[HttpLimitCounterGuard; 2]>,
 }
 
-/// Why a body was not read.
+/// Why the body of a BOSH request could not be read.
 pub(super) enum BoshBodyError {
     /// The body is too large, arrived too slowly, or is incomplete.
     Invalid,
-    /// Too many large bodies are in progress.
+    /// The limit on concurrent large BOSH requests is reached, in total or for this IP address.
     Overloaded,
 }
 

@@ -36,7 +36,7 @@ const MAX_RID: u64 = (1 << 53) - 1;
 pub(super) enum BoshEffect {
     /// Write these bytes to the server's XMPP stream.
     Write(Vec<u8>),
-    /// The client opens a new stream.
+    /// The client has restarted the XMPP stream, so expect a new stream header from the server.
     Restart,
     /// Send this response to the request with this `rid`.
     Answer(u64, Vec<u8>),
@@ -65,7 +65,7 @@ pub(super) struct BoshSession {
     next_rid: u64,
     /// Requests that arrived out of order.
     out_of_order: BTreeMap<u64, Element>,
-    /// Held requests, with their arrival times.
+    /// The `rid` and arrival time of each request that is kept open until there is output for the client.
     held: VecDeque<(u64, Instant)>,
     /// Recent responses, kept for retransmission.
     recent_responses: VecDeque<(u64, Vec<u8>)>,
