@@ -149,7 +149,7 @@ impl ClientAcceptLoop {
             }
         };
         if let Err(error) = handed_over {
-            tracing::debug!(%peer, %error, "new client connection dropped: socket error right after accept");
+            tracing::debug!(%peer, %error, "new client dropped: cannot start its connection or send it a rejection");
         }
     }
 
