@@ -182,8 +182,8 @@ impl AdminOperations {
 
     async fn delete(&self, jid: &str) -> Result<(), AccountError> {
         let account = BareJid::parse(jid)?;
-        // End the sessions before deleting the account. After the deletion, the account's actor no
-        // longer knows which contacts must be sent unavailable presence.
+        // End the sessions first, while the server still knows the account's contacts and can send them unavailable
+        // presence.
         self.end_sessions(&account).await;
         let farewells = self.accounts.removal_notifications(&account).await?;
         let deleted = self.accounts.delete(jid).await;

@@ -57,7 +57,7 @@ pub struct RestoreSummary {
     pub existing: u64,
 }
 
-/// The account that is being restored.
+/// The messages and files restored so far for the account that is currently being read from the backup.
 struct AccountRestoreProgress {
     account: BareJid,
     messages: u64,
@@ -180,8 +180,8 @@ impl BackupRestorer<'_> {
         Ok(())
     }
 
-    /// Removes the messages and files that were already restored for an account. Called when a later record of the
-    /// backup marks them as invalid.
+    /// Removes an account's messages and files that were just restored. Called when the backup says to discard them,
+    /// because the account was deleted or its password changed while the backup was being made.
     async fn discard(&mut self, account: &BareJid) -> Result<(), StoreError> {
         let current = self.begin(account).await?;
         if current.is_skipped {

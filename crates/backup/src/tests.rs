@@ -173,7 +173,7 @@ async fn a_partial_restore_leaves_existing_accounts_unchanged() {
     let (server, other) = (server().await, MemoryBackend::default());
     let (bytes, _) = written(server.source()).await.unwrap();
     other.add(NAMES[0], 9).await;
-    // A leftover message of an earlier account with this name.
+    // Store a message without an account, as if a deleted account of this name had left it behind.
     other
         .message(NAMES[1], 900, MessageStoragePurpose::Archive)
         .await;
@@ -194,7 +194,7 @@ async fn a_partial_restore_leaves_existing_accounts_unchanged() {
     assert_eq!(other.all(NAMES[2]).await, server.all(NAMES[2]).await);
 }
 
-/// A log exporter that injects an event while Romeo's log is exported.
+/// A message log exporter that simulates a concurrent change or a damaged message during the backup of Romeo's account.
 struct DisturbedExport<'a> {
     server: &'a MemoryBackend,
     event: ExportEvent,

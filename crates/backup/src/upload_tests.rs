@@ -22,9 +22,9 @@ const JULIET: &str = "juliet@a.example";
 #[derive(Default)]
 struct Uploads<'a> {
     files: Mutex<BTreeMap<(BareJid, String), Vec<u8>>>,
-    /// Reading a file deletes its owner from this store.
+    /// If set, reading a file deletes the owner's account from this store, to simulate a deletion during a backup.
     deletes_from: Option<&'a MemoryStore>,
-    /// Files end this many bytes early.
+    /// How many bytes to cut from the end of each file that is read, to simulate truncated files.
     lost: u64,
 }
 
@@ -79,7 +79,7 @@ impl UploadBackupStore for Uploads<'_> {
 }
 
 impl Uploads<'_> {
-    /// An empty file, one that spans several parts of a backup, and one of another account.
+    /// Creates an upload store with three files: an empty and a 2.5 MB file for Romeo, and a small one for Juliet.
     fn filled() -> Self {
         let files = [
             (ROMEO, "empty", 0),

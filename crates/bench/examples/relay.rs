@@ -42,8 +42,7 @@ type Connection = Box<dyn AsyncByteStream>;
 /// State shared by all connections. They all run on one thread, to minimise the CPU cost.
 struct Relay {
     tls: Option<TlsAcceptor>,
-    /// Write halves of the connections that wait to be paired. The key is the number of the partner
-    /// connection, which will take the write half.
+    /// Write halves of the connections whose partner has not taken them yet, keyed by the partner's connection number.
     waiting: RefCell<HashMap<u32, WriteHalf<Connection>>>,
     arrived: Notify,
     /// One shared read buffer, so that an idle connection needs none.

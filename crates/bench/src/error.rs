@@ -10,7 +10,7 @@ pub enum BenchError {
     /// Conflicting options.
     #[error("{0}")]
     Options(&'static str),
-    /// The runtime did not start.
+    /// The Tokio runtime of the benchmark could not be started.
     #[error("cannot start the benchmark's runtime: {0}")]
     Runtime(io::Error),
     /// A file cannot be read or written.
@@ -49,7 +49,7 @@ pub enum BenchError {
     /// The server's CPU time or memory cannot be read from `/proc`.
     #[error("cannot read the CPU time or memory of process {0}: {1}")]
     Process(u32, io::Error),
-    /// A task of the generator panicked or was cancelled.
+    /// A task of the load generator panicked or was cancelled.
     #[error("a task of the load generator failed: {0}")]
     Task(#[from] tokio::task::JoinError),
     /// The benchmark report could not be serialised as JSON.

@@ -5,7 +5,7 @@ use crate::options::BenchSaslMechanism;
 use crate::sasl::BenchSaslProfile;
 use crate::scram::ClientScramHash;
 
-/// The mechanism of one login.
+/// The SASL mechanism selected for a login, with its hash function and channel binding data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChosenMechanism {
     pub(crate) name: &'static str,

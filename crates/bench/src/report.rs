@@ -29,8 +29,8 @@ pub struct BenchReport {
     pub per_second: f64,
     /// The latency of one operation, in milliseconds.
     pub latency_ms: Option<LatencyPercentiles>,
-    /// Percentiles, across rooms, of each room's slowest message delivery, in milliseconds. They
-    /// show how long rooms pause, for example while moving to another node.
+    /// Percentiles of the worst message latency in each room, in milliseconds. They show how long rooms stall, for
+    /// example while they move to another node.
     pub pauses_ms: Option<LatencyPercentiles>,
     /// How far the load generator fell behind its sending schedule with `--rate`, in milliseconds.
     pub generator_late_ms: Option<LatencyPercentiles>,
@@ -60,7 +60,8 @@ pub struct IdleSessionMemory {
     pub per_session: u64,
 }
 
-/// Resident memory of the server, in bytes, as clients lose their connections.
+/// The server's resident memory at each stage of the `away` scenario, in which clients drop their connections and their
+/// sessions await resumption.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct DetachedSessionMemory {
     /// Resident bytes before the logins.

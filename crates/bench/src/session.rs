@@ -234,7 +234,7 @@ impl BenchSession {
         if options.is_relay() {
             return Ok(());
         }
-        // No ack request may follow the end of the stream.
+        // Turn off stream management, so that no ack request (`<r/>`) is sent after the closing stream tag.
         self.management = None;
         let goodbye = async {
             self.send("</stream:stream>").await?;

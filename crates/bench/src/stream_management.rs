@@ -8,7 +8,7 @@ pub(crate) const ACK_REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
 /// The request that enables stream management with resumption (XEP-0198 §3).
 pub(crate) const ENABLE: &str = "<enable xmlns='urn:xmpp:sm:3' resume='true'/>";
 
-/// The state of enabled stream management.
+/// A client's XEP-0198 state: its stanza counters, resumption id and unsent acks.
 #[derive(Debug, Default)]
 pub(crate) struct ClientStreamManagement {
     /// The number of stanzas received from the server, modulo 2^32 (XEP-0198's `h`).

@@ -61,7 +61,7 @@ impl ClientWebSocket {
         })
     }
 
-    /// Resets the scanner for a new stream.
+    /// Resets the XML scanner that splits outgoing data into elements. Called when the XMPP stream restarts.
     pub(crate) fn restart(&mut self) {
         self.scanner = FrameScanner::new(&self.limits);
     }

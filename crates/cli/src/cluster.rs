@@ -51,7 +51,7 @@ pub(crate) struct OutputFormat {
     json: bool,
 }
 
-/// A connection to the running node.
+/// A connection to the administration socket of the cluster node that runs on this machine.
 #[derive(Debug)]
 pub(crate) struct NodeAdminClient(AdminClient);
 

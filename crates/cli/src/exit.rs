@@ -52,7 +52,7 @@ pub enum CliError {
     /// The command needs a running server, and there is none.
     #[error("{0}")]
     NoServer(String),
-    /// Only some of the items were processed.
+    /// The command did only part of its work, such as an import in which some accounts were refused.
     #[error("{0}")]
     Partial(String),
     /// A file could not be read.

@@ -83,7 +83,7 @@ impl AccountStore for EmbeddedStore {
     async fn delete_account(&self, account: &BareJid) -> Result<bool, StoreError> {
         let account = account.clone();
         self.write(move |connection| {
-            // ON DELETE CASCADE removes the account's other rows.
+            // `ON DELETE CASCADE` also deletes the account's rows in the other tables.
             let sql = "DELETE FROM accounts WHERE host = ?1 AND local = ?2";
             let mut statement = connection.prepare_cached(sql)?;
             Ok(statement.execute([account.domain(), local(&account)])? > 0)

@@ -240,7 +240,7 @@ impl EmbeddedStoreHealth {
         if let (None, Some(error)) = (&*last, failure) {
             tracing::error!(
                 %error,
-                "the store cannot write: changes to accounts fail until a write succeeds; check the disk"
+                "cannot write to the SQLite store: account changes fail until it is writable again; check the disk"
             );
         }
         *last = failure.map(EmbeddedStoreError::to_store_error);

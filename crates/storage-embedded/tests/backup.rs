@@ -86,7 +86,7 @@ fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
 }
 
-/// Adds one message per mark to Romeo's archive.
+/// Adds one test message for each number in `marks` to Romeo's archive, and returns their ids.
 async fn fill(log: &EmbeddedMessageLog, marks: Range<u64>) -> Vec<StoredMessageId> {
     let messages = marks.map(message).collect();
     let appended = log.append_drafts(messages).await.unwrap().into_iter();
@@ -177,13 +177,13 @@ async fn export_reads_all_rows_during_appends_retention_and_compaction() {
 
 #[tokio::test]
 async fn export_reads_all_rows_acknowledged_before_a_crash() {
-    // By default the index lags by several seconds.
+    // With the default settings the index lags by several seconds, so the backup must find unindexed messages.
     let fixture = StoreWithReader::open(&MessageLogConfig::default());
     let mut ids = fill(&fixture.log, 0..50).await;
     let crashed = tempfile::tempdir().unwrap();
     for entry in fs::read_dir(fixture.folder.path()).unwrap() {
         let entry = entry.unwrap();
-        // Shared memory does not survive the crash.
+        // Simulate a crash by copying all files except SQLite's shared-memory file.
         if !entry.file_name().to_str().unwrap().ends_with("-shm") {
             fs::copy(entry.path(), crashed.path().join(entry.file_name())).unwrap();
         }

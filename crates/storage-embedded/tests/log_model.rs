@@ -27,7 +27,7 @@ const ADDRESSES: [&str; 4] = [
     "nurse@capulet.example",
 ];
 
-/// An operation on one account's log. Rows are identified by number.
+/// A randomly generated operation on the message log. Accounts and stored messages are given as indices.
 #[derive(Clone, Debug)]
 enum LogOperation {
     Append {
@@ -48,7 +48,8 @@ enum LogOperation {
     Compare(usize),
 }
 
-/// The embedded log and its in-memory model. Their ids differ in the random half, so `rows` pairs them by number.
+/// The embedded message log and the in-memory log that it is compared with. Message ids are partly random, so `rows`
+/// holds the pair of ids that each message got in the two logs.
 struct LogAndModel {
     log: Arc<EmbeddedMessageLog>,
     model: MemoryMessageLog,
@@ -136,7 +137,8 @@ fn all_comparable(
 }
 
 impl LogAndModel {
-    /// Indexes either only on `LogOperation::Index`, or at once: account by account, concurrently with the operations.
+    /// Creates both logs. If `is_indexed_at_once`, the embedded log indexes changes immediately in the background;
+    /// otherwise it waits for `LogOperation::Index`.
     fn new(is_indexed_at_once: bool) -> (Self, tempfile::TempDir) {
         let folder = tempfile::tempdir().unwrap();
         let config = MessageLogConfig {
@@ -247,7 +249,8 @@ impl LogAndModel {
     async fn append(&mut self, drafts: Vec<MessageRowWithoutId>) {
         let ours = self.log.append_drafts(drafts.clone()).await.unwrap();
         let theirs = self.model.append_drafts(drafts).await.unwrap();
-        // A draft that was sent again may be the duplicate of a later one.
+        // Check the stored messages before the duplicates: after a retried append, a duplicate can precede its original
+        // in the results.
         let mut results: Vec<_> = ours.iter().zip(&theirs).collect();
         results.sort_by_key(|(ours, _)| matches!(ours, AppendOutcome::Duplicate(_)));
         for (ours, theirs) in results {

@@ -127,7 +127,7 @@ async fn fill(log: &EmbeddedMessageLog, marks: std::ops::Range<u64>) -> Vec<Stor
     let mut ids = Vec::new();
     let messages = marks.map(|mark| message(mark, MessageStoragePurpose::Archive));
     let messages: Vec<MessageRowWithoutId> = messages.collect();
-    // One batch always goes into one segment.
+    // Append in small batches to fill several segments, because a batch is never split across segments.
     for some in messages.chunks(20) {
         for appended in log.append_drafts(some.to_vec()).await.unwrap() {
             match appended {
@@ -225,10 +225,10 @@ async fn a_rebuilt_index_keeps_epochs_and_erasures_of_deleted_segments() {
     let mut log = TempLog::open(&small_segments());
     let juliet = BareJid::parse("juliet@capulet.example").unwrap();
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
-    // The first segment gets one row that stays and one row of an account that is erased later.
+    // Put two messages in the first segment: one that is kept, and one of an account whose log is erased below.
     let waiting = add(&log, 0, MessageStoragePurpose::Both(Vec::new())).await;
     fill_for(&log, &nurse, 0..1).await;
-    // The segment that records the erasure is deleted, because all its other rows are removed.
+    // Surround the erasure event with messages that are removed later, so that its segment gets deleted.
     fill_for(&log, &juliet, 0..100).await;
     log.erase(&nurse).await.unwrap();
     log.open(&romeo(), 7).await.unwrap();
@@ -257,7 +257,7 @@ async fn a_rebuilt_index_keeps_epochs_and_erasures_of_deleted_segments() {
 async fn a_rebuilt_index_has_only_rows_appended_after_an_erasure() {
     let mut log = TempLog::open(&small_segments());
     let juliet = BareJid::parse("juliet@capulet.example").unwrap();
-    // One row prevents deletion of the first segment; many rows also prevent its compaction.
+    // Keep many messages in the first segment, so that it is neither deleted nor compacted.
     fill(&log, 0..30).await;
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
     fill_for(&log, &nurse, 0..5).await;
@@ -491,7 +491,7 @@ async fn retention_frees_disk_space() {
         ..MessageRetention::forever(START + 2 * HOUR)
     };
     while log.trim(&romeo(), retention, 100).await.unwrap().has_more {}
-    // The oldest row is still owed, so compaction must move it out of its segment first.
+    // The oldest message still awaits delivery, so compaction must move it before its segment can be deleted.
     until(|| !log.segments().contains(&first) && log.segments().len() < 5).await;
     let owed = log.read_owed(&romeo(), None, 10).await.unwrap();
     assert_eq!(ids(&owed), [waiting]);
@@ -569,7 +569,7 @@ async fn erasing_a_log_wipes_payloads_that_no_other_account_shares() {
 
 // === check and repair ===
 
-/// Damages every record that has one of these marks.
+/// Corrupts the records that contain one of the byte strings in `marks`, by changing one byte of the string.
 fn damage(folder: &Path, marks: &[&[u8]]) {
     for name in fs::read_dir(folder).unwrap() {
         let path = name.unwrap().path();
@@ -667,7 +667,7 @@ async fn an_interrupted_repair_is_safe_and_can_be_rerun() {
     };
     log.reopen(|folder| {
         damage(folder, &[b"0000045", b"0000120", b"0000201"]);
-        // A dangling symlink occupies the name, so the repair cannot save the second damaged file.
+        // Make the repair fail after the first segment: dangling symlinks block the `.damaged` names of the others.
         let taken = segments.iter().map(|number| damaged(folder, *number));
         for taken in taken.skip(1) {
             std::os::unix::fs::symlink("nowhere", taken).unwrap();

@@ -69,7 +69,7 @@ async fn fill(log: &EmbeddedMessageLog, numbers: std::ops::Range<u64>) {
     log.list_logs("montague.example", None, 1).await.unwrap();
 }
 
-/// The sorted numbers of all archived messages.
+/// Returns the sequence numbers of the archived messages of all test accounts, sorted.
 async fn all(log: &EmbeddedMessageLog) -> Vec<u64> {
     let mut numbers = Vec::new();
     for number in 0..20 {
@@ -122,7 +122,8 @@ async fn assert_recovers(folder: &Path, expected: std::ops::Range<u64>) {
 
 #[tokio::test]
 async fn a_copy_of_a_live_log_recovers_all_rows_in_its_segments() {
-    // Each case selects the files to copy first. The others are copied after more appends.
+    // Simulate copying a log that is in use: each case copies the matching files first, and the rest after more
+    // appends.
     let first: [fn(&str) -> bool; 4] = [
         |name| name == INDEX_FILES[0],
         |name| name == INDEX_FILES[1],
@@ -175,7 +176,7 @@ async fn an_index_ahead_of_its_log_is_rebuilt() {
     let at = bytes
         .windows(500)
         .position(|some| some == message.as_bytes());
-    // In the middle of a record.
+    // Zero the segment file from the middle of message 20 to its end.
     bytes[at.unwrap() + 100..].fill(0);
     fs::write(path, bytes).unwrap();
     assert_recovers(folder.path(), 0..20).await;

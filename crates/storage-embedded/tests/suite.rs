@@ -66,7 +66,7 @@ fn credentials() -> ScramCredentials {
     }
 }
 
-/// Writes a record that is named by its mark.
+/// Writes a test record to Romeo's account, with the number `mark` as its name.
 async fn put(store: &EmbeddedStore, mark: u64) -> Result<RecordUpdateOutcome, StoreError> {
     let write = AccountRecordWrite::Put {
         kind: "note",

@@ -116,7 +116,7 @@ struct LoadParameters {
     seconds: u64,
     accounts: u64,
     in_flight: u64,
-    /// Rows per second; 0 means unlimited.
+    /// Messages appended per second; 0 means unlimited.
     rate: u64,
 }
 
@@ -186,7 +186,7 @@ async fn run(durability: RedisDurability, load: LoadParameters) {
     store.close().await;
 }
 
-/// Appends rows one at a time, and measures each latency from the row's scheduled time.
+/// Appends messages one at a time, and measures each latency from the time at which the append was scheduled.
 async fn work(
     store: Arc<RedisStore>,
     accounts: Arc<[BareJid]>,

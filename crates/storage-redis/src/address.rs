@@ -26,7 +26,7 @@ pub enum RedisAddressError {
     #[error("must not contain a user or a password; use the settings user and password_file")]
     User,
     /// The URL has a path or a query.
-    #[error("must end after the port; use the database setting for the database number")]
+    #[error("must not have a path or query; set the database number with store.redis.database")]
     Path,
     /// The host is missing or invalid.
     #[error("must name a host, as in redis://host:port")]

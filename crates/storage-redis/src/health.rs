@@ -152,7 +152,7 @@ async fn check_server(
         ..RedisHealthReport::default()
     });
     if !findings.faults.is_empty() {
-        // A failover may have happened: reconnect.
+        // The fault may be due to a failover, so make the read connection reconnect to the current primary.
         server.reads.request_reconnect();
     }
     findings

@@ -112,7 +112,8 @@ impl FairWriteQueue {
                 (jobs, waiting.closed, !waiting.turns.is_empty())
             };
             if more || is_closed {
-                // Wake another write connection too.
+                // Wake another write connection, so that it takes the remaining requests or sees that the queue is
+                // closed.
                 self.ready.notify_one();
             }
             if !jobs.is_empty() || is_closed {

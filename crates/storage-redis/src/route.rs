@@ -25,9 +25,8 @@ use crate::write_connection::{DummyKeyForWaitCommand, WRITE_CONNECTIONS, WriteCo
 /// Minimum interval between refreshes of the slot map.
 const SLOT_MAP_TTL: Duration = Duration::from_millis(200);
 
-/// Each batch of writes ends with a dummy write, whose key must be in a hash slot of the same Redis
-/// server. At most this many hash tags are tried to find such a key, which is enough even if the
-/// server owns only one slot.
+/// Maximum number of hash tags tried when looking for a key that a given Redis server owns, which is enough even if it
+/// owns only one slot. The key is needed for the dummy write that ends each batch of writes.
 const MAX_MARK_TAGS: usize = 200_000;
 
 /// Routes each hash slot to its Redis server: holds the known servers and the slot map.

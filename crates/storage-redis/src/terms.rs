@@ -168,8 +168,8 @@ pub(crate) async fn reconcile_entries(
     entries: &BTreeSet<SearchIndexEntry>,
 ) -> Result<(), StoreError> {
     let current = current_among(wire, account, entries).await?;
-    // Add the valid entries again, in case a concurrent update has removed them. An entry is first
-    // added before its record is written, and looks stale until then.
+    // Add the valid entries again, because a concurrent update may have removed them as stale. That can happen because
+    // an entry is added to the search index before its record is written.
     add_entries(wire, account, &current).await?;
     let stale = entries - &current;
     if stale.is_empty() {
@@ -225,9 +225,8 @@ async fn change(
     for entry in entries {
         let by_account = command(part.key("entries"), entry.by_account(local));
         let by_text = command(part.of_kind("found", &entry.kind), entry.by_text(local));
-        // Each search index entry is stored in two lists, and cleanup reads only `by_account`. So
-        // add to `by_account` first and remove from it last. Cleanup can then find the entry even
-        // if this change is interrupted.
+        // Each search index entry is stored in two lists, but stale entries are found only through `by_account`. So add
+        // to `by_account` first and remove from it last: an interrupted change can then still be cleaned up.
         if how == "ZADD" {
             commands.extend([by_account, by_text]);
         } else {

@@ -28,9 +28,9 @@ const HOUR: u64 = 60 * 60 * 1000;
 /// The store under test, through its normal storage traits and its backup traits.
 #[derive(Clone, Copy)]
 pub struct BackupStoreUnderTest<'a> {
-    /// The account store that the server uses.
+    /// The account store, through the traits that a running server uses.
     pub store: &'a dyn AccountDataStore,
-    /// The message log that the server uses.
+    /// The message log, through the trait that a running server uses.
     pub log: &'a dyn MessageLog,
     /// Exports the store's accounts and message logs.
     pub export: (&'a dyn AccountExportStore, &'a dyn MessageLogExportStore),

@@ -41,7 +41,8 @@ pub struct StoredFastToken {
     pub issued: u64,
     /// When the token expires, in seconds since the Unix epoch.
     pub expires: u64,
-    /// The highest counter that the client has sent with this FAST token, if any. The counter detects replayed logins.
+    /// The highest counter (`count` in XEP-0484) that the client has sent with this token, if any. Used to detect
+    /// replayed logins.
     pub replay_counter: u64,
 }
 

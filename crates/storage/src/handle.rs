@@ -60,9 +60,8 @@ struct FencedStoreWriterState {
     entity: BareJid,
     kind: StoredEntityKind,
     fence: WriteFencingToken,
-    /// Assigns an id and the epoch (fencing token) to each appended message. A server without a
-    /// cluster has no epoch of its own. It adopts the epoch that is stored in the message log,
-    /// which may date from a time when a cluster used this store.
+    /// Gives each appended message its id and the writer's epoch (fencing token). A server without a cluster reuses the
+    /// epoch stored in the message log, which a cluster may have set earlier.
     writer: Mutex<MessageIdAssigner>,
 }
 
@@ -242,9 +241,9 @@ impl FencedStoreWriter {
             }
             match fenced {
                 None => return Ok(appended),
-                // The write was rejected, but the log's epoch (fencing token) is not higher than
-                // ours, so no other actor has taken over. The store must have lost the epoch in a
-                // failover; reopening the log restores it.
+                // The append was rejected although the log's epoch (fencing token) is not higher than ours, so no other
+                // writer has taken over. The store must have lost the epoch in a failover; reopening the log restores
+                // it.
                 Some(epoch) if epoch <= own => {
                     return Err(unavailable("the message log has lost its fencing token"));
                 }

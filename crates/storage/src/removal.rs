@@ -14,10 +14,10 @@ pub trait RemovedAccountCleanup: Send + Sync {
     async fn remove_account_data(&self, account: &BareJid) -> Result<(), StoreError>;
 }
 
-/// Kind of the record that tells an account or room that another account was deleted.
+/// Kind of the record that notifies an account or room of the deletion of another account.
 ///
-/// The record's name is the deleted account's JID. The actor of the notified account or room drops its references to
-/// that JID, and then removes the record.
+/// The record is named after the deleted JID. The notified account or room removes its references to that JID, and then
+/// the record.
 pub const REMOVED_CONTACT_KIND: &str = "removed_contact";
 
 /// Builds the search term for finding references to `account` in the records of other accounts and

@@ -19,7 +19,7 @@ pub(crate) enum DocGenerationError {
     List(#[from] toml::de::Error),
     #[error("cannot run cargo: {0}")]
     NoCargo(#[source] io::Error),
-    #[error("`{command}` failed; fix it first\n{output}")]
+    #[error("cannot generate a document: `{command}` failed\n{output}")]
     Failed { command: String, output: String },
     #[error("`{command}` printed invalid UTF-8")]
     NotText { command: String },

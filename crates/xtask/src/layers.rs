@@ -207,7 +207,7 @@ mod tests {
         .collect()
     }
 
-    /// The findings for the workspace of `table()` with one added dependency.
+    /// Runs the layer check on a test workspace in which the crate `from` depends on `to`, and returns the violations.
     fn found_with(from: &str, to: Option<&str>, development: bool) -> Vec<String> {
         let members: Vec<WorkspaceCrate> = ["xml", "stanza", "tls", "testkit"]
             .into_iter()

@@ -110,8 +110,8 @@ mod tests {
     use super::super::{Node, State};
     use super::*;
 
-    /// A mock three-node cluster. Node 1 stays leader for the given number of leadership transfer
-    /// attempts. After that node 2 is the leader, whichever node the transfer named.
+    /// A mock three-node cluster in which the first N leadership transfers fail, so that node 1 stays leader. The next
+    /// transfer elects node 2, whichever node was requested. The field holds N.
     #[derive(Debug)]
     struct FlakyLeaderTransferCluster(AtomicUsize);
 

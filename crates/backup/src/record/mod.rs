@@ -17,7 +17,7 @@ pub struct BackupHeader {
     pub created_at: u64,
     /// The Rookery version that created the backup.
     pub version: String,
-    /// The server's secret, without which clients' login tokens are invalid.
+    /// The server's secret key. Clients' login tokens are derived from it, so they stay valid only if it is restored.
     pub secret: Vec<u8>,
 }
 

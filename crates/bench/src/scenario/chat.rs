@@ -15,8 +15,8 @@ use crate::payload::{self, BenchStanzaPayload};
 use crate::report::BenchReport;
 use crate::session::BenchSession;
 
-/// How late a message may be sent and still count as on time (the timer's resolution is 1 ms). If
-/// the delay is longer, the message's latency is measured from its scheduled send time.
+/// Sending delay that is attributed to the timer, whose resolution is 1 ms. A message that is sent later than this has
+/// its latency measured from its scheduled send time instead of the actual one.
 const TIMER_TOLERANCE: Duration = Duration::from_millis(2);
 
 /// How the sender of a chat pair paces its messages.

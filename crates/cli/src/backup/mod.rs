@@ -185,7 +185,7 @@ fn verify(file: &Path) -> Result<BackupSummary, CliError> {
     verified.map_err(failed)
 }
 
-/// Maps an error to `Failed` if a retry may help, else to `Refused`.
+/// Converts a backup error to `CliError::Failed` if a retry may help, and to `CliError::Refused` otherwise.
 fn failed(error: BackupError) -> CliError {
     let text = error.to_string();
     match error {

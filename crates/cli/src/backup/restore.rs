@@ -37,7 +37,7 @@ const STORE_NOT_EMPTY: &str = "the store has accounts, and a full restore needs 
 const PARTIAL_RESTORE_HINT: &str =
     "to restore missing accounts, name an account (--account) or a host (--host)";
 
-/// A restore operation.
+/// The inputs of `rookery backup restore`: the backup file, the server configuration and the accounts to restore.
 #[derive(Debug)]
 pub(super) struct RestoreJob<'a> {
     file: &'a Path,

@@ -156,7 +156,8 @@ async fn check_nodes(
     ))
 }
 
-/// Describes the delivery problem between two nodes, if any.
+/// Returns an error text if messages from one node to another were lost, duplicated or reordered, or if their p99
+/// latency exceeds `within` milliseconds.
 fn delivery_problem(flow: &CrossNodeDeliveryResult, within: u32) -> Option<String> {
     let CrossNodeDeliveryResult {
         from,

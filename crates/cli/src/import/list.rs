@@ -20,7 +20,7 @@ pub(super) struct ImportParseOptions {
     pub(super) only_host: Option<String>,
 }
 
-/// An account as written in the file.
+/// A JID and password as read from the import file, before validation.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct ImportedJidAndPassword {
     pub(super) jid: String,
@@ -33,7 +33,7 @@ pub(super) type AccountListLine = (usize, Result<ImportedJidAndPassword, ImportL
 /// Why a line is rejected. No message quotes the line, since any part of it may be a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ImportLineError {
-    #[error("this line has an account's address, but no password after it")]
+    #[error("this line has a JID or user name, but no password")]
     NoPassword,
     #[error(
         "the password is in quotes: use --format table to remove the quotes, or --format lines to keep them in the password"

@@ -34,7 +34,7 @@ use load::{DiskProbe, RunResult, closed_loop, disk, millis, open_loop};
 use traffic::{ACCOUNTS, MessageGenerator, account};
 
 fn main() {
-    // `cargo test` also runs benchmarks, to check that they start.
+    // Exit at once under `cargo test`, which also runs benchmark binaries, but without `--bench`.
     if !std::env::args().any(|word| word == "--bench") {
         return;
     }

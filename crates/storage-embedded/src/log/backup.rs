@@ -29,8 +29,8 @@ use crate::queue::JobSubmitError;
 
 /// Maximum messages per exported page.
 const ROWS_PER_READ: usize = 1000;
-/// Maximum number of unindexed log changes that a backup buffers. When the buffer is full, it drops
-/// the changes that the running server has indexed since they were read.
+/// Limit on the message log records that a backup keeps in memory because they are not in the index yet. At the limit,
+/// the backup drops those that the running server has indexed in the meantime.
 const MAX_BUFFERED_CHANGES: usize = 1 << 14;
 /// Maximum attempts of one read for a backup. A read can fail just because the running server is
 /// writing at the same time.
@@ -96,9 +96,9 @@ impl MessageLogExporter {
             };
             let end = self.buffer_records(from)?;
             self.buffered_range = Some((begin, end));
-            // The running server may be overwriting a deleted message. A half-overwritten record
-            // looks like the end of the log, so reading may have stopped too early. Only indexed
-            // records are overwritten, so retry until the read has passed all of those.
+            // The running server erases deleted messages in place, and a half-erased record looks like the end of the
+            // log. The server only erases indexed records, so repeat the read until it gets at least as far as the
+            // index.
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
             if indexed.is_none_or(|indexed| indexed.place <= end.place) {
                 return Ok(());

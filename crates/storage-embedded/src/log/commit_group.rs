@@ -67,7 +67,7 @@ pub(crate) struct CommitGroup {
     pub(crate) permits: Vec<WriteQueuePermit>,
     /// Whether the group needs a sync, because a caller waits until its job is durable.
     pub(crate) needs_sync: bool,
-    /// Whether the sync must not be delayed, for example because a message is waiting to be delivered.
+    /// Whether this group must be synced to disk without delay, for example because a message's delivery waits for it.
     pub(crate) urgent: bool,
     pub(crate) rows: u64,
 }

@@ -55,8 +55,8 @@ pub(crate) fn queue_live_messages(
     Ok(Some(records.position()))
 }
 
-/// Decodes a message record for compaction. A record can be shared by several accounts; only those
-/// whose index entry still points to it are kept. Returns `None` if no account is left.
+/// Decodes a message record, and keeps only the accounts that still need it according to the index. Returns `None` if
+/// no account needs it, or if the record is not a message.
 fn live_rows(
     connection: &Connection,
     record: JournalRecord,

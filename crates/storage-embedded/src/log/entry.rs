@@ -28,7 +28,7 @@ pub(crate) enum MessageLogEvent {
     /// Clients have confirmed stored messages, which therefore no longer await delivery.
     #[prost(message, tag = "2")]
     Confirmed(MessagesDeliveredEvent),
-    /// An actor has taken over the account and opened its message log. Records that actor's epoch (fencing token).
+    /// An account's message log has a new exclusive writer. The event stores that writer's epoch (fencing token).
     #[prost(message, tag = "3")]
     Opened(LogOpenedEvent),
     /// An account's message log was erased.
@@ -51,9 +51,8 @@ pub(crate) struct MessageStoredEvent {
     pub(crate) payload: Bytes,
     #[prost(message, repeated, tag = "5")]
     pub(crate) rows: Vec<AccountMessageCopyProto>,
-    /// If this record is a new copy of a message (made by compaction, or to replace the payload):
-    /// the position of the old record. The message's index entries are then updated instead of
-    /// added.
+    /// Position of the older record of the same message that this record replaces, after compaction or a payload
+    /// change. If set, the indexer updates the message's index entries instead of adding new ones.
     #[prost(message, optional, tag = "6")]
     pub(crate) supersedes: Option<RecordPositionProto>,
     /// Hash of the message's `id` attribute, by which a retraction finds the message.
@@ -113,8 +112,8 @@ pub(crate) struct LogOpenedEvent {
 pub(crate) struct AccountLogErasedEvent {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
-    /// If set, only the account's records before this position are erased. Compaction sets it when
-    /// it copies this event to the end of the log, so that the copy does not erase newer messages.
+    /// If set, the erasure covers only the account's records before this log position. Compaction sets it when it moves
+    /// the erasure event to the end of the log, so that messages stored after the erasure survive.
     #[prost(message, optional, tag = "2")]
     pub(crate) before: Option<RecordPositionProto>,
 }

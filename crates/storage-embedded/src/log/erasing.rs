@@ -31,8 +31,8 @@ pub(crate) fn step(
     let some =
         index::erased(connection, ROWS_PER_STEP, SEGMENTS_PER_STEP).map_err(failure::of_sqlite)?;
     let Some(some) = some else { return Ok(()) };
-    // Sync the index before overwriting records. Crash recovery skips indexed records, so it will
-    // not read one that a crash left half overwritten.
+    // Sync the index before overwriting any record. A crash could leave a record half overwritten, which is harmless
+    // only if the index covers it: recovery reads only the records that are not indexed.
     if some.places.iter().max() >= durable.as_ref() {
         let position = index::position(connection).map_err(failure::of_sqlite)?;
         let moved = index::checkpoint(connection).map_err(failure::of_sqlite)?;

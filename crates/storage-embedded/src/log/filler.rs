@@ -11,8 +11,8 @@ use super::journal::SegmentFiles;
 /// The CRC-32 polynomial, in reflected (least significant bit first) form.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
-/// Size in bytes of the smallest filler (dummy record). Its only field is `patch`, four bytes that
-/// give the record the required checksum. No filler is exactly one byte longer than this.
+/// Size in bytes of the smallest filler (dummy record), which holds only the four bytes that adjust its checksum. A
+/// filler of `MIN_EVENT_LEN + 1` bytes cannot be encoded.
 const MIN_EVENT_LEN: usize = 7;
 
 impl SegmentFiles {
@@ -54,9 +54,8 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
     if let Some(body) = event(length, Some(0)) {
         return Some(body);
     }
-    // Some total lengths cannot be reached by padding, because protobuf's length prefix grows by a
-    // byte at certain sizes. Reach them by concatenating two protobuf messages, which decode as
-    // one.
+    // No single protobuf message has exactly `length` bytes, because a length prefix grows by a byte at certain sizes.
+    // Concatenate two messages instead, which protobuf decodes as one.
     let last = event(MIN_EVENT_LEN, Some(0))?;
     let first = event(length.checked_sub(MIN_EVENT_LEN)?, None)?;
     Some([first, last].concat())

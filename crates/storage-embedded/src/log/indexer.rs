@@ -43,9 +43,8 @@ pub(crate) struct MessageLogIndexer {
 pub(crate) struct SegmentCleanupState {
     /// Next position to read in the segment under compaction.
     compaction_position: Option<JournalPosition>,
-    /// The log writer's pending replies, by segment number. Before a segment is removed, the writer
-    /// must confirm that it has copied the segment's "log opened" and "log erased" events to the
-    /// end of the log.
+    /// Channels on which the log writer confirms that it has copied a segment's "log opened" and "log erased" events to
+    /// the end of the log, by segment number. A segment may be removed only after these confirmations.
     carry_forward_replies: HashMap<u32, Vec<CompactionReplyReceiver>>,
     /// The log position up to which the index is known to survive a power loss.
     durable: Option<RecordPosition>,
@@ -131,7 +130,7 @@ impl MessageLogIndexer {
     fn report_failure(&self, error: StoreError) -> bool {
         tracing::error!(
             %error,
-            "the index of the message log cannot be written; retrying, but new messages are refused if this lasts: check the disk"
+            "cannot write the message log index; retrying. Check the disk, or new messages will be refused"
         );
         self.metrics.up.of(MessageLogPartLabel::Index).set(0);
         self.metrics.index_failures.increment();
@@ -227,9 +226,8 @@ impl MessageLogIndexer {
         )?;
         self.cleanup.compaction_position = rest;
         if rest.is_none() {
-            // Force the indexer to catch up by queuing an empty task: it applies all buffered
-            // changes before it runs any task. Otherwise the index could still have the old
-            // positions, and compaction would copy the same messages again.
+            // Queue an empty task, which makes the indexer apply all buffered changes at once. Otherwise the index
+            // could still point to the old records, and compaction would copy the same messages again.
             self.tail.queue_task(None, Box::new(|_| ()))?;
         }
         Ok(())

@@ -167,7 +167,7 @@ impl MessageLog for EmbeddedMessageLog {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        // Wait for the indexer, so that new message logs are listed too.
+        // The list is read from the index, so first wait until the index includes all newly created message logs.
         self.run_on_indexer(None, |_| Ok(())).await?;
         let (host, after) = (host.to_owned(), after.map(str::to_owned));
         self.read(move |connection, _| {

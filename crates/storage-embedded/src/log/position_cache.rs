@@ -15,11 +15,10 @@ use super::index::StoredMessageLocation;
 use super::unindexed::UnindexedChanges;
 use super::view::{self, AccountLogSnapshot, AccountLogWritePosition};
 
-/// Maximum cached accounts.
+/// Number of accounts in the log writer's cache above which unused entries are evicted.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
-/// An account's cache entry is reloaded after about this many new sessions have sent messages to
-/// it. The entry tracks each session to detect duplicates; reloading drops the sessions that have
-/// sent nothing for an hour.
+/// Limits the growth of an account's cache entry, which tracks every sending session to detect duplicates. After about
+/// this many new sessions, the entry is reloaded without those that have been idle for an hour.
 const MAX_NEW_SESSIONS: usize = 256;
 
 /// Caches what the writer needs to append to each account's message log. Entries are loaded from the index.
@@ -28,8 +27,7 @@ pub(crate) struct AccountLogPositionCache {
     tail: Arc<UnindexedChanges>,
     connection: Connection,
     entries: HashMap<BareJid, CachedAccountLogPosition>,
-    /// Accounts whose cache entry has grown too large, because it tracks many senders' sessions to
-    /// detect duplicate messages. The next `sweep` evicts these entries.
+    /// Accounts whose cache entries track too many sending sessions. The next call to `sweep` evicts them.
     stale: Vec<BareJid>,
 }
 
@@ -55,8 +53,8 @@ impl AccountLogPositionCache {
         }
     }
 
-    /// Returns an account's cached state, and loads it on a cache miss. The loaded state can detect
-    /// duplicates of the messages from the hour before `now`.
+    /// Returns the state needed to append to an account's message log. On a cache miss, loads it with the deduplication
+    /// data of the hour before `now`.
     pub(crate) fn get(
         &mut self,
         account: &BareJid,

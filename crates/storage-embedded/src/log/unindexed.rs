@@ -58,8 +58,7 @@ struct UnindexedChangesState {
     failure: Option<StoreError>,
 }
 
-/// The position at which the message log ends after a commit, and the disk sync that the commit may
-/// still need.
+/// The end position of the message log after a commit, with a handle to sync that commit if it is not on disk yet.
 #[derive(Clone, Debug)]
 pub(crate) struct CommittedLogEnd {
     pub(crate) position: JournalPosition,

@@ -12,15 +12,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::commit_group::LogWriteJob;
 use crate::queue::{BlockingJobQueue, JobReceiver, JobSubmitError};
 
-/// Queued delivery confirmations may hold at most this many message ids times the write queue's job
-/// limit.
+/// Average number of message ids allowed per queued delivery confirmation. Multiplied by the queue's job limit, it
+/// gives the limit on message ids in all queued confirmations.
 const CONFIRMED_ROWS_PER_JOB: usize = 64;
 
 /// The writer's queue, with its limits on jobs and bytes.
 pub(crate) struct LogWriteQueue {
     queue: BlockingJobQueue<(LogWriteJob, WriteQueuePermit)>,
     general: WriteQueueCapacity,
-    /// Separate capacity for delivery confirmations, which counts message ids instead of bytes.
+    /// Separate queue limits for the jobs that mark messages as delivered. Their size is counted in message ids, not
+    /// bytes.
     confirmations: WriteQueueCapacity,
 }
 

@@ -29,9 +29,8 @@ use super::write_queue::WriteQueuePermit;
 use crate::config::EmbeddedDurability;
 use crate::queue::{JobReceiver, JobWaitOutcome};
 
-/// How long the writer delays a commit that has only archive copies of messages. A message is
-/// archived for its sender before it is stored for its recipient, and the delay lets both copies
-/// share one disk sync.
+/// How long the writer delays a commit that only archives messages. A message is archived for its sender just before it
+/// is stored for its recipient, so the delay lets both writes share one disk sync.
 const GROUP_COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 /// Minimum interval between commits under load. Without this interval, a fast disk would commit every few messages, and

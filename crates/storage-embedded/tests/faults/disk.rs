@@ -218,7 +218,7 @@ async fn fills_the_disk_with_messages() {
     log.close().await;
 }
 
-/// An archive message whose size depends on `mark`.
+/// Builds the test message with the sequence number `mark`, for Romeo's archive. Its size varies with that number.
 fn archived(mark: u64) -> MessageRowWithoutId {
     MessageRowWithoutId {
         ingress: StanzaDedupId {
@@ -235,7 +235,7 @@ fn archived(mark: u64) -> MessageRowWithoutId {
     }
 }
 
-/// The marks of all archived messages.
+/// Returns the sequence numbers of all messages in Romeo's archive, and asserts that their payloads are intact.
 async fn marks(log: &EmbeddedMessageLog) -> Vec<u64> {
     let (mut marks, mut query) = (Vec::new(), ArchivePageQuery::default());
     query.limit = 1000;

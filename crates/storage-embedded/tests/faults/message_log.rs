@@ -1,7 +1,7 @@
 //! Crash tests for the message log: `kill -9` or power loss at any moment.
 //!
-//! The log must open and hold every acknowledged message once, in order and under its acknowledged id. Rows whose
-//! delivery was not confirmed must still be owed.
+//! The log must open and hold every acknowledged message once, in order and under its acknowledged id. Messages whose
+//! delivery was not confirmed must still await delivery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -29,11 +29,11 @@ use crate::child::{self, KillableChild};
 const CHILD_TEST: &str = "message_log::appends_and_confirms_until_it_is_killed";
 /// Number of accounts. Each sends messages to the next.
 const ACCOUNTS: u64 = 8;
-/// Retention limit for the rows of an archive.
+/// Maximum number of messages that retention keeps in each account's archive.
 const RETAINED_ROWS: usize = 100;
 /// Number of kills or power losses per test.
 const ROUNDS: usize = 12;
-/// More messages than one child process can send.
+/// Message sequence numbers reserved for each start of the child process; more than it can use before it is killed.
 const MARKS_PER_EPOCH: u64 = 100_000;
 /// Receive time of the first message.
 const START: u64 = 1_700_000_000_000;
@@ -61,7 +61,7 @@ fn open(path: &Path) -> Result<std::sync::Arc<EmbeddedMessageLog>, EmbeddedOpenE
     EmbeddedMessageLog::open(path, &config, &MetricRegistry::new())
 }
 
-/// A payload of varying size that identifies its sender and mark.
+/// Builds a payload of varying size that starts with the sender's number and the sequence number `mark`.
 fn payload(sender: u64, mark: u64) -> Bytes {
     let length = usize::try_from(mark.wrapping_mul(2_654_435_761) % 3000).unwrap();
     let mut text = format!("{sender} {mark} ").into_bytes();
@@ -69,7 +69,7 @@ fn payload(sender: u64, mark: u64) -> Bytes {
     text.into()
 }
 
-/// The message that a sender writes to the next account, with rows for both.
+/// Builds the sender's and the recipient's copy of a message from account number `sender` to the next account.
 fn message(sender: u64, mark: u64, epochs: &[u64]) -> [MessageRowWithoutId; 2] {
     let row = |of: u64, with: u64, purpose| MessageRowWithoutId {
         ingress: StanzaDedupId {
@@ -91,7 +91,7 @@ fn message(sender: u64, mark: u64, epochs: &[u64]) -> [MessageRowWithoutId; 2] {
     ]
 }
 
-/// All owed rows of an account.
+/// Reads all of an account's undelivered messages.
 async fn all_owed(log: &EmbeddedMessageLog, account: &BareJid) -> Vec<MessageRow> {
     let mut owed: Vec<MessageRow> = Vec::new();
     loop {
@@ -130,7 +130,7 @@ async fn appends_and_confirms_until_it_is_killed() {
     join_all((0..ACCOUNTS).map(|number| run_account(&log, number, &epochs))).await;
 }
 
-/// Takes over an account's log with the next epoch.
+/// Opens an account's message log as its new writer, with a higher epoch (fencing token), and returns that epoch.
 async fn take_over(log: &EmbeddedMessageLog, number: u64) -> u64 {
     let epoch = match log.open(&account(number), 0).await.unwrap() {
         MessageLogOpenOutcome::Fenced { epoch } => epoch + 1,
@@ -144,8 +144,8 @@ async fn take_over(log: &EmbeddedMessageLog, number: u64) -> u64 {
 /// Runs one account's workload until the process is killed.
 async fn run_account(log: &EmbeddedMessageLog, number: u64, epochs: &[u64]) {
     let own = account(number);
-    // The previous child may have died before the last stored message was acknowledged, or while appending the
-    // next one.
+    // Find the last message that this account sent, and start by sending it again: the previous child process may have
+    // been killed before that message was acknowledged, or while appending the next one.
     let query = ArchivePageQuery {
         end: ArchivePageDirection::Newest,
         limit: RETAINED_ROWS,
@@ -153,8 +153,8 @@ async fn run_account(log: &EmbeddedMessageLog, number: u64, epochs: &[u64]) {
     };
     let newest = page(log, &own, query).await.rows;
     let sent = newest.iter().filter(|row| row.ingress.session == number);
-    // If retention has removed all messages that this account sent, their ingress ids may be forgotten too. Then
-    // start above all earlier marks.
+    // If retention has removed all messages that this account sent, the log may no longer detect their duplicates. In
+    // that case, start with a sequence number above all earlier ones.
     let last = sent.map(|row| row.ingress.count).max();
     let first = last.unwrap_or(epochs[usize::try_from(number).unwrap()] * MARKS_PER_EPOCH);
     for mark in first.. {
@@ -182,7 +182,8 @@ async fn run_account(log: &EmbeddedMessageLog, number: u64, epochs: &[u64]) {
     }
 }
 
-/// Fills and erases a guest account's log, so that its records are overwritten among those of other accounts.
+/// Appends messages for a temporary account and then erases its log, so that records between those of the other
+/// accounts get overwritten.
 async fn fill_and_erase_guest(log: &EmbeddedMessageLog, number: u64, epochs: &[u64]) {
     let guest = BareJid::parse(&format!("guest{number}@montague.example")).unwrap();
     let messages = (1..20).map(|mark| {
@@ -203,7 +204,7 @@ fn id(appended: &AppendOutcome) -> StoredMessageId {
     }
 }
 
-/// Confirms an account's owed rows, except the last few.
+/// Marks a batch of an account's undelivered messages as delivered, but leaves the last three of the batch.
 async fn confirm(log: &EmbeddedMessageLog, number: u64) {
     let owed = log.read_owed(&account(number), None, 20).await.unwrap();
     let rows: Vec<StoredMessageId> = owed.iter().rev().skip(3).map(|row| row.id).collect();
@@ -218,9 +219,10 @@ async fn confirm(log: &EmbeddedMessageLog, number: u64) {
 /// Operations that the child processes reported as acknowledged.
 #[derive(Debug, Default)]
 struct AckedOperations {
-    /// By account: the id of each row, with the sender and mark of its message.
+    /// The acknowledged messages by account number and message id, each as (sender's number, sequence number).
     appended: BTreeMap<u64, BTreeMap<StoredMessageId, (u64, u64)>>,
-    /// Rows whose confirmation has started, so they may no longer be owed.
+    /// Ids of the messages that a child process began to mark as delivered. After a crash, either state is valid for
+    /// them.
     confirming: BTreeSet<StoredMessageId>,
     epochs: BTreeMap<u64, u64>,
 }
@@ -260,7 +262,8 @@ impl AckedOperations {
         let mut broken = Vec::new();
         for (number, epoch) in &self.epochs {
             let opened = log.open(&account(*number), epoch - 1).await.unwrap();
-            // The last child may have been killed before it reported a later epoch.
+            // Accept a higher stored epoch (fencing token): the last child process may have been killed before
+            // reporting it.
             if !matches!(opened, MessageLogOpenOutcome::Fenced { epoch: now } if now >= *epoch) {
                 broken.push(format!(
                     "account {number} was opened with {epoch}: {opened:?}"
@@ -278,7 +281,8 @@ impl AckedOperations {
             broken.extend(check_rows(*number, &owed));
             let archived: BTreeSet<StoredMessageId> = archive.iter().map(|row| row.id).collect();
             let owed: BTreeSet<StoredMessageId> = owed.iter().map(|row| row.id).collect();
-            // A child may have appended a few more rows than it reported.
+            // Check slightly fewer messages than retention keeps: a killed child process may have appended some that it
+            // never reported, which displace older ones.
             let newest = rows
                 .keys()
                 .rev()
@@ -409,7 +413,7 @@ async fn every_message_confirmed_survives_a_loss_of_power() {
         "too few writes: {}",
         acked.count()
     );
-    // Few rows remain, so most segments are eventually deleted. No event signals that, so poll.
+    // Retention has left few messages, so compaction eventually deletes most segment files. Poll until it has.
     let log = open(&disk.seen()).unwrap();
     while 2 * segments(&disk.seen()) > last_segment(&disk.seen()) {
         tokio::time::sleep(Duration::from_millis(10)).await;

@@ -19,19 +19,20 @@ use crate::child;
 pub(crate) const CHILD_TEST: &str = "workload::writes_and_confirms_until_it_is_killed";
 /// Number of accounts that the child writes to concurrently.
 const ACCOUNTS: usize = 8;
-/// The record kind of most writes.
+/// Kind of the numbered test records (notes) that the child process writes and removes.
 const NOTE: &str = "note";
 
 /// Writes that the child reported as confirmed, by account.
 #[derive(Debug, Default)]
 pub(crate) struct ConfirmedWrites {
-    /// Marks of the written notes.
+    /// Sequence numbers of the test records whose write was confirmed, by account.
     written: BTreeMap<String, BTreeSet<u64>>,
-    /// Highest mark whose removal has started. Notes up to it may be missing.
+    /// Highest sequence number whose test record the child began to remove, by account. Records up to it may be
+    /// missing.
     removing: BTreeMap<String, u64>,
-    /// Highest mark whose removal was confirmed.
+    /// Highest sequence number whose test record was confirmed as removed, by account.
     removed: BTreeMap<String, u64>,
-    /// The roster's version.
+    /// The last confirmed roster version, by account.
     roster: BTreeMap<String, u64>,
     created: Vec<String>,
 }
@@ -54,7 +55,7 @@ pub(crate) fn credentials() -> ScramCredentials {
     }
 }
 
-/// A text of varying size that identifies its mark.
+/// Builds a test payload that contains the sequence number `mark`, and whose size varies with that number.
 pub(crate) fn text(mark: u64) -> Vec<u8> {
     let length = usize::try_from(mark.wrapping_mul(2_654_435_761) % 3000).unwrap();
     let mut text = format!("<message><body>{mark}</body></message>").into_bytes();
@@ -66,7 +67,7 @@ fn name(mark: u64) -> String {
     format!("{mark:020}")
 }
 
-/// Applies writes to the notes of an account.
+/// Applies writes to an account's test records.
 async fn change(
     store: &EmbeddedStore,
     account: &BareJid,
@@ -82,7 +83,7 @@ async fn change(
     Ok(())
 }
 
-/// Writes a note that is named by its mark.
+/// Writes the test record with the sequence number `mark`.
 pub(crate) async fn write(
     store: &EmbeddedStore,
     account: &BareJid,
@@ -97,7 +98,7 @@ pub(crate) async fn write(
     change(store, account, vec![note]).await
 }
 
-/// Returns the marks of an account's notes, and asserts that each note is intact.
+/// Returns the sequence numbers of an account's test records, and asserts that each record is intact.
 pub(crate) async fn notes(store: &EmbeddedStore, account: &BareJid) -> BTreeSet<u64> {
     let notes = store.read_data(account, NOTE, None).await.unwrap();
     let mark = |note: rookery_storage::AccountRecord| {
@@ -213,7 +214,7 @@ impl ConfirmedWrites {
         }
     }
 
-    /// Number of confirmed notes and accounts.
+    /// Number of confirmed record writes plus confirmed account creations.
     pub(crate) fn count(&self) -> usize {
         self.written.values().map(BTreeSet::len).sum::<usize>() + self.created.len()
     }

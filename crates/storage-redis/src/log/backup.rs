@@ -50,8 +50,8 @@ impl MessageLogExportStore for RedisStore {
             .filter(|_| more > 0)
             .map(ArchiveStreamEntry::id);
         let mut rows = self.to_backup_rows(&keys, archived).await?;
-        // Read the undelivered messages after the archived ones. If retention removes an
-        // undelivered message from the archive in between, this second read still finds it.
+        // The order of the two reads matters: archive first, undelivered messages second. If retention removes an
+        // undelivered message from the archive in between, the second read still finds it.
         let owed = self.read_owed(account, after, ROWS_PER_READ).await?;
         let bytes: usize = owed.iter().map(|row| row.payload.len()).sum();
         let is_part = owed.len() >= ROWS_PER_READ || bytes >= PAGE_BYTES;

@@ -67,8 +67,8 @@ impl RedisStore {
     ) -> Result<(Vec<MessageRow>, usize), StoreError> {
         let keys = self.dispatcher.keys(account);
         let mut command = self.owed_command(&keys);
-        // Build the range bound that starts after the message id `after`. An id is a sort key
-        // followed by hex digits, so the sort key plus `g` sorts after all ids with that sort key.
+        // Build the lexicographic lower bound that excludes the message `after`. Ids are stored in hex and start with
+        // their sort key, so that key followed by `g` sorts just after the message's id.
         let from = after.map_or_else(
             || "-".to_owned(),
             |after| format!("({:016x}g", after.order()),

@@ -112,7 +112,7 @@ async fn appends_to_a_migrated_slot_wait_for_the_new_replica() {
     let (_, to) = source_and_target(&fixture.servers, key);
     move_slot(&fixture.servers, key);
     fixture.servers[to + 3].signal("-STOP");
-    // Append a duplicate of a row that migrated with the slot, and a new row.
+    // Append two messages: a duplicate of the one that moved with the hash slot, and a new one.
     let (store, account) = (Arc::clone(&fixture.store), romeo.clone());
     let mut appending = Handle::current().spawn(async move {
         let again = append(&*store, message(&account, 0));

@@ -82,7 +82,7 @@ async fn cost(records: usize) -> [u64; 2] {
 #[tokio::test(flavor = "multi_thread")]
 async fn record_operations_cost_the_same_with_ten_times_as_many_records() {
     let (usual, large) = (cost(100).await, cost(1000).await);
-    // The health checks of the connections add a little.
+    // Allow up to twice the cost, because the store's periodic health checks also send commands to Redis.
     assert!(
         usual
             .iter()

@@ -90,7 +90,7 @@ async fn an_interrupted_deletion_is_finished_by_a_retry() {
         .update_data(update("montecchi", u64::MAX), WriteFencingToken::NONE)
         .await;
     assert_eq!(written, Ok(RecordUpdateOutcome::Done));
-    // Simulate a deletion that stopped after its first step.
+    // Simulate an interrupted deletion: the account's own keys are gone, but its search index entries remain.
     let server = &fixture.servers[0];
     for name in ["account", "kinds", "data:card", "terms:card"] {
         server.ask(&format!("DEL rookery:{{romeo@montague.example}}:{name}"));

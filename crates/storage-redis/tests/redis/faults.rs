@@ -144,7 +144,7 @@ async fn a_retry_on_a_new_connection_still_waits_for_replicas() {
     let (store, to) = (Arc::clone(&fixture.store), romeo.clone());
     let mut appending =
         Handle::current().spawn(async move { append(&*store, message(&to, 2)).await });
-    // Wait until the row is written, then kill the connection that wrote it.
+    // Wait until the primary has stored the message, then kill the connection that wrote it.
     fixture.servers[0]
         .until("XLEN rookery:{romeo@montague.example}:rows", |answer| {
             answer == "int(2)"

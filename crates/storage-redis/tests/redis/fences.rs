@@ -1,4 +1,4 @@
-//! Tests that writes of a superseded home are fenced, because the new home has already loaded the account.
+//! Fencing tests: once a new owner has loaded an account, Redis rejects the writes of its previous owner.
 
 use std::sync::Arc;
 

@@ -20,7 +20,7 @@ fn with_either(count: u64) -> MessageRowWithoutId {
     message
 }
 
-/// A draft whose `with` is the correspondent of message `count`.
+/// Builds a test message whose correspondent is Juliet if `count` is even, and the Nurse if it is odd.
 fn correspondent(count: u64) -> MessageRowWithoutId {
     let names = ["juliet@capulet.example", "nurse@capulet.example"];
     message(&account(names[usize::from(count % 2 == 1)]), count)
@@ -33,7 +33,7 @@ fn filter(count: u64) -> ArchiveFilter {
     }
 }
 
-/// The newest rows with the correspondent of message `count`.
+/// Reads Romeo's three newest archived messages with Juliet if `count` is even, or with the Nurse if it is odd.
 async fn newest(fixture: &RedisFixture, count: u64) -> Vec<MessageRow> {
     let query = ArchivePageQuery {
         filter: filter(count),
@@ -93,7 +93,7 @@ async fn rows_trimmed_before_indexing_never_enter_the_index() {
     let left = newest(&fixture, 0).await;
     assert_eq!(received(&left), [2, 4]);
     assert_eq!(left[1].payload, "<gone/>");
-    // A row that is trimmed after indexing leaves the index too.
+    // When retention removes a message that is already in the correspondent index, it must remove the index entry too.
     let retention = MessageRetention {
         max_archived_rows: 0,
         ..MessageRetention::forever(START)
@@ -113,7 +113,8 @@ async fn rows_of_an_earlier_version_are_found_among_new_ones() {
         append(&*fixture.store, with_either(count)).await.unwrap();
     }
     assert_eq!(received(&newest(&fixture, 0).await), [0, 2]);
-    // An earlier version had the same index, but stored neither index entries with the rows nor the `indexed` field.
+    // Convert the data to the format of an earlier server version, which stored no index entry with each message and no
+    // `indexed` field.
     let Value::Array(rows) = server.ask(&format!("XRANGE {ROWS} - +")) else {
         panic!()
     };

@@ -15,7 +15,7 @@ pub(crate) fn account(text: &str) -> BareJid {
     BareJid::parse(text).unwrap()
 }
 
-/// A message that is both archived for the account and owed to it.
+/// Builds a test message for `account` that is both archived and awaiting delivery.
 pub(crate) fn message(account: &BareJid, count: u64) -> MessageRowWithoutId {
     MessageRowWithoutId {
         ingress: StanzaDedupId { session: 1, count },
@@ -39,7 +39,7 @@ pub(crate) async fn append(
     }
 }
 
-/// Number of owed rows of an account.
+/// Counts an account's undelivered messages.
 pub(crate) async fn owed(log: &impl MessageLog, account: &BareJid) -> usize {
     log.read_owed(account, None, 100_000).await.unwrap().len()
 }

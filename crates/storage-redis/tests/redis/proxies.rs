@@ -17,7 +17,7 @@ struct FailoverProxy {
     port: u16,
     /// Port that new connections are forwarded to.
     to: Arc<AtomicU16>,
-    /// A listener that never answers.
+    /// A listener that never answers. The demoted Redis server is made its replica, so that it never resyncs.
     silence: std::net::TcpListener,
 }
 
@@ -43,11 +43,11 @@ async fn forward(mut client: TcpStream, port: u16) {
     drop(tokio::io::copy_bidirectional(&mut client, &mut server).await);
 }
 
-/// Initial number of rows: enough to use all connections.
+/// Number of messages appended before the failover; enough to open all of the store's connections.
 const ROWS: u64 = 4;
 
-/// Appends rows, which reach the replica only if `replicated`. Then promotes the replica and points the proxy at it.
-/// The former primary becomes a replica and keeps its client connections.
+/// Appends messages and then simulates a failover: promotes the replica and points the proxy at it. The former primary
+/// is demoted but keeps its client connections. The messages reach the replica only if `replicated`.
 async fn after_failover(replicated: bool) -> (RedisFixture, FailoverProxy) {
     let former = RedisProcess::start(&[]);
     let next = RedisProcess::replica_of(&former).await;
@@ -76,7 +76,7 @@ async fn after_failover(replicated: bool) -> (RedisFixture, FailoverProxy) {
         next.until(COUNT_ROWS, |answer| answer == "int(4)").await;
         next.ask("REPLICAOF NO ONE");
     }
-    // The former primary keeps its data, because its new primary never answers.
+    // Demote the former primary to a replica of a listener that never answers, so that it keeps its data.
     let silence = proxy.silence.local_addr().unwrap().port();
     former.ask(&format!("REPLICAOF 127.0.0.1 {silence}"));
     proxy.to.store(next.port, Ordering::SeqCst);
@@ -100,7 +100,7 @@ async fn writes_and_later_reads_go_to_the_new_primary() {
 async fn unreplicated_rows_of_a_former_primary_are_written_again() {
     let (fixture, _proxy) = after_failover(false).await;
     let romeo = account("romeo@montague.example");
-    // These are duplicates on the former primary, so they need no write there.
+    // Append the same messages again. The former primary would report duplicates, but they must reach the new primary.
     for count in 0..ROWS {
         append(&*fixture.store, message(&romeo, count))
             .await

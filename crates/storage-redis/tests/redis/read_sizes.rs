@@ -1,4 +1,4 @@
-//! Tests that queries read no more large rows from Redis than they need.
+//! Tests that queries do not fetch more large messages from Redis than they need.
 
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPagingExt as _,

@@ -40,7 +40,7 @@ fn allow(server: &RedisProcess, rights: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_minimal_acl_is_sufficient() {
-    // In Redis 6.2 these commands belong to the keyspace category.
+    // Also test the rights that Redis 6.2 would grant: there, `@connection` lacks `WAIT`, `SELECT` and `ASKING`.
     let former = MINIMAL_ACL.replace("+@connection", "+@connection -wait -select -asking");
     for rights in [MINIMAL_ACL, &former] {
         let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());

@@ -45,7 +45,7 @@ async fn confirmed_rows_survive_a_sentinel_failover() {
         let appended = append(&*fixture.store, message(&romeo, nth)).await;
         ids.push(appended.unwrap());
     }
-    // One replica has confirmed them. The Sentinel may promote the other one.
+    // Wait until both replicas have all messages: each append waited for only one, and Sentinel may promote either.
     for replica in &fixture.servers[1..3] {
         let rows = "XLEN rookery:{romeo@montague.example}:rows";
         let all = format!("int({CONFIRMED})");

@@ -139,8 +139,7 @@ pub async fn an_expired_owed_row_is_counted_as_lost(
     Ok(())
 }
 
-/// An undelivered message that expires while it stays in the archive is never counted as lost. It
-/// is counted as lost if the same retention step also removes it from the archive.
+/// An expired undelivered message counts as lost only if it is not in the archive after that retention step.
 pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {

@@ -33,7 +33,7 @@ pub(crate) enum InstructionCountError {
         program: &'static str,
         output: String,
     },
-    #[error("valgrind printed no {0}; the output was\n{1}")]
+    #[error("cannot find the number of {0} in valgrind's output:\n{1}")]
     NoCount(&'static str, String),
     #[error("{BASELINE} cannot be read: {0}")]
     Baseline(#[from] toml::de::Error),

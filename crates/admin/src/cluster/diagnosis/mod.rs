@@ -2,8 +2,8 @@
 
 use super::{Cluster, Node, State};
 
-/// A node that is more than this many Raft log entries behind is reported as lagging. One entry holds up to 512 changes
-/// to the routing table.
+/// A node is reported as lagging if it is more than this many Raft log entries behind. Each entry holds up to 512
+/// routing table changes.
 const MAX_LAG_ENTRIES: u64 = 1024;
 
 // === impl Cluster ===

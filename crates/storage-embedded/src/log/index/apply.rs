@@ -16,7 +16,7 @@ use crate::log::frame::RecordPosition;
 use crate::log::journal::JournalPosition;
 use crate::log::pace::IndexerPacer;
 
-/// Maximum cached accounts.
+/// Maximum number of accounts whose SQL id the indexer caches in memory.
 const MAX_CACHED_ACCOUNTS: usize = 100_000;
 /// Maximum changes per transaction while indexing is throttled.
 const MAX_CHANGES_PER_TRANSACTION: usize = 1 << 14;
@@ -51,7 +51,8 @@ pub(crate) struct IndexThrottle {
     wal_pages: i64,
 }
 
-/// Cached columns of an account's index row.
+/// An account's cached values from the index's `accounts` table: its SQL id, and how many milliseconds, at most, the
+/// timestamps in its message ids are ahead of their receive times.
 #[derive(Clone, Copy, Debug)]
 struct CachedAccountRow {
     number: i64,
@@ -63,8 +64,8 @@ struct CachedAccountRow {
 #[derive(Debug, Default)]
 struct IndexRowChangeBatch {
     steps: Vec<IndexRowChange>,
-    /// Finds this batch's inserts by index row: maps (account's SQL id, message id's sort key) to
-    /// the position of the insert in `steps`.
+    /// Position in `steps` of each index row that this batch inserts, so that later changes can be merged into the
+    /// insert. The key is (account's SQL id, message id's sort key).
     fresh: HashMap<(i64, u64), usize>,
 }
 
@@ -194,9 +195,9 @@ impl IndexUpdater {
             let mut account = self.find_or_create_account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);
             if account.lead < signed(lead) {
-                // The timestamp in this message's id is ahead of its receive time by `lead`
-                // milliseconds. Store the account's largest `lead`, because queries by time must
-                // widen their id range by it. Round it up, so that it rarely needs an update.
+                // The timestamp in a message id can be later than the message's receive time. Store the account's
+                // largest such difference (`lead`), because queries by time must widen their id range by it. Round it
+                // up, so that it rarely needs an update.
                 account.lead = signed(lead.checked_next_power_of_two().unwrap_or(lead));
                 let sql = "UPDATE accounts SET lead = ?2 WHERE number = ?1";
                 let mut update = connection.prepare_cached(sql)?;
@@ -291,8 +292,8 @@ pub(super) fn save_position(
     Ok(())
 }
 
-/// Saves how much of a batch is indexed so far. Accounts are indexed in the order of their SQL ids,
-/// and those with an id less than `below` have reached the log position `place`.
+/// Saves the progress of a partly indexed batch: accounts with an SQL id less than `below` are indexed up to the log
+/// position `place`.
 fn save_partial_position(
     connection: &Connection,
     place: RecordPosition,
@@ -337,8 +338,8 @@ impl IndexThrottle {
         if changes == 0 {
             return Ok(());
         }
-        // Compute how many pages this transaction wrote, from the growth of SQLite's write-ahead
-        // log. If the log did not grow, SQLite has reset it, and all of its pages are new.
+        // Count the pages that this transaction added to SQLite's write-ahead log (WAL). If the WAL did not grow,
+        // SQLite restarted it, so all of its pages come from this transaction.
         let new = if pages > self.wal_pages {
             pages - self.wal_pages
         } else {
@@ -383,8 +384,8 @@ impl IndexRowChangeBatch {
         }
     }
 
-    /// Hides an erased account's messages from before the log position `before`, by clearing their
-    /// "archived" and "awaiting delivery" flags. Otherwise an index rebuild would bring them back.
+    /// Hides an erased account's messages that lie before the log position `before`, by clearing their "archived" and
+    /// "awaiting delivery" flags. This keeps an index rebuild from bringing erased messages back.
     fn clear_erased_rows(
         &mut self,
         connection: &Connection,

@@ -61,8 +61,8 @@ impl IndexFileCopyStatus {
     }
 }
 
-/// Checks the index for corruption. If the file is too large to check, it passes, unless it is a
-/// copy taken from a running server: then it counts as corrupt.
+/// Checks the index file for corruption. A file that is too large to check is trusted if it is the original, and
+/// rejected if it was copied from a running server.
 pub(crate) fn check(path: &Path, found: IndexFileCopyStatus) -> Result<(), EmbeddedOpenError> {
     let reader = open::open_reader(path)?;
     if found == IndexFileCopyStatus::Original {

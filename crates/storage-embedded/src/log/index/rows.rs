@@ -41,8 +41,8 @@ pub(super) struct NewIndexRow {
 pub(super) struct IndexRowWriter<'a> {
     connection: &'a Connection,
     insert: CachedStatement<'a>,
-    /// This transaction's changes to each segment's two message counters: (all messages, messages
-    /// that the index still refers to). The key is the segment number.
+    /// Amounts that this transaction will add to each segment's message counts, by segment number: (total messages,
+    /// messages that the index still refers to).
     segments: HashMap<u32, (i64, i64)>,
 }
 

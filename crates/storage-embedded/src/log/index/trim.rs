@@ -16,8 +16,8 @@ const COMPACTION_RATIO: i64 = 4;
 /// A batch of index rows that belong to erased message logs and are still to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IndexRowsToErase {
-    /// The index rows to delete, as (account's SQL id, cutoff). An account's row is deleted if the
-    /// sort key of its message id is below the cutoff.
+    /// For each erased account, its SQL id and a cutoff: all its index rows whose message id sorts below the cutoff are
+    /// deleted.
     ends: Vec<(i64, i64)>,
     /// Positions of the erased messages' records.
     pub(crate) places: Vec<RecordPosition>,
@@ -32,8 +32,8 @@ pub(crate) struct ReclaimableSegments {
     pub(crate) sparse: Option<u32>,
 }
 
-/// Selects an account's index rows by whether the message is archived or awaits delivery. Each variant also determines
-/// the SQL index to use.
+/// Which of an account's messages a retention query selects: archived, undelivered, neither, or all. The choice also
+/// determines the SQL index that the query uses.
 #[derive(Clone, Copy, Debug)]
 enum RetentionRowFilter {
     Archived,
@@ -42,7 +42,7 @@ enum RetentionRowFilter {
     All,
 }
 
-/// The index rows of one account whose sort key is less than `below`.
+/// An account's oldest messages in the index: those whose id has a sort key less than `below`.
 #[derive(Clone, Copy, Debug)]
 struct AccountRowRange {
     account: i64,

@@ -14,11 +14,10 @@ use crate::log::frame::{HEADER_LEN, RecordHeader, RecordPosition};
 /// How many bytes past the first unreadable record are searched for intact records, in each
 /// segment. The search tells corruption from the true end of the message log.
 const SCAN_WINDOW: usize = 8 << 20;
-/// A record header can start with up to this many zero bytes. A search for the next record
-/// therefore starts this many bytes before the next non-zero byte.
+/// Maximum number of zero bytes at the start of a record header. A search that skips zeros must step back by this many
+/// bytes, or it could miss the start of a record.
 const LEADING_ZEROS: usize = 3;
-/// No record ends in this many zero bytes, so finding that many before an offset proves that no
-/// record ends there.
+/// Number of consecutive zero bytes that indicates unwritten space in a segment: no record ends with this many zeros.
 const TRAILING_ZEROS: usize = 8;
 
 /// Whether the message log reaches a given position, such as the one stored in the index.

@@ -61,9 +61,8 @@ pub(crate) struct JournalWriter {
     file: Arc<SyncTrackedSegmentFile>,
     /// Whether the segment file was not preallocated, so that it grows with each write.
     grows: bool,
-    /// End offset of the partial data that failed writes left in this segment. That data is zeroed
-    /// before the next segment is started, so that a reader cannot mistake it for records and miss
-    /// the next segment.
+    /// Offset at which the leftovers of failed writes end in the current segment. The writer zeroes them before it
+    /// starts the next segment; otherwise a reader could take them for records and never reach that segment.
     dirty_end: u32,
     end: JournalPosition,
     /// Where the staged records (added, but not yet committed) end.
@@ -229,9 +228,9 @@ impl JournalWriter {
     /// Syncs all written data.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if !self.synced {
-            // A failed sync may have made the kernel drop the written data, so rewrite it from the
-            // copy in `unsynced`. Skip this if there are uncommitted records (`group`), because the
-            // copy lacks them. The sync below then fails, so they are not reported as durable.
+            // If an earlier sync failed, the kernel may have dropped the data, so write it again from the in-memory
+            // copy. That copy lacks uncommitted records (`group`). If there are any, skip the rewrite, so that the sync
+            // below fails instead of reporting them as durable.
             if self.group.is_empty() {
                 self.file.rewrite_after_failed_sync(&self.unsynced)?;
             }

@@ -24,14 +24,15 @@ struct MemoryFile {
 struct MemoryFileState {
     seen: Vec<u8>,
     synced: Vec<u8>,
-    /// Ranges that the next sync writes. As on Linux, a failed sync clears them until they are rewritten.
+    /// Byte ranges that the next sync writes to the simulated disk. As on Linux, a failed sync forgets these ranges, so
+    /// their data reaches the disk only if it is written again.
     dirty: Vec<Range<usize>>,
     /// Makes the next write fail after this many bytes.
     fails_after: Option<usize>,
     sync_fails: bool,
 }
 
-/// Number of the preallocated file that is not a segment yet.
+/// Pseudo segment number under which the in-memory disk stores the preallocated spare file.
 const SPARE: u32 = u32::MAX;
 
 impl SegmentDirectory for MemoryDisk {
@@ -155,7 +156,7 @@ struct JournalFixture {
     staged: Vec<(RecordPosition, Vec<u8>)>,
     /// Number of records in `written` that are synced.
     synced: usize,
-    /// Counter that makes each record unique, as row ids do in a real log.
+    /// Counter that makes each test record unique, as message ids do in a real log.
     mark: u32,
 }
 
@@ -241,8 +242,8 @@ impl JournalFixture {
         Ok(found)
     }
 
-    /// Checks that all synced records were recovered. After them, a record lost in an earlier power loss may reappear
-    /// in place of another unacknowledged record.
+    /// Checks that `found` starts with all synced records, and contains only records that the test has staged. The
+    /// unsynced rest is not compared, because a record lost in an earlier power loss may reappear there.
     fn compare(&self, found: &[(RecordPosition, Vec<u8>)]) -> Result<(), TestCaseError> {
         prop_assert_eq!(&found[..self.synced], &self.written[..self.synced]);
         prop_assert!(found.iter().all(|record| self.staged.contains(record)));
@@ -357,7 +358,8 @@ proptest! {
         };
         let whole = log.written.iter().filter(|record| end(record) <= damaged).count();
         let first_damaged = log.written.get(whole).map(|record| record.0);
-        // After a truncation, later records exist only in later segments.
+        // Find the record groups that could reveal the damage. If the segment was truncated, only those in later
+        // segments are left.
         let follows = begins.iter().filter(|begin| damage.is_some() || begin.segment > number);
         let known = first_damaged.is_some_and(|first_damaged| follows.clone().any(|begin| *begin > first_damaged));
         match log.try_reopen() {
@@ -414,7 +416,8 @@ fn the_writer_notices_another_callers_failed_sync() {
 fn leftovers_of_a_failed_group_are_not_recovered() {
     let mut log = JournalFixture::begin();
     log.fail(&[50, 60], None);
-    // This record ends exactly where the intact second record of the failed group starts.
+    // Overwrite the first record of the failed write with one of the same length, so that the intact second record
+    // directly follows it.
     log.append(&[50], true);
     let found = log.reopen();
     assert_eq!(found, log.written);
@@ -439,7 +442,8 @@ fn a_failed_group_at_the_end_of_a_segment_is_cleared_on_rotation() {
 fn rewriting_part_of_a_failed_group_does_not_revive_the_rest() {
     let mut log = JournalFixture::begin();
     log.fail(&[50, 60], None);
-    // Write identical bytes, as a confirmation can. The rest of the failed group would chain onto them again.
+    // Repeat the first record of the failed write byte for byte, as a repeated delivery confirmation can. The leftover
+    // second record then has a valid checksum chain, but must still not be recovered.
     log.mark = 0;
     log.append(&[50], true);
     log.journal

@@ -28,7 +28,7 @@ pub(crate) struct SyncTrackedSegmentFile {
     done: Condvar,
 }
 
-/// Sync history of a segment.
+/// The number of successful disk syncs of a segment file, and whether a failed one still needs a rewrite.
 #[derive(Debug, Default)]
 struct SegmentSyncState {
     /// Whether a sync has failed, and the data that the kernel may have dropped has not been written again yet.
@@ -41,8 +41,8 @@ struct SegmentSyncState {
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSegmentSync {
     file: Arc<SyncTrackedSegmentFile>,
-    /// How many times the segment had been synced when the data was written. Any further successful
-    /// sync puts that data on disk.
+    /// The segment's number of successful syncs when this handle was created. Once that number has risen, the earlier
+    /// writes are on disk.
     count: u64,
 }
 

@@ -26,8 +26,8 @@ pub(crate) struct UnreadableSegmentRange {
     pub(crate) at: JournalPosition,
     /// Offset of the next readable record.
     pub(crate) to: u32,
-    /// The checksum of the last record in the gap, as stored in the next readable record. A repair
-    /// fills the gap with a dummy record that must have this checksum.
+    /// Checksum of the last lost record, taken from the header of the next readable record. The dummy record with which
+    /// a repair fills the range must have this checksum.
     pub(crate) chain: u32,
     /// Whether the segment's preamble (file header) is unreadable too.
     pub(crate) preamble: bool,
@@ -176,8 +176,8 @@ fn write(bytes: &mut Vec<u8>, at: usize, what: &[u8]) {
 impl SegmentScanner<'_> {
     /// Scans to the end of the segment, and records its unreadable ranges.
     ///
-    /// `goes_on` is true if a later segment exists. An unreadable range then cannot be the end of
-    /// the log, so the scan resumes at the next intact record, without further checks.
+    /// Set `goes_on` if a later segment exists. The log then cannot end in this segment, so the scan treats unreadable
+    /// data as damage and resumes at the next intact record.
     fn run(&mut self, goes_on: bool) {
         loop {
             let from = self.at.place.offset;
