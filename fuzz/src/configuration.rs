@@ -1,10 +1,11 @@
-//! Configuration: a file yields either settings that survive a round trip, or errors that each name their location.
+//! Fuzz target for configuration files. A file must yield either settings that survive a round trip, or errors that
+//! each name their location.
 //!
 //! Environment variables follow the file as `NAME=value`, each preceded by a NUL.
 
 use rookery_config::{self as config, RookeryConfig, SettingOrigin};
 
-/// Checks one configuration file.
+/// Parses the fuzzer's input as a configuration file, and panics if a property of this target is violated.
 pub fn check(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;

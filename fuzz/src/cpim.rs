@@ -1,5 +1,5 @@
-//! CPIM objects, PIDF documents, S/MIME entities and URIs: whatever is accepted maps to well-formed XMPP, and keeps its
-//! meaning when it is mapped back.
+//! Fuzz target for CPIM objects, PIDF documents, S/MIME entities and URIs. Accepted input must convert to well-formed
+//! XMPP, and keep its meaning when it is converted back.
 
 use rookery_cpim::{
     CpimObject, MimeEntity, PIDF, UriScheme, is_secured, jid_to_uri, parse_pidf, unwrap_secured,
@@ -7,7 +7,7 @@ use rookery_cpim::{
 };
 use rookery_stanza::{BareJid, MessageType, Stanza};
 
-/// Checks the bytes as each of the formats.
+/// Parses the fuzzer's input as a URI, CPIM, PIDF and S/MIME, and checks the conversion of each that parses.
 pub fn check(bytes: &[u8]) {
     if let Some(jid) = str::from_utf8(bytes)
         .ok()

@@ -3,7 +3,7 @@
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_xml::Element;
 
-/// Checks one element as a data form.
+/// Parses the fuzzer's input as a data form, and checks that the form survives a round trip.
 pub fn check(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;

@@ -17,13 +17,15 @@ use rookery_stream::{
 };
 use rookery_xml::{Element, FrameScanner, XmlLimits};
 
-/// Event byte that answers a request made before login. The other events start at [`FIRST_EVENT`].
+/// Input byte that makes the server answer a request that the client sent before login. The bytes for the other
+/// injected events start at [`FIRST_EVENT`].
 const ANSWER_EVENT: u8 = 0xC0;
 const FIRST_EVENT: u8 = 0xF5;
-/// Splits the input into two reads, without an event.
+/// Input byte that only splits the client's data into two reads.
 const SPLIT: u8 = 0xFF;
 
-/// Limit on the effects of one call: the number that ends a turn, plus a few for the last frame.
+/// Maximum number of effects that one call may return: the stream's own limit of 64, plus a few for the last element
+/// that it processes.
 const MAX_EFFECTS_PER_CALL: usize = 64 + 8;
 
 const HOST: &str = "h.example";
@@ -44,11 +46,12 @@ struct NegotiationHarness {
     wants_tls: bool,
     wants_verdict: bool,
     wants_resource: bool,
-    /// Whether the pending resource request is a resumption.
+    /// Whether the client's pending request for a session is a `<resume/>` rather than a resource binding.
     wants_resume: bool,
     wants_answer: bool,
-    /// Whether a requested SASL success is being handled, and whether a requested resource was granted.
+    /// Whether the harness has just reported a SASL success, which allows the stream to become authenticated.
     proved: bool,
+    /// Whether the harness has granted the resource that the client requested.
     granted: bool,
     is_authenticated: bool,
     is_bound: bool,
@@ -60,14 +63,16 @@ struct NegotiationHarness {
     transcript: Vec<String>,
 }
 
-/// Checks one stream, both in pieces and whole.
+/// Runs a stream negotiation on the fuzzer's input. Without STARTTLS, also checks that the result does not depend on
+/// how the input is split into reads.
 pub fn check(bytes: &[u8]) {
     let Some((&security, input)) = bytes.split_first() else {
         return;
     };
     let now = Clock::system().now().into_std();
     let harness = NegotiationHarness::new(security, now);
-    // Splits matter with STARTTLS: data right after `<starttls/>` is refused, later data is TLS (RFC 6120 §5.4.3.1).
+    // With STARTTLS, the result depends on how the input is split: data in the same read as
+    // `<starttls/>` is refused, and later data is TLS (RFC 6120 §5.4.3.1).
     let has_starttls = harness.offers_starttls();
     let in_pieces = harness.run(input);
     if !has_starttls {
@@ -213,7 +218,7 @@ impl NegotiationHarness {
         self.drain();
     }
 
-    /// Processes the input that is already buffered, as the owner of a connection must.
+    /// Makes the stream process all input that it has buffered, as a real connection's task does.
     fn drain(&mut self) {
         while self.stream.has_more() || self.proved {
             self.proved = false;

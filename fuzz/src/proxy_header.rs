@@ -1,4 +1,5 @@
-//! PROXY headers: the result is the same however the input is split, and a header is version 1 or 2 and bounded.
+//! Fuzz target for PROXY protocol headers. The result must not depend on how the input is split, and an accepted header
+//! must be version 1 or 2 and of bounded length.
 //!
 //! The first byte is the size of the pieces that the rest is split into.
 
@@ -7,7 +8,7 @@ use rookery_lifecycle::proxy::{ConnectionOrigin, ProxyHeaderError, ProxyHeaderPa
 /// Upper bound on the length of a header.
 const MAX_HEADER_BYTES: usize = 4096;
 
-/// Checks the first bytes of one connection.
+/// Parses the fuzzer's input as the PROXY header at the start of a connection, and checks the result.
 pub fn check(bytes: &[u8]) {
     let Some((&cut, stream)) = bytes.split_first() else {
         return;

@@ -1,4 +1,5 @@
-//! Store records: a record that decodes survives a round trip. Any other is reported as corrupt, never as unavailable.
+//! Fuzz target for stored records. A record that decodes must survive a round trip. One that does not must be reported
+//! as corrupt, never as an unavailable store.
 
 use std::fmt::Debug;
 
@@ -6,7 +7,7 @@ use rookery_session::SavedSession;
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{RosterItem, ScramCredentials, StoreError, StoredClient};
 
-/// Checks one record as each type of value.
+/// Decodes the fuzzer's input as each type of stored record, and checks the results.
 pub fn check(bytes: &[u8]) {
     check_as::<StoredClient>(bytes);
     check_as::<ScramCredentials>(bytes);

@@ -1,4 +1,4 @@
-//! SASL: no exchange succeeds without the proof that its mechanism requires, as another user, or twice.
+//! Fuzz target for SASL. An exchange must not succeed without valid credentials, as the wrong user, or twice.
 //!
 //! The first byte selects the mechanism and the second the TLS state. The client's messages follow, separated by
 //! 0xFF. A fuzzer cannot guess a proof, so `%r` stands for the server's nonce and `%p` for the proof computed from
@@ -21,7 +21,7 @@ const USER: &str = "juliet";
 const PASSWORD: &str = "pencil";
 const SALT: [u8; 16] = [1; 16];
 
-/// An exchange under test, and the client's view of it.
+/// A SASL exchange under test, with the messages that both sides have sent so far.
 struct SaslHarness {
     mechanism: SaslMechanism,
     context: SaslContext,
@@ -33,7 +33,7 @@ struct SaslHarness {
     account: Option<BareJid>,
 }
 
-/// Checks one exchange.
+/// Runs a SASL exchange on the fuzzer's input, and panics if it succeeds when it must not.
 pub fn check(bytes: &[u8]) {
     login(bytes);
 }
@@ -70,7 +70,7 @@ pub fn login(bytes: &[u8]) -> Option<BareJid> {
     harness.account
 }
 
-/// Builds the context that the byte selects: with or without TLS, and with or without a client certificate.
+/// Builds the SASL context that `tls_flags` selects: with or without TLS, and with or without a client certificate.
 fn context(tls_flags: u8) -> SaslContext {
     let identities = [format!("{USER}@{HOST}"), format!("nurse@{HOST}")];
     let known = usize::from(tls_flags >> 1 & 3).min(2);
@@ -137,7 +137,8 @@ impl SaslHarness {
                 let outcome = self.exchange.on_password_verified(check.run());
                 self.drive(outcome)
             }
-            // The first three belong to mechanisms and tasks that are not offered here.
+            // `FindTokens`, `Task` and `TaskData` end the run like a failure: this harness offers
+            // no token mechanisms or SASL2 tasks.
             SaslStepOutcome::FindTokens(_)
             | SaslStepOutcome::Task { .. }
             | SaslStepOutcome::TaskData(_)
@@ -247,7 +248,7 @@ impl SaslHarness {
         let first = self.first();
         let bare = first.splitn(3, ',').nth(2).unwrap_or_default();
         let auth_message = [bare, &self.challenge(), without_proof].join(",");
-        // With one iteration, Hi() is just its first block.
+        // With one iteration, `Hi()` (PBKDF2, RFC 5802 §2.2) is a single HMAC.
         let salted = mac(
             hash,
             PASSWORD.as_bytes(),

@@ -4,7 +4,7 @@
 
 use rookery_xml::{FrameScanner, ScannedFrame, XmlError, XmlLimits};
 
-/// Limits within reach of a fuzzer.
+/// XML limits that are low enough for short fuzzer inputs to exceed them.
 const SMALL_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: 160,
     max_depth: 4,
@@ -16,7 +16,7 @@ const SMALL_LIMITS: XmlLimits = XmlLimits {
 /// Each frame of a stream with its bytes, and the error that ended the stream.
 type ScanResult = (Vec<(&'static str, Vec<u8>)>, Option<XmlError>);
 
-/// Checks one stream.
+/// Scans the fuzzer's input as an XML stream, and checks that the result does not depend on how it is split.
 pub fn check(bytes: &[u8]) {
     let Some((&cut, stream)) = bytes.split_first() else {
         return;

@@ -24,7 +24,7 @@ const NO_LIMITS: XmlLimits = XmlLimits {
     max_name_bytes: usize::MAX,
 };
 
-/// Checks one first-level element.
+/// Parses the fuzzer's input as a first-level stream element, and checks that serialising it keeps its meaning.
 pub fn check(bytes: &[u8]) {
     check_stored(bytes);
     let namespaces = StreamNamespaces::with_default(ns::CLIENT)
@@ -78,7 +78,7 @@ fn check_frame(bytes: &[u8]) {
     stream.drain(..len);
     let len = bytes.len();
     let found = scanner.scan(&stream);
-    // A nested stream header is returned without its end tag.
+    // An element named like the stream's root is reported as a second stream header, without its end tag.
     if !matches!(found, Ok(Some(ScannedFrame::Header { .. }))) {
         assert_eq!(found, Ok(Some(ScannedFrame::Stanza { len })));
     }

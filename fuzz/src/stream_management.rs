@@ -4,8 +4,8 @@
 //!
 //! * `>`: the server sends a stanza
 //! * `<`: the server receives a stanza
-//! * `*`: the oldest unsettled stanza is settled
-//! * `+`: the newest unsettled stanza is settled
+//! * `*`: the server finishes processing the oldest pending stanza
+//! * `+`: the server finishes processing the newest pending stanza
 //! * `!`: the connection is lost
 //!
 //! Every `<resume/>` is treated as having the right id.
@@ -29,17 +29,19 @@ const MAX_LINES: usize = 400;
 struct SmHarness {
     management: StreamManagement,
     now: Instant,
-    /// Numbers of stanzas sent since `<enable/>`, and of those that the client has acknowledged.
+    /// Number of stanzas sent to the client since `<enable/>`.
     sent: u64,
+    /// Number of sent stanzas that the client has acknowledged.
     confirmed: u64,
-    /// Number of stanzas received since `<enable/>`, and which of them are unsettled.
+    /// Number of stanzas received from the client since `<enable/>`.
     received: u64,
+    /// Sequence numbers of the received stanzas that the server is still processing.
     unsettled: BTreeSet<u64>,
     /// The last `h` value sent to the client.
     last_reported: u32,
 }
 
-/// Checks one stream.
+/// Runs the fuzzer's input as a stream management session, and checks the stanza counts after each step.
 pub fn check(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -79,7 +81,7 @@ fn limits() -> StreamManagementLimits {
     }
 }
 
-/// The number of a stanza that was sent.
+/// The sequence number that the harness gave to a stanza when sending it.
 fn number(stanza: &UnacknowledgedStanza) -> u64 {
     number_of(&stanza.delivery)
 }
@@ -200,7 +202,7 @@ impl SmHarness {
         }
     }
 
-    /// Checks that the confirmed stanzas are the next ones, in order.
+    /// Checks that newly acknowledged stanzas follow the earlier ones in the order of sending, without gaps.
     fn confirm(&mut self, stanzas: &[UnacknowledgedStanza]) {
         for stanza in stanzas {
             self.confirmed += 1;
@@ -208,7 +210,7 @@ impl SmHarness {
         }
     }
 
-    /// Checks that a reply parses, and that its `h` counts only the stanzas before the first unsettled one.
+    /// Checks that a server reply parses, and that its `h` stops before the first stanza that is still being processed.
     fn check_reply(&mut self, reply: &SmServerElement) {
         let written = reply.to_element().to_bytes("");
         let read = std::str::from_utf8(&written).ok();
@@ -220,7 +222,8 @@ impl SmHarness {
         }
     }
 
-    /// Number of the client's stanzas before the first unsettled one.
+    /// The `h` that the server should report: the number of received stanzas before the first that is still being
+    /// processed.
     fn counted(&self) -> u64 {
         let first = self.unsettled.first();
         first.map_or(self.received, |first| first - 1)

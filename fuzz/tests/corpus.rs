@@ -10,7 +10,8 @@ use rookery_fuzz::{
 };
 use rookery_stanza::BareJid;
 
-/// Limit on the prefixes tried for each seed. A connection may break anywhere, but trying all would take too long.
+/// Maximum number of truncated copies of each corpus input that are tested. A connection may break at any byte, but
+/// testing every length would take too long.
 const MAX_PREFIXES: usize = 64;
 
 fn folder(target: &str) -> PathBuf {

@@ -1,4 +1,4 @@
-//! What the installed features are asked about a stanza.
+//! Benchmarks of the server's features: their stanza filters, and the reply to a `disco#info` query.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use rookery_storage::message_log::MemoryMessageLog;
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use tokio::runtime::Runtime;
 
-/// Everything that the server installs, with its default configuration.
+/// Installs all of the server's features with their default configuration.
 pub(crate) fn installed() -> InstalledFeatures {
     let store = Arc::new(MemoryStore::new());
     let runtime = Runtime::new().unwrap();
@@ -42,7 +42,7 @@ pub(crate) fn host() -> VirtualHost {
     VirtualHost::new(BareJid::parse("example.com").unwrap())
 }
 
-/// What features make accounts with; no case does.
+/// Builds the account manager that the features need as a dependency. No benchmark creates an account with it.
 fn accounts(store: Arc<MemoryStore>, runtime: &Runtime) -> AccountManager {
     let config = rookery_auth::AuthConfig::default();
     let services = AuthenticatorDependencies {
@@ -69,7 +69,7 @@ fn view(jid: &BareJid) -> AccountView<'_> {
     }
 }
 
-/// On its way out of one account and into another.
+/// Benchmark: runs a message through the sender's outbound filters and the recipient's inbound filters.
 pub(crate) fn filters() -> Box<dyn FnMut()> {
     let features = installed();
     let [sender, receiver] =

@@ -1,4 +1,4 @@
-//! The server's part of a login, by the example of RFC 5802 §5.
+//! Benchmark of the server's side of a SCRAM-SHA-1 login, with the example exchange of RFC 5802 §5.
 
 use std::hint::black_box;
 
@@ -11,7 +11,7 @@ const LAST: &[u8] = b"c=biws,r=fyko+d2lbbFgONRv9qkxdawL3rfcNHYJY1ZVvWVs7j,\
     p=v0X8v3Bz2T0CJGbJQyF0X+HI4Ts=";
 const ANSWER: &[u8] = b"v=rmF9pqV8S7suAoZWja4dJRkFsKQ=";
 
-/// `pencil` with the salt of the example, 4096 iterations.
+/// The SCRAM keys for the example of RFC 5802 §5: password `pencil`, the example's salt and 4096 iterations.
 fn keys() -> ScramKeys {
     ScramKeys {
         salt: b"\x41\x25\xc2\x47\xe4\x3a\xb1\xe9\x3c\x6d\xff\x76".to_vec(),

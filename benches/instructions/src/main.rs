@@ -1,7 +1,8 @@
-//! What one step of a stanza's way costs: run by `cargo xtask instructions` under valgrind.
+//! Benchmarks that count the CPU instructions of each step in processing a stanza. `cargo xtask instructions` runs them
+//! under valgrind.
 //!
-//! `rookery-instructions` lists the cases; `rookery-instructions CASE COUNT` prepares the case and does it COUNT
-//! times. Two runs with different counts differ by nothing but the case, however much its preparation takes.
+//! `rookery-instructions` lists the cases; `rookery-instructions CASE COUNT` sets a case up and runs it COUNT times.
+//! Subtracting two runs with different counts cancels out the cost of the setup.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,
@@ -18,10 +19,10 @@ mod xml;
 
 use std::process::ExitCode;
 
-/// Something that is counted.
+/// A named benchmark whose CPU instructions are counted.
 struct Case {
     name: &'static str,
-    /// Makes what does it once.
+    /// Sets the benchmark up, and returns a closure that runs one iteration.
     prepare: fn() -> Box<dyn FnMut()>,
 }
 
@@ -68,20 +69,20 @@ const fn case(name: &'static str, prepare: fn() -> Box<dyn FnMut()>) -> Case {
     Case { name, prepare }
 }
 
-/// What clients send.
+/// Sample client stanzas that the benchmarks use as input.
 mod samples {
     /// A chat message with a body of 100 bytes and nothing else, as `rookery bench chat` sends it.
     pub(crate) const MESSAGE: &str = "<message to='romeo@example.com' type='chat'><body>\
         But soft! What light through yonder window breaks? It is the east, and Juliet is the sun. \
         Arise, sun</body></message>";
-    /// Presence with capabilities.
+    /// A presence stanza with entity capabilities (XEP-0115).
     pub(crate) const PRESENCE: &str = "<presence id='p1'><show>away</show><priority>5</priority>\
         <c xmlns='http://jabber.org/protocol/caps' hash='sha-1' node='https://example.org/client' \
         ver='QgayPKawpkPSDYmwT/WM94uAlu0='/></presence>";
-    /// A request to the server.
+    /// A `disco#info` IQ request to the server.
     pub(crate) const REQUEST: &str = "<iq type='get' id='disco-1' to='example.com'>\
         <query xmlns='http://jabber.org/protocol/disco#info'/></iq>";
-    /// The shortest request that a feature answers.
+    /// A ping (XEP-0199) to the server: the shortest IQ request that the server answers.
     pub(crate) const PING: &str =
         "<iq type='get' id='ping-1' to='example.com'><ping xmlns='urn:xmpp:ping'/></iq>";
 }

@@ -1,5 +1,5 @@
-//! What the homes of accounts do, run by their actors on the thread of this program: from the sender's
-//! session to the recipients' sessions.
+//! Benchmarks of routing a stanza from the sender's session to the recipients' sessions. The account actors run on the
+//! benchmark's own thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,7 +29,7 @@ use crate::stanza::read;
 
 const CONTACTS: usize = 20;
 
-/// Counts what all sessions are handed.
+/// Stands in for all client sessions, and counts the stanzas delivered to them.
 #[derive(Debug, Default)]
 struct Port {
     stanzas: AtomicUsize,
@@ -52,7 +52,7 @@ impl SessionDeliverySink for Port {
     }
 }
 
-/// A router with one arbiter: this thread.
+/// A router with in-memory storage, whose actors all run on the current thread.
 struct Net {
     system: SystemRunner,
     router: AccountRouter,
@@ -67,7 +67,7 @@ impl Net {
         Self::of(host())
     }
 
-    /// One whose accounts archive what they exchange.
+    /// Creates a router with message archiving enabled.
     fn archiving() -> Self {
         let mut host = host();
         host.archive = true;
@@ -106,7 +106,7 @@ impl Net {
         }
     }
 
-    /// Binds a session of an account, and makes it available.
+    /// Binds a session for `account`, and sends its initial presence.
     fn connect(&mut self, account: BareJid) -> SessionKey {
         self.sessions += 1;
         let id = SessionId(self.sessions);
@@ -122,19 +122,19 @@ impl Net {
         let key = SessionKey { jid, id };
         let mut presence = read("<presence/>");
         presence.from = Some(key.jid.clone());
-        // It comes back to the session itself at least (RFC 6121 §4.2.2).
+        // Wait for one delivery: the server echoes initial presence to its sender (RFC 6121 §4.2.2).
         self.send(&key, vec![presence], 1);
         key
     }
 
-    /// Sends a batch, and waits until that many stanzas have come.
+    /// Routes a batch of stanzas, and waits until `expected` more stanzas have been delivered.
     fn send(&self, from: &SessionKey, batch: Vec<Stanza>, expected: usize) {
         let goal = self.goal(expected);
         self.submit(from, batch);
         self.reach(goal);
     }
 
-    /// How many stanzas will have come when so many more have.
+    /// Returns the total number of delivered stanzas after `expected` more deliveries.
     fn goal(&self, expected: usize) -> usize {
         self.port.stanzas.load(Ordering::Relaxed) + expected
     }
@@ -150,7 +150,7 @@ impl Net {
         self.router.submit(from, batch, permit).unwrap();
     }
 
-    /// Waits until that many stanzas have come.
+    /// Waits until the total number of delivered stanzas reaches `goal`.
     fn reach(&self, goal: usize) {
         self.system.block_on(async {
             while self.port.stanzas.load(Ordering::Relaxed) < goal {
@@ -159,7 +159,8 @@ impl Net {
         });
     }
 
-    /// Empties the logs of these accounts: the log in memory looks through all of a log for repeats.
+    /// Erases the stored messages of these accounts. The in-memory store scans them all to detect duplicates, so each
+    /// iteration would otherwise cost more than the last.
     fn forget(&self, accounts: impl IntoIterator<Item = BareJid>) {
         for account in accounts {
             self.system.block_on(self.log.erase(&account)).unwrap();
@@ -179,7 +180,7 @@ fn romeo() -> BareJid {
     BareJid::parse("romeo@example.com").unwrap()
 }
 
-/// Juliet, with contacts; the contacts, who have her; and Romeo, who has nobody.
+/// Creates the benchmark's accounts: Juliet, her contacts (with mutual subscriptions), and Romeo, who has no contacts.
 async fn fill(store: &MemoryStore) {
     let everybody = (0..CONTACTS).map(account).chain([juliet(), romeo()]);
     let accounts = everybody.map(|jid| (jid, credentials())).collect();
@@ -234,12 +235,12 @@ fn credentials() -> ScramCredentials {
     }
 }
 
-/// `count` messages of one read, to the bare JID of an account with one session.
+/// Benchmark: routes one batch of `count` messages to the bare JID of an account with one session.
 pub(crate) fn messages(count: usize) -> Box<dyn FnMut()> {
     exchange(Net::new(), count, |_| ())
 }
 
-/// The same with a row in the log of each side, which answers at once.
+/// Benchmark: routes one batch of `count` messages, and archives each in memory for both sender and recipient.
 pub(crate) fn archived(count: usize) -> Box<dyn FnMut()> {
     exchange(Net::archiving(), count, |net| {
         net.forget([juliet(), romeo()]);
@@ -257,7 +258,7 @@ fn exchange(mut net: Net, count: usize, after: fn(&Net)) -> Box<dyn FnMut()> {
     })
 }
 
-/// A message from each of 20 accounts to Romeo, at once, with a row in the log of each side.
+/// Benchmark: 20 accounts each send Romeo a message at the same time. Each is archived for both sender and recipient.
 pub(crate) fn crowd() -> Box<dyn FnMut()> {
     let mut net = Net::archiving();
     net.connect(romeo());
@@ -275,7 +276,7 @@ pub(crate) fn crowd() -> Box<dyn FnMut()> {
     })
 }
 
-/// Presence that goes to 20 contacts who are there, and back to the sender's own session.
+/// Benchmark: broadcasts a presence to 20 online contacts, and echoes it to the sender.
 pub(crate) fn presence() -> Box<dyn FnMut()> {
     let mut net = Net::new();
     for number in 0..CONTACTS {
@@ -284,7 +285,7 @@ pub(crate) fn presence() -> Box<dyn FnMut()> {
     let sender = net.connect(juliet());
     let mut presence = read(samples::PRESENCE);
     presence.from = Some(sender.jid.clone());
-    // What greeted the new session may still be under way.
+    // Warm up first: the presence stanzas caused by the sender's login may still be in flight.
     for _ in 0..3 {
         net.send(&sender, vec![presence.clone()], CONTACTS + 1);
     }

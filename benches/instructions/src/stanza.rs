@@ -1,4 +1,4 @@
-//! Reading and writing stanzas and addresses, and the sender's stamp.
+//! Benchmarks of parsing stanzas and JIDs, setting a stanza's `from`, and serialising stanzas.
 
 use std::hint::black_box;
 
@@ -10,7 +10,7 @@ use rookery_xml::{StreamNamespaces, XmlLimits};
 
 const SENDER: &str = "juliet@example.com/balcony";
 
-/// A stanza of a client.
+/// Parses `text` as a stanza on a client stream.
 pub(crate) fn read(text: &'static str) -> Stanza {
     let namespaces = StreamNamespaces::with_default(ns::CLIENT);
     Stanza::parse(

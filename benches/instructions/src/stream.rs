@@ -1,4 +1,4 @@
-//! From the bytes of a read to stanzas, at a stream whose client is bound.
+//! Benchmark of turning received bytes into stanzas, on a client stream that has bound a resource.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ fn bound(clock: &Clock) -> StreamNegotiation {
     stream
 }
 
-/// `count` messages that come in one read.
+/// Benchmark: parses `count` messages that arrive in a single socket read.
 pub(crate) fn receive(count: usize) -> Box<dyn FnMut()> {
     let clock = Clock::system();
     let read = crate::samples::MESSAGE.repeat(count);

@@ -1,4 +1,4 @@
-//! Finding where a stanza ends, and making a tree of one.
+//! Benchmarks of finding the end of a stanza in a stream, and of parsing a stanza into an element tree.
 
 use std::hint::black_box;
 

@@ -88,7 +88,7 @@ impl BlockListFiles {
 // === impl BlockList ===
 
 impl BlockList {
-    /// Adds the entries of one file.
+    /// Parses the contents of a block list file, and adds its entries to this list.
     fn add_all(
         &mut self,
         path: &Path,

@@ -95,7 +95,8 @@ impl StreamReceiveHalf {
         self.resumable.as_deref()
     }
 
-    /// Completes when reading may continue. Never completes while too many received stanzas await dispatch.
+    /// Waits until the socket may be read again under the rate limits. Never completes if too many received stanzas are
+    /// waiting to be routed.
     pub(crate) fn may_read(&self, is_bidirectional: bool) -> impl Future<Output = ()> + use<> {
         let paused = self.paused_until;
         let has_room = self.buffered.is_empty()
@@ -249,7 +250,8 @@ impl StreamReceiveHalf {
         self.received.lock().record_ack_request(self.buffered.len());
     }
 
-    /// Whether every stanza read so far could be acknowledged now. Always true without stream management.
+    /// Whether all received stanzas are delivered, stored or bounced, and so can be acknowledged. Always true without
+    /// stream management.
     pub(crate) fn is_settled(&self) -> bool {
         !self.has_stream_management || self.buffered.is_empty() && self.received.lock().is_settled()
     }

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 /// Every server accepts stanzas of this size (RFC 6120 §13.12, rule 4).
 pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
 
-/// Most servers accept stanzas up to this size. Once a stanza above this size is sent, still larger
-/// ones wait until the peer has accepted that stanza.
+/// Most servers accept stanzas up to this size. After a stanza above it is sent, any even larger stanza is delayed
+/// until the peer has accepted the first.
 const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
 
 /// Minimum time to keep a copy of a large stanza after writing it, in case the peer rejects it as

@@ -94,7 +94,7 @@ pub struct FederationIdentity {
     pub stream: rookery_stream::ClientStreamConfig,
 }
 
-/// What federation needs from the rest of the server.
+/// The components and credentials that the federation service is started with.
 pub struct FederationDependencies {
     /// This server's domains and credentials.
     pub identity: FederationIdentity,
@@ -111,7 +111,7 @@ pub struct FederationDependencies {
 /// Why federation cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum FederationStartError {
-    /// The node is stopping.
+    /// A federation task could not be spawned, because the node is stopping.
     #[error(transparent)]
     Ended(#[from] TaskSpawnError),
     /// A block list file is unusable.

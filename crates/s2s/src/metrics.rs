@@ -18,7 +18,7 @@ label! {
     pub(crate) enum S2sConnectOutcome("outcome") {
         /// The stream was established and may carry stanzas.
         Open = "open",
-        /// The domain has no server, or one in a private network.
+        /// DNS has no server for the remote domain, or only one at a private address.
         NotFound = "not_found",
         /// The DNS lookup failed.
         Dns = "dns",

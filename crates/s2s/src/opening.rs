@@ -60,11 +60,11 @@ pub(crate) enum OutboundNegotiationError {
 enum OutboundNegotiationState {
     Header,
     Features,
-    /// An answer to `<starttls/>`.
+    /// Waiting for the peer's answer to `<starttls/>`.
     Tls,
-    /// The result of SASL EXTERNAL.
+    /// Waiting for the result of SASL EXTERNAL.
     Sasl,
-    /// The response to `<db:result/>` or `<db:verify/>`.
+    /// Waiting for the peer's response to `<db:result/>` or `<db:verify/>`.
     Dialback,
     Ready,
     Ended,

@@ -72,7 +72,7 @@ impl PubsubBlockLists {
             .any(|list| list.entries.contains_jid(somebody))
     }
 
-    /// Total number of entries.
+    /// Total number of entries in all subscribed block lists.
     fn len(&self) -> usize {
         self.0.read().values().map(|list| list.entries.len()).sum()
     }
@@ -186,7 +186,7 @@ fn apply_items(list: &mut BlockList, items: &[Element]) {
             "retract" if !list.remove(id) => "not removed: it is not on the list",
             _ => continue,
         };
-        tracing::debug!(id, "block list entry {problem}");
+        tracing::debug!(id, "pubsub block list entry {problem}");
     }
 }
 

@@ -93,7 +93,7 @@ impl OutboundQueues {
         let (stanzas, bytes) = link.map_or((0, 0), |link| (link.stanzas(), link.bytes()));
         let is_full =
             stanzas >= limits.queue_stanzas || bytes.saturating_add(size) > limits.queue_bytes;
-        // A stanza larger than the limit is accepted into an empty queue.
+        // An empty queue accepts one stanza even if that stanza alone exceeds the byte limit.
         if is_full && stanzas > 0 || all > limits.all_queues_bytes && self.bytes > 0 {
             return refused(outward, UnreachableReason::QueueFull);
         }

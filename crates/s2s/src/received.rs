@@ -111,7 +111,7 @@ impl ReceivedStanzaCounts {
         self.resumed_elsewhere_signal.notify_one();
     }
 
-    /// Moves the counts to the connection that resumes the stream.
+    /// Returns the stanza counts for a new connection that resumes this stream, and stops the old connection.
     pub(crate) fn take_over(&mut self) -> Self {
         self.release();
         Self {

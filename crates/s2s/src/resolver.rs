@@ -306,7 +306,7 @@ impl S2sResolver {
         }
     }
 
-    /// Looks up the addresses and TLSA records of a service.
+    /// Looks up the IP addresses and TLSA records of the host that an SRV record names.
     async fn targets(
         &self,
         service: &SrvRecord,
@@ -329,7 +329,8 @@ impl S2sResolver {
         Ok(LookupIp::from(found).iter().map(target).collect())
     }
 
-    /// Looks up TLSA records (RFC 7673 §3.3). If that fails, the target is not used.
+    /// Looks up the TLSA records of an SRV target (RFC 7673 §3.3). On an error, the caller must not connect to that
+    /// target.
     async fn lookup_tlsa(&self, service: &SrvRecord) -> Result<Arc<[TlsaRecord]>, NetError> {
         let name = format!("_{}._tcp.{}", service.port, service.host);
         let found = match self.dns.tlsa_lookup(name).await {

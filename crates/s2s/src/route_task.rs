@@ -20,7 +20,7 @@ use crate::servers::{FederationService, FederationState, count};
 
 /// Number of reconnect attempts to a remote server that was reachable recently.
 const RETRIES: u32 = 8;
-/// Delay before each reconnect attempt but the first.
+/// Delay between reconnect attempts. The first attempt is made at once.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long to pause connection attempts after a remote server could not be reached. During the
 /// pause, stanzas for that server bounce at once.
@@ -39,7 +39,7 @@ impl FederationService {
         let Some(wake) = self.shared().with(&route, |link| Arc::clone(&link.wake)) else {
             return;
         };
-        // The retries left; `None` until the remote server has been reached once.
+        // Number of reconnect attempts left; `None` until the remote server has been reached once.
         let mut retries = None;
         loop {
             let why = match self.send_queued(&context, &route).await {

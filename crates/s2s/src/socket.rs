@@ -12,7 +12,7 @@ use tokio_rustls::TlsStream;
 
 use crate::read_buffer::{AdaptiveReadBuffer, wait_for_end};
 
-/// Reading pauses while this many bytes are unwritten.
+/// The socket is not read while its write buffer holds at least this many bytes.
 const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
 
 /// Timeout for writing the final bytes.

@@ -58,7 +58,8 @@ impl AccountEnumerationLimiter {
         }
     }
 
-    /// Counts a message to a nonexistent account. Returns the sending user or server that now exceeds its limit.
+    /// Counts a message from `by` to the nonexistent `account`. Returns the JIDs that now exceed their limit: the
+    /// sender, the sender's domain, both or neither.
     fn record_attempt(&self, account: &Jid, by: &Jid, most: usize, now: Instant) -> Vec<Jid> {
         let server = (by.domain(), most.saturating_mul(SERVER_LIMIT_FACTOR));
         let mut tries = self.attempts.lock();

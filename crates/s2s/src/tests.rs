@@ -311,7 +311,8 @@ fn authenticated() -> S2sStream {
     StreamPair::begin([true, true], true, STANZAS).stream
 }
 
-/// Feeds `input` in pieces. Describes each stanza as the peer or a local user would see the outcome.
+/// Feeds `input` to the stream in chunks, and returns a label for each outcome: `delivered`, `dropped`, `local error`,
+/// `closed`, or the condition of the error reply.
 fn outcomes(stream: &mut S2sStream, input: &str) -> Vec<String> {
     let mut effects = Vec::new();
     for piece in input.as_bytes().chunks(1000) {
@@ -418,7 +419,8 @@ fn spoofed_or_ill_formed_stanza_still_closes_the_stream() {
     }
 }
 
-/// A stream after TLS at a server for `local`, whose peer has a certificate for every domain or for none.
+/// Creates an inbound stream that has completed TLS, on a server that hosts the domains `local`. The peer's certificate
+/// is valid for every domain if `is_proven`, and otherwise for none.
 fn secured(local: &[&str], is_proven: bool) -> S2sStream {
     let local = local.iter().map(|&domain| domain.to_owned()).collect();
     let policy = FederationPolicy::new(&FederationConfig::default(), local, b"");

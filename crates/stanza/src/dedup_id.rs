@@ -1,8 +1,7 @@
 //! Deduplication key of a stanza.
 
-/// An id that identifies a stanza when it arrives a second time, so that the duplicate can be
-/// dropped. Duplicates arise after a crash, through a second route, or when a database write times
-/// out but still takes effect.
+/// Identifies a stanza, so that a second copy of it can be recognised and dropped. Duplicates arise after a crash,
+/// through a second route, or when a database write times out but still takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StanzaDedupId {
     /// Identifies the stream or session on which the stanza arrived. No other stream or session

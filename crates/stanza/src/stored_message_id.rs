@@ -1,4 +1,4 @@
-//! Ids of message log entries: ordered by time, unique and unguessable.
+//! Ids of stored messages: ordered by time, unique and unguessable.
 
 use std::fmt;
 use std::str::FromStr;
@@ -44,12 +44,12 @@ impl StoredMessageId {
         Self { order, salt }
     }
 
-    /// The lowest sort key that a log entry appended at this time (unix milliseconds) can have.
+    /// The lowest sort key that the id of a message stored at `time` (unix milliseconds) can have.
     pub fn order_at(time: u64) -> u64 {
         time.min(MAX_TIME_MS) << SEQUENCE_BITS
     }
 
-    /// The sort key of the entry within its message log; below 2^63.
+    /// The half of the id by which stored messages are sorted; below 2^63.
     pub fn order(self) -> u64 {
         self.order
     }
@@ -59,7 +59,7 @@ impl StoredMessageId {
         self.salt
     }
 
-    /// When the entry was appended, in unix milliseconds. It never decreases within a message log.
+    /// When the message was stored, in unix milliseconds. A later message in the same log never has an earlier time.
     pub fn time(self) -> u64 {
         self.order >> SEQUENCE_BITS
     }

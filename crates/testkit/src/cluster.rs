@@ -9,7 +9,7 @@ use crate::network::NamespacedTestNetwork;
 use crate::redis::Redis;
 use crate::server::{Server, ServerOptions, free_address};
 
-/// The variable that sets how many nodes [`Server::start_any`] starts.
+/// The environment variable that sets how many nodes [`Server::start_any`] starts.
 const NODES: &str = "TEST_NODES";
 
 /// If this environment variable is set, an extra node drains and undrains continuously, so that

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 /// Counter that gives each test in this process its own network.
 static NETWORKS: AtomicU8 = AtomicU8::new(0);
 
-/// The last byte of the IP address that the test clients, and the store, have in each test network.
+/// The last byte of the test clients' IP address in each test network.
 const CLIENTS: u8 = 254;
 const STORE: u8 = 253;
 

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-/// The variable that names the server binary, which may be any Redis-compatible server.
+/// The environment variable that names the Redis binary, which may be any Redis-compatible server.
 const PROGRAM: &str = "TEST_REDIS";
 
 /// A running Redis that keeps nothing on disk. It is killed when it is dropped.
@@ -21,7 +21,7 @@ pub struct Redis {
 // === impl Redis ===
 
 impl Redis {
-    /// The server binary: `TEST_REDIS`, or Debian's.
+    /// Path of the Redis binary: the value of `TEST_REDIS`, or else `/usr/bin/redis-server`.
     pub fn program() -> PathBuf {
         let named = std::env::var_os(PROGRAM).map(PathBuf::from);
         named.unwrap_or_else(|| "/usr/bin/redis-server".into())

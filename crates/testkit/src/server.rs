@@ -66,7 +66,7 @@ pub struct Server {
     pub c2s_tls: SocketAddr,
     /// Where clients connect with HTTP.
     pub http: SocketAddr,
-    /// The operations listener.
+    /// The address of the operations listener, which serves `/metrics` and `/readyz`.
     pub ops: SocketAddr,
 }
 
@@ -174,7 +174,7 @@ impl Server {
         }
     }
 
-    /// Starts the process again on its data, after it has ended.
+    /// Restarts an exited server on the same data directory, and waits until it is ready.
     pub async fn restart(&mut self) -> io::Result<()> {
         self.launch()?;
         self.ready().await

@@ -140,7 +140,8 @@ mod tests {
     use super::*;
     use crate::Element;
 
-    /// Reads NUL-terminated documents, and prints `1` for each that parses with every namespace separator.
+    /// Python script that parses NUL-terminated XML documents with expat. For each it prints `1` if expat accepts it
+    /// whichever character is set as the namespace separator, and otherwise `0`.
     const EXPAT: &str = r#"
 import sys
 from xml.parsers.expat import ExpatError, ParserCreate

@@ -48,7 +48,7 @@ fn is_from(stanza: &Element, account: &str) -> bool {
     from.split('/').next() == Some(account)
 }
 
-/// Logs in, retrying until the node accepts the account.
+/// Logs the user in on this node, retrying until the login succeeds or the deadline passes.
 async fn log_in(node: &Server, user: usize, deadline: Instant) -> Client {
     loop {
         match node.log_in(&format!("user{user}"), "again").await {
@@ -108,7 +108,7 @@ async fn assert_failover(cluster: &Cluster, gone: usize, bob: &mut Client, withi
     bob.tell(&account(1), "good to see you").await.unwrap();
     assert_eq!(body(&alice.hear().await.unwrap()), "good to see you");
     acknowledged(bob, "2", deadline).await;
-    // The status counts exactly these sessions, and none from failed login attempts.
+    // `cluster status` must count only the connected clients' sessions, and none left over from failed logins.
     let sessions = format!("\nsessions  {}\n", clients.len() + 1);
     loop {
         let status = others[0].command(&["cluster", "status"]).unwrap();
@@ -179,8 +179,7 @@ async fn a_frozen_leader_that_was_declared_dead_exits_without_serving() {
     freeze_and_check(0).await;
 }
 
-/// The node that crashes has the account's oldest session, and therefore owns the account (is its
-/// home).
+/// The account is hosted on the node that has its oldest session. This test crashes that node.
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_on_other_nodes_survive_a_crash_of_their_home_node() {
     let mut cluster = three_voters().await;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::resumable_client::ResumableClient;
 use crate::support::{account, nodes, online, three_nodes};
 
-/// How long the last messages may take.
+/// How long to wait at the end of a test for the remaining messages to arrive.
 pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn short_deadline() -> Instant {

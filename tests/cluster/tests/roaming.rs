@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::support::{account, body, online, start_with};
 
-/// How long the last messages may take.
+/// How long to wait at the end of a test for the remaining messages to arrive.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Numbers of the received messages in arrival order, by sender.

@@ -74,7 +74,7 @@ async fn presence_reaches_contacts_on_other_nodes() {
         .await
         .unwrap();
     assert_eq!(gone.attribute("type"), Some("unavailable"));
-    // A later session's presence probe is answered from the contact's node.
+    // When Alice logs in again, her presence probe must be answered although Bob is on another node.
     alice.log_out().await.unwrap();
     let _bob = online(&cluster, 2, 2, "again").await;
     let mut alice = cluster.nodes[1].log_in("user1", "later").await.unwrap();
@@ -108,7 +108,7 @@ async fn offline_messages_are_delivered_on_any_node() {
             let text = format!("{round}.{number}");
             alice.tell(&account(2), &text).await.unwrap();
         }
-        // The ping is answered after the messages are handled.
+        // Use a ping to wait until the server has processed the messages sent so far.
         alice.ping("localhost").await.unwrap();
         let mut bob = online(&cluster, round % 3, 2, "there").await;
         for number in 0..5 {

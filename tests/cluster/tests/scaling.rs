@@ -95,7 +95,7 @@ async fn write(mut client: Client, user: usize, balancer: LoadBalancer) -> u32 {
             client.tell(&account(0), &text).await.unwrap();
             number += 1;
         }
-        // The ping is answered after the messages are handled.
+        // Use a ping to wait until the server has processed the messages sent so far.
         client.ping(&account(0)).await.unwrap();
         tokio::time::sleep(BURST_INTERVAL).await;
     }

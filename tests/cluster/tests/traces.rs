@@ -145,7 +145,7 @@ async fn traces_span_two_nodes_and_contain_no_personal_data() {
     let cluster = Cluster::start(2, options).await.unwrap();
     let mut romeo = online(&cluster, 0, 0, "orchard").await;
     let mut juliet = online(&cluster, 1, 1, "balcony").await;
-    // One of the two nodes is the leader, so the other's resource binding crosses nodes.
+    // At most one of the two clients is on the Raft leader, so the trace of the other's login spans two nodes.
     let login = [
         "xmpp.login",
         "auth.step",

@@ -45,7 +45,7 @@ async fn bosh_session_accepts_requests_on_any_node_xep_0124() {
     assert!(gone.contains("condition='item-not-found'"), "{gone}");
 }
 
-/// Logs in as `romeo@localhost/page` with the requests 1 to 4, and returns the `sid` attribute.
+/// Logs in over BOSH as `romeo@localhost/page`, using `rid` 1 to 4, and returns the session's `sid`.
 async fn log_in(node: &Server) -> String {
     // Include the XML declaration that libraries write, and the trailing slash that users add to
     // the URL.
@@ -89,7 +89,7 @@ async fn page_reload_loses_no_message_and_large_requests_pass_on_any_node_xep_01
         let mut held = TcpStream::connect(node.http).await.unwrap();
         held.write_all(request.as_bytes()).await.unwrap();
         held.shutdown().await.unwrap();
-        // The server closes its side when it has abandoned the request.
+        // Wait for the server to close the connection, which shows that it has abandoned the held BOSH request.
         held.read_to_end(&mut Vec::new()).await.unwrap();
 
         juliet

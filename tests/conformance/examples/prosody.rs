@@ -1,4 +1,5 @@
-//! Runs the scenes of real clients against Prosody, and checks the differences against `prosody.tsv`.
+//! Runs the test scripts that mimic real clients (`client_*`) against Prosody, and compares the mismatches with the
+//! known ones in `prosody.tsv`.
 #![expect(clippy::print_stdout, reason = "prints the differences")]
 
 use std::collections::BTreeMap;
@@ -12,7 +13,8 @@ use rookery_conformance::{Endpoint, Scene, SceneRunner, SceneSuite};
 use rookery_testkit::{Server, TestCertificateAuthority, free_address};
 use tokio::net::TcpStream;
 
-/// Scene, stanza, verdict and reason of each known difference.
+/// Table of the known differences from Prosody. Its columns are scene, stanza, verdict (`theirs` if the cause is in
+/// Prosody, `choice` if Rookery differs on purpose) and reason.
 const KNOWN: &str = include_str!("prosody.tsv");
 
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -86,7 +88,7 @@ async fn start(
     ))
 }
 
-/// The verdict and reason for each scene and stanza.
+/// Parses `prosody.tsv` into a map from scene and stanza to the explanation of the known difference.
 fn known() -> Result<BTreeMap<(String, String), String>, String> {
     let row = |line: &str| match line.split('\t').collect::<Vec<_>>()[..] {
         [scene, key, verdict @ ("theirs" | "choice"), reason] => Ok((

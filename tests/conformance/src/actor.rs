@@ -162,7 +162,8 @@ pub(crate) enum Disposition {
 // === impl ActorEvent ===
 
 impl ActorEvent {
-    /// Whether this may be a presence or subject that a room resends to new occupants after moving to another node.
+    /// Whether this event may be an occupant's presence or a subject that a MUC room has resent after moving to another
+    /// cluster node.
     pub(crate) fn is_repeated_welcome(&self) -> bool {
         let Self::Element(element, _) = self else {
             return false;

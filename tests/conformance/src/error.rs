@@ -8,7 +8,7 @@ pub enum StepError {
     /// A client's connection failed or timed out.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The test kit failed.
+    /// An I/O error in the test setup.
     #[error(transparent)]
     Kit(#[from] std::io::Error),
     /// The script requests an action that is impossible in this state.

@@ -45,7 +45,7 @@ pub enum ActorRole {
     },
     /// A new connection on which nothing has been sent.
     Connection {
-        /// Whether it begins with TLS (XEP-0368).
+        /// Whether the connection uses direct TLS (XEP-0368).
         tls: bool,
     },
     /// A direct TLS connection that presents a client certificate (XEP-0178).
@@ -55,7 +55,7 @@ pub enum ActorRole {
 /// A client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// Whether it is valid, forged or expired.
+    /// Whether the certificate is valid, forged or expired.
     pub validity: CertificateKind,
     /// Localparts of the JIDs in the certificate.
     pub owners: Vec<String>,

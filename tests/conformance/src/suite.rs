@@ -13,7 +13,7 @@ use crate::error::SceneFailure;
 use crate::runner::{Endpoint, SceneRunner};
 use crate::scene::Scene;
 
-/// Maximum number of concurrent servers, and of concurrent scenes on each.
+/// Maximum number of test servers that run at the same time.
 const MAX_SERVERS: usize = 3;
 const SCENES_PER_SERVER: usize = 12;
 /// How many lines of the server's log a failure shows.
@@ -75,7 +75,7 @@ impl SceneSuite {
         Self { scenes }
     }
 
-    /// The scenes, by name.
+    /// Returns the suite's scenes. Those loaded from a folder are sorted by name.
     pub fn into_scenes(self) -> Vec<Scene> {
         self.scenes
     }

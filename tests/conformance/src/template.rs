@@ -26,7 +26,7 @@ pub(crate) struct AccountNames {
 enum TemplatePart<'a> {
     Text(&'a str),
     Variable(&'a str),
-    /// `{name argument}`
+    /// A placeholder that calls a function, written `{name argument}`. Holds the name and the argument.
     Call(&'a str, &'a str),
 }
 

@@ -24,8 +24,8 @@ exec \"$@\"";
 /// log, which must be checkpointed before it is reused.
 const FILLER_BYTES: usize = 4 << 20;
 
-/// Message size in bytes. It is smaller than the test write with which the message log checks the
-/// disk, so the log stays unhealthy while messages cannot be stored.
+/// Size of each test message. It is smaller than the write with which the server probes the disk, so the probe cannot
+/// report a healthy disk while these messages still fail.
 const MESSAGE_BYTES: usize = 12_000;
 
 /// A server on a small disk.
@@ -165,11 +165,11 @@ async fn a_full_disk_fails_only_writes_and_the_server_recovers() {
     let log = disk.server.log();
     assert!(log.contains("the message log cannot write"), "{log}");
 
-    // Stanzas that are not stored are still delivered.
+    // A headline message needs no disk write, so it is still delivered.
     let headline = "<message to='juliet@localhost' type='headline'><body>News</body></message>";
     romeo.send(headline).await.unwrap();
     juliet.hear().await.unwrap();
-    // The remaining space holds a few roster changes at most.
+    // The little disk space that is left fits a few roster changes at most.
     let mut contacts = 0;
     while add_contact(&mut juliet, contacts).await {
         contacts += 1;

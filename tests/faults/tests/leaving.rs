@@ -75,7 +75,7 @@ async fn leave(server: &Server, mut client: Client, method: usize) {
             client.until(|it| it.name() == "error").await.unwrap();
             client.abort();
         }
-        // A second session takes the resource, and leaves.
+        // A second session replaces the first by binding the same resource, and then logs out.
         _ => {
             let user = format!("user{method}");
             let second = server.log_in(&user, "here").await.unwrap();

@@ -62,7 +62,7 @@ async fn a_read_only_disk_bounces_messages_and_shows_in_metrics() {
     let is_acked = |it: &Element| it.is("a", SM) && count(it) == 1;
     managed.client.until(is_acked).await.unwrap();
 
-    // Stanzas that are not stored are still delivered.
+    // A stanza that needs no disk write is still delivered.
     romeo
         .send("<presence to='juliet@localhost/here'><status>still here</status></presence>")
         .await

@@ -146,7 +146,7 @@ async fn streams_resume_after_a_restart_without_presence_changes_xep_0198_s5() {
     romeo.client.ping("localhost").await.unwrap();
 
     server.signal("TERM").unwrap();
-    // A closing stream tag would end the session (XEP-0198 §5).
+    // The server must disconnect without a closing stream tag, which would prevent resumption (XEP-0198 §5).
     for client in [&mut romeo.client, &mut juliet.client] {
         let end = loop {
             match client.receive().await {

@@ -32,13 +32,13 @@ pub(crate) struct ConfirmedLog {
 /// The confirmed writes of one client.
 #[derive(Clone, Debug, Default)]
 struct WriterLog {
-    /// The contacts in its roster.
+    /// Numbers of the contacts that the server confirmed adding to the client's roster.
     contacts: BTreeSet<u64>,
-    /// The offline messages for its recipient.
+    /// Numbers of the client's messages that the server confirmed storing for their offline recipient.
     waiting: BTreeSet<u64>,
 }
 
-/// Signals when the required number of steps is done.
+/// Counts down confirmed writes, and signals when it is time to kill the server.
 struct Countdown {
     left: Cell<usize>,
     reached: Notify,
@@ -58,7 +58,7 @@ fn writer(index: usize) -> String {
     format!("writer{index}")
 }
 
-/// The name of a writer's recipient, who is offline during the workload.
+/// The username of the account that client `index` sends messages to. It stays offline during the workload.
 fn friend(index: usize) -> String {
     format!("friend{index}")
 }

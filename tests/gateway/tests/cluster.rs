@@ -1,4 +1,4 @@
-//! The gateway on three nodes.
+//! Tests of the SIP gateway in a three-node cluster.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -61,7 +61,7 @@ async fn every_node_accepts_requests_and_subscriptions_outlive_their_node() {
     let mut proxy = Proxy::start().await;
     let (mut cluster, addresses) = start(&proxy).await;
     proxy.gateway = addresses[0];
-    // This subscription shows which node has the domain.
+    // Create a subscription, so that the metrics show which node hosts the gateway's SIP domain.
     proxy.ask(&SipText::subscribe("nobody")).await;
     let first = node_with(&cluster, "rookery_sip_subscriptions").await;
     proxy.answer("NOTIFY", "481 No", "").await;
@@ -83,7 +83,7 @@ async fn every_node_accepts_requests_and_subscriptions_outlive_their_node() {
     until_fault_tolerant(&cluster).await;
 
     cluster.nodes[first].kill().unwrap();
-    // The request waits until another node has taken over.
+    // This SIP request is answered only after another node has taken over the gateway from the killed one.
     assert_eq!(
         proxy
             .ask(&SipText::message("juliet", "meanwhile"))

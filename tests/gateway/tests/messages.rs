@@ -1,4 +1,4 @@
-//! MESSAGE in both directions (RFC 3428, RFC 7572), and how it meets the account's features.
+//! Tests of SIP MESSAGE in both directions (RFC 3428, RFC 7572), also with archiving, push and blocking.
 
 use rookery_testkit::{Client, Server};
 
@@ -68,7 +68,7 @@ async fn a_message_request_becomes_one_normal_message_however_often_it_arrives()
         "Subject: <hi>\r\nContent-Language: it\r\nContent-Type: text/plain;charset=UTF-8\r\n";
     let request = SipText::request("MESSAGE", "juliet", headers, "</body>ü");
     let request = request.with("From", "\"R\" <sip:O'Neil@sip.example;gr=phone>;tag=1");
-    // The same request again, then once more through another proxy.
+    // Send the same SIP request three times: twice directly, and once as if through another proxy.
     let failover = request.replace(
         "\r\nVia: ",
         "\r\nVia: SIP/2.0/UDP other.example;rport;branch=z9hG4bKx\r\nVia: ",
@@ -283,7 +283,7 @@ async fn only_accounts_may_use_the_gateway() {
         client.ping(ROMEO).await.unwrap().attribute("type"),
         Some("error")
     );
-    // A room forwards an invitation under its own address.
+    // A MUC room forwards an invitation from its own JID. A room is not an account, so the gateway must not relay it.
     client
         .send("<presence to='hall@conference.localhost/j'/>")
         .await

@@ -13,7 +13,7 @@ use crate::xmpp::stanza_with;
 
 const PASS: &str = "jabber:iq:pass";
 
-/// Options for a range of `ports`, at an address that no other test uses.
+/// Server options that give the PASS service `ports` ports, at a loopback address that no other test uses.
 fn options(ports: u16) -> ServerOptions {
     let [high, low] = free_address().unwrap().port().to_be_bytes();
     let last = 20_000 + ports - 1;
@@ -66,7 +66,8 @@ async fn connect_from(source: &str, to: SocketAddr) -> TcpStream {
     socket.connect(to).await.unwrap()
 }
 
-/// Connects a caller, and answers its announcement with an IQ of type `answer`. Returns the owner's port too.
+/// Connects to a PASS port from outside, and has the port's owner reply to the service's notification with an IQ of
+/// type `answer`. Returns the connection, and the proxy address at which the owner can pick it up.
 async fn call(owner: &mut Client, port: SocketAddr, answer: &str) -> (TcpStream, SocketAddr) {
     let caller = connect_from("127.0.0.3", port).await;
     let request = owner
@@ -132,7 +133,7 @@ async fn callers_reach_only_the_owner_and_a_disconnect_ends_both_sides() {
         };
         drop(closing);
         assert_closed(&mut other).await;
-        // The port must take the next caller, although this side stays open.
+        // Keep this socket open, to check that the PASS port accepts the next connection regardless.
         half_open.push(other);
     }
 }

@@ -23,7 +23,7 @@ pub(crate) struct Proxy {
     pub(crate) gateway: SocketAddr,
     /// Messages that arrived while the test waited for another.
     skipped: VecDeque<(SipText, SocketAddr)>,
-    /// The requests that were received, by which retransmissions are dropped.
+    /// The SIP requests received so far, kept to recognise and drop retransmissions.
     seen: BTreeSet<String>,
 }
 
@@ -52,7 +52,7 @@ impl SipText {
         )
     }
 
-    /// The first NOTIFY for this SUBSCRIBE, in which Romeo's `device` is open.
+    /// Builds the first NOTIFY for this SUBSCRIBE request. It reports Romeo's `device` as online (PIDF status `open`).
     pub(crate) fn notify(&self, device: &str) -> Self {
         let headers = "Event: presence\r\nSubscription-State: active;expires=600\r\nContent-Type: application/pidf+xml\r\n";
         let body = format!(
@@ -118,7 +118,8 @@ impl Proxy {
         }
     }
 
-    /// The options of a server that has this proxy and the account `juliet`. `sip` and `domain` are further settings.
+    /// Server options with this SIP proxy and the account `juliet`. `sip` and `domain` are extra TOML for the `[sip]`
+    /// and `[[sip.domain]]` tables.
     pub(crate) fn options(&self, sip: &str, domain: &str) -> ServerOptions {
         let (gateway, proxy) = (self.gateway, self.socket.local_addr().unwrap());
         ServerOptions {

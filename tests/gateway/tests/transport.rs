@@ -65,7 +65,7 @@ async fn requests_that_the_gateway_does_not_serve_are_refused() {
     ] {
         assert_eq!(proxy.ask(&request).await.status(), status, "{request:?}");
     }
-    // Compact header names, and no Content-Length.
+    // Build a request that uses SIP's compact header names and has no Content-Length.
     let compact = SipText::message("juliet", "accepted").replace("Content-Length: 8\r\n", "");
     let compact = compact
         .replace("\r\nFrom:", "\r\nf:")

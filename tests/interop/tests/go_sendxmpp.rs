@@ -22,7 +22,7 @@ fn go_sendxmpp(fixture: &InteropFixture, account: &str, authority: &Path, direct
     } else {
         fixture.server.c2s
     };
-    // It connects to this address, but verifies the certificate against the account's domain.
+    // go-sendxmpp connects to this address, but verifies the certificate against the account's domain.
     command.args(["--jserver", &server.to_string()]);
     command
 }

@@ -81,7 +81,7 @@ async fn stanza_js_chats_over_websocket_and_bosh() {
 #[tokio::test]
 async fn a_browser_user_logs_in_chats_and_uploads_an_image() {
     let fixture = InteropFixture::start().await;
-    // Upload URLs name 127.0.0.1, so they are of another origin than the page.
+    // Load the page from `localhost`. Upload URLs use 127.0.0.1, so the uploads are cross-origin requests.
     let page = format!("http://localhost:{}/", fixture.server.http.port());
     play_at(&fixture, "browser.mjs", "picture", &page);
 }

@@ -75,7 +75,8 @@ impl Pebble {
         })
     }
 
-    /// A server that orders from this authority, listens at `http`, and keeps its data in `data`.
+    /// Starts a server that gets its certificate from this Pebble CA, serves HTTP at `http`, and keeps its data in
+    /// `data`.
     async fn server(&self, http: SocketAddr, data: &Path, accounts: &[&str]) -> Server {
         let (ca, directory) = (self.home.path().join("ca.pem"), &self.directory);
         let options = ServerOptions {

@@ -82,7 +82,7 @@ async fn logs_in_subscribes_and_exchanges_messages() {
         .unwrap();
     romeo.until("What man art thou?");
 
-    // The server queried its capabilities, and they match the advertised hash.
+    // The server must have queried Profanity's capabilities, and found that they match the advertised hash.
     let verified = "rookery_capabilities_answers_total{outcome=\"verified\"}";
     fixture.server.until_metric(verified, 1.0).await.unwrap();
 

@@ -108,7 +108,7 @@ async fn receives_offline_messages() {
 #[tokio::test]
 async fn discovers_features_and_has_its_capabilities_verified() {
     let fixture = play("questions.py", "scene").await;
-    // Its own disco#info response matches the capability hash that it advertised.
+    // The server must have found that slixmpp's disco#info response matches its advertised capability hash.
     let verified = "rookery_capabilities_answers_total{outcome=\"verified\"}";
     fixture.server.until_metric(verified, 1.0).await.unwrap();
 }

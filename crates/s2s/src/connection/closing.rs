@@ -80,7 +80,7 @@ impl S2sConnection {
         }
     }
 
-    /// When the idle timeout expires.
+    /// The time at which the connection will have been idle long enough to be closed.
     pub(super) fn idle_at(&self) -> Instant {
         let idle = Duration::from_secs(self.context.settings.get().idle_seconds);
         let wrote = self

@@ -75,13 +75,13 @@ pub(crate) struct RemoteServerQueue {
     /// Whether this server must open a stream itself. That is needed if the bidirectional streams
     /// that the peer opened are not authenticated for every local domain in this queue.
     pub(crate) needs_own_stream: bool,
-    /// The stream is bidirectional.
+    /// Whether the current stream is bidirectional (XEP-0288).
     pub(crate) is_bidirectional: bool,
     /// The peer's address, while there is a stream.
     pub(crate) peer: Option<SocketAddr>,
     /// When a stanza was last queued.
     last_used: Moment,
-    /// The stream is to close once the queue is empty.
+    /// Whether to close the stream once the queue is empty.
     pub(crate) close_when_empty: bool,
     /// How many stream errors the peer has sent that may be caused by the oldest unacknowledged
     /// stanza.
@@ -200,9 +200,9 @@ impl RemoteServerQueue {
                 self.large.record_written(size);
             }
             if is_response(&outward.stanza) {
-                // Release a response's flow-control permit now instead of when the peer
-                // acknowledges it. Otherwise two servers that send each other many requests could
-                // both stop reading, each waiting for the other's acks.
+                // Stop counting an IQ result or error against its sender's flow-control limit now,
+                // without waiting for the peer's ack. Otherwise two servers that send each other
+                // many requests could both stop reading, each waiting for the other's acks.
                 outward.permit = None;
             }
             self.sent.push_back(outward);
@@ -306,8 +306,8 @@ impl RemoteServerQueue {
             return self.mark_all_delivered();
         }
         for outward in self.sent.iter_mut().skip(self.flushed) {
-            // Release the flow-control permit, so that the copy kept here does not throttle the
-            // sender.
+            // Stop counting the stanza against its sender's flow-control limit, so that the copy
+            // kept for resending does not throttle the sender.
             outward.permit = None;
         }
         self.flushed = self.sent.len();
@@ -401,9 +401,8 @@ impl RemoteServerQueue {
     /// Removes all stanzas, so that they can be rerouted to the cluster node that now sends to this remote domain.
     /// Removes none if this node has already begun to send them.
     pub(crate) fn take_unstarted(&mut self) -> Vec<ServiceStanza> {
-        // Reroute only if no stanza has been written yet. A queued stanza that has lost its
-        // flow-control permit was written to an earlier stream, and its sender no longer keeps a
-        // copy to resend.
+        // Reroute only if no stanza has been written yet. A queued stanza whose `permit` is `None`
+        // was written to an earlier stream, and its sender no longer keeps a copy to resend.
         let is_unstarted = self.peer.is_none()
             && self.resumable.is_none()
             && self.sent.is_empty()
@@ -439,7 +438,7 @@ fn is_response(stanza: &Stanza) -> bool {
     )
 }
 
-/// The sender's domain.
+/// The domain in the stanza's `from` address.
 fn sender(outward: &ServiceStanza) -> &str {
     let from = outward.stanza.from.as_ref();
     from.map(Jid::domain).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Tests of a link's queue.
+//! Tests of the outbound stanza queue for one remote server.
 
 use super::*;
 
@@ -76,7 +76,7 @@ fn stanza_that_repeatedly_causes_stream_errors_bounces_alone() {
     assert_eq!((link.stanzas(), link.bytes()), (0, 0));
 }
 
-/// A link with messages whose bodies have these sizes. Their ids are their positions.
+/// Creates a queue of messages whose bodies have these sizes. Each message's id is its index in `sizes`.
 fn link_with_sizes(sizes: &[usize], is_managed: bool) -> RemoteServerQueue {
     let mut link = link(&[]);
     link.has_stream_management = is_managed;
@@ -89,7 +89,8 @@ fn link_with_sizes(sizes: &[usize], is_managed: bool) -> RemoteServerQueue {
     link
 }
 
-/// Writes all that may be written. Returns the number of ack requests in it, and the ids of the refused stanzas.
+/// Serialises all stanzas that the queue is ready to send. Returns the number of ack requests in the output, and the
+/// ids of the stanzas rejected as too large.
 fn write_all(link: &mut RemoteServerQueue) -> (usize, Vec<String>) {
     let pieces: Vec<_> = (0..8).map(|_| link.write(|_| true, |_| true)).collect();
     let bytes = pieces.iter().flat_map(|piece| piece.bytes.clone());

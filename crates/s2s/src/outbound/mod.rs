@@ -94,7 +94,7 @@ impl StreamSendHalf {
         }
     }
 
-    /// The signal that there are stanzas to send.
+    /// Returns the signal that fires when the outbound queue has stanzas to send.
     pub(crate) fn wake(&self) -> Arc<Notify> {
         Arc::clone(&self.wake)
     }
@@ -259,7 +259,7 @@ impl StreamSendHalf {
         is_over.unwrap_or(true)
     }
 
-    /// When the oldest outstanding response times out.
+    /// The time at which the oldest unanswered stream management or dialback request times out.
     pub(crate) fn response_deadline(&self) -> Option<Instant> {
         let due = [self.response_pending_since, self.dialback_pending_since]
             .into_iter()

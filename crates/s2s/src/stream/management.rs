@@ -14,7 +14,7 @@ pub(crate) enum StreamManagementElement {
     Resume(String, u32),
     /// `<enabled/>`, with the id for resumption.
     Enabled(Option<String>),
-    /// `<resumed/>`, with the peer's handled count. `<failed/>` may carry one too.
+    /// `<resumed/>` (XEP-0198 §5), with the number of our stanzas that the peer has handled.
     Resumed(u32),
     Failed(Option<u32>),
     /// `<r/>`: an ack request (XEP-0198 §4).
@@ -26,7 +26,8 @@ pub(crate) enum StreamManagementElement {
 // === impl StreamManagementElement ===
 
 impl StreamManagementElement {
-    /// Parses an element; `None` if it is malformed or not allowed in this direction.
+    /// Parses a stream management element. `is_ours` is true if this server opened the stream. Returns `None` if the
+    /// element is malformed, or is one that only our side of the stream may send.
     pub(super) fn read(element: &Element, is_ours: bool) -> Option<Self> {
         let is_true = |name| matches!(element.attribute(name), Some("true" | "1"));
         let count = element.attribute("h").and_then(|count| count.parse().ok());

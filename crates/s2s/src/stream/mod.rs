@@ -40,7 +40,7 @@ pub(crate) enum S2sStreamEffect {
     /// Verify this dialback key with the authoritative server.
     Verify(DialbackRequest),
     Stanza(Stanza),
-    /// A stanza that is rejected without closing the stream.
+    /// An invalid stanza from the peer, with the stanza error for it. The stream stays open.
     Fault(Box<InvalidStanza>),
     /// Log this reason for rejecting a received stanza. The error reply is requested by a separate
     /// effect.
@@ -188,7 +188,7 @@ impl S2sStream {
         given.unwrap_or_else(|| format!("{}-{}", self.secret, self.restart_count))
     }
 
-    /// Whether stanzas may be sent.
+    /// Whether the stream is established: it is outbound, or its peer has authenticated at least one domain.
     pub(crate) fn is_open(&self) -> bool {
         self.is_outbound || !self.pairs.is_empty()
     }

@@ -55,7 +55,7 @@ pub struct PageBounds {
 /// Why a `<set/>` element is invalid. A request with such an element gets `bad-request`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResultSetError {
-    /// A value is not a non-negative number.
+    /// The named field of `<set/>` does not hold a non-negative integer.
     #[error("'{0}' in the result set management <set/> is not a number")]
     NotANumber(&'static str),
     /// A child of `<set/>` occurs twice.
@@ -198,7 +198,7 @@ fn child(name: &'static str, text: &str) -> Element {
     Element::new(name, ns::RESULT_SET).with_text(text)
 }
 
-/// The text of the only child of this name.
+/// Returns the text of the child of `set` with this name, if there is one. Fails if there are several.
 fn text(set: &Element, name: &'static str) -> Result<Option<Box<str>>, ResultSetError> {
     let mut named = set
         .children()

@@ -6,14 +6,14 @@ use rookery_xml::Element;
 /// `<retract/>`: retracts an earlier message (§3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetractionRequest {
-    /// The `id` of the message; in a room, the id that the room assigned to it (§5.1).
+    /// The `id` of the message to retract; in a room, the id that the room assigned to that message (§5.1).
     pub id: Box<str>,
 }
 
 /// `<retracted/>`: the tombstone of a retracted message in an archive (§4).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetractionTombstone {
-    /// The `id` of the retraction.
+    /// The `id` of the message that requested the retraction.
     pub id: Box<str>,
     /// Who retracted the message, if not its sender.
     pub by: Option<Jid>,

@@ -160,7 +160,7 @@ mod tests {
         let xml = format!("<message>{payload}</message>");
         let mut stanza = Stanza::parse_trusted(xml.into()).unwrap();
         StanzaId::remove_forged(&mut stanza, &juliet());
-        // The remaining children can still be parsed one by one.
+        // Check that the payload still parses after the removal, with one child for each recorded child name.
         assert_eq!(stanza.children().unwrap().len(), stanza.names().len());
         String::from_utf8(stanza.payload().to_vec()).unwrap()
     }

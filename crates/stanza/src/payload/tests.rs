@@ -162,7 +162,7 @@ fn assert_round_trip<T: PartialEq + Debug, E: Debug>(
     }
 }
 
-/// The same check for parsers that reject only other elements.
+/// Checks that a parsed value survives writing and parsing again, for a parser that returns an `Option`.
 fn assert_round_trip_opt<T: PartialEq + Debug>(
     element: &Element,
     parse: impl Fn(&Element) -> Option<T>,

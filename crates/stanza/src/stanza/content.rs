@@ -10,7 +10,8 @@ use super::PayloadName;
 /// The names of the first-level children. Most stanzas have few.
 pub(super) type PayloadNames = SmallVec<[PayloadName; 3]>;
 
-/// The immutable content of a stanza; a change replaces it. Empty content needs no allocation.
+/// A stanza's payload and extra attributes, shared by its clones and so never modified in place. Empty content needs no
+/// allocation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StanzaContent(Option<Arc<SharedStanzaContent>>);
 
@@ -22,7 +23,7 @@ struct SharedStanzaContent {
     /// The raw XML between the stanza's start and end tags. It relies on the default namespace
     /// `jabber:client` and on the prefixes that `attributes` declares.
     payload: Bytes,
-    /// The first-level children of the payload.
+    /// The names and byte ranges of the payload's first-level children.
     names: PayloadNames,
 }
 

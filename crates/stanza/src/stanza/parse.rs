@@ -227,7 +227,8 @@ fn read(frame: &Bytes, top: &ShallowParsedStanza<'_>) -> Result<Stanza, StanzaPa
     Ok(stanza)
 }
 
-/// Returns the kind for a stanza's name and type, and whether the type is a standard one.
+/// Determines the `StanzaType` from the element name and the `type` attribute. The returned flag is false for a
+/// presence or IQ whose `type` is invalid.
 fn kind(
     top: &ShallowParsedStanza<'_>,
     type_name: Option<&str>,
@@ -275,7 +276,7 @@ fn check_iq(
     ))
 }
 
-/// Concatenates these ranges of a frame, each preceded by a space.
+/// Concatenates these byte ranges of the stanza's XML (`frame`), with a space before each.
 fn verbatim(frame: &Bytes, ranges: &[Range<usize>]) -> Bytes {
     let mut out = Vec::new();
     for range in ranges {

@@ -19,7 +19,7 @@ proptest! {
         let limits = XmlLimits { max_name_bytes: usize::MAX, ..XmlLimits::default() };
         let bytes = element.to_bytes(default);
         prop_assert_eq!(Element::parse(&bytes, &namespaces, &limits), Ok(element));
-        // The output depends only on the default namespace and uses no unusual syntax.
+        // The serialised element must need no prefixes from a stream header, and no syntax normalisation.
         let top = read_outline(&bytes, &namespaces, &limits).unwrap();
         prop_assert!(top.borrowed_prefixes.is_empty() && !top.is_unusual);
     }

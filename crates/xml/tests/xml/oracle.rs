@@ -63,7 +63,7 @@ fn rxml_parse(mut document: &[u8]) -> Option<Vec<XmlEvent>> {
     Some(events)
 }
 
-/// Reads a document with both of our readers, which must agree.
+/// Parses a document with `Element::parse`, and asserts that `read_outline` accepts or rejects it in the same way.
 fn our_parse(document: &[u8]) -> Result<Element, XmlError> {
     let (namespaces, limits) = (StreamNamespaces::default(), XmlLimits::default());
     let tree = Element::parse(document, &namespaces, &limits);

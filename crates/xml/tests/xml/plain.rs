@@ -44,7 +44,7 @@ fn start(tag: &BytesStart<'_>) -> CanonicalNode {
         let value = attribute.normalized_value(XmlVersion::Implicit1_0).unwrap();
         (attribute.key.0.to_owned(), value.into_owned())
     });
-    // The implicit `xml` declaration is omitted.
+    // Drop `xmlns:xml`: the prefix `xml` is always bound, so canonical XML omits its declaration.
     let attributes = attributes.filter(|(name, _)| name != "xmlns:xml");
     CanonicalNode::Start(tag.name().0.to_owned(), attributes.collect())
 }

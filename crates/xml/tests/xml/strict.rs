@@ -1,8 +1,8 @@
-//! Tests of rejected XML and its errors. Every case runs through both readers.
+//! Tests of rejected XML and its errors. Every case runs through both `read_outline` and `Element::parse`.
 
 use rookery_xml::{Element, StreamNamespaces, XmlError, XmlLimits, read_outline};
 
-/// Reads with both readers, which must agree.
+/// Parses `bytes` with `read_outline` and `Element::parse`, and asserts that both give the same verdict.
 fn read_within(limits: &XmlLimits, bytes: &[u8]) -> Result<(), XmlError> {
     let namespaces = StreamNamespaces::with_default("jabber:client").and_prefix("s", "urn:s");
     let top = read_outline(bytes, &namespaces, limits).map(|_| ());

@@ -36,7 +36,7 @@ impl SceneRunner<'_> {
                 .collect();
             for (name, _) in &present {
                 let stanzas = barrier_stanzas(&mark, &accounts, &present);
-                // A closed connection is detected by the next read.
+                // Ignore a send error here: the next read detects the closed connection.
                 drop(self.send(name, stanzas.as_bytes()).await);
             }
             // Number of marker messages that each client still expects.
@@ -125,7 +125,7 @@ pub(super) fn addressed_services(stanzas: &[u8]) -> Vec<String> {
     stanzas.iter().filter_map(service).collect()
 }
 
-/// Whether the element is a marker or a ping response of this round.
+/// Whether the element is a marker message or ping response of the barrier round whose ids start with `mark`.
 fn is_of_round(element: &Element, mark: &str) -> bool {
     let id = element.attribute("id").unwrap_or_default();
     id.starts_with(mark) && element.attribute("type") != Some("get")

@@ -13,7 +13,8 @@ use crate::{expectation, template};
 pub struct MissingStanza {
     /// The line of the script.
     pub line: usize,
-    /// The stanza's id, or else its name and the id of the last stanza that had one.
+    /// Identifies the missing stanza by its id. A stanza without one is named like `message after ID`, after the last
+    /// stanza that had an id.
     pub key: String,
     /// The expected stanza and the stanzas received instead.
     pub details: String,

@@ -308,7 +308,7 @@ impl<'a> SceneRunner<'a> {
     }
 }
 
-/// Returns the index of the first candidate that matches the event.
+/// Returns the index of the first pattern in `candidates` that the received event matches.
 fn find(
     candidates: &[Element],
     event: &ActorEvent,

@@ -1,4 +1,5 @@
-//! Ledger tests on three nodes, one of which crashes, freezes, is partitioned or is upgraded. Its clients fail over.
+//! Message delivery tests on three nodes, one of which crashes, freezes, is partitioned or is upgraded. That node's
+//! clients fail over to the others.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;

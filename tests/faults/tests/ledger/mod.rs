@@ -27,13 +27,13 @@ use progress::{EventCounter, SeededRng};
 use recipient::{RecipientKind, receive_messages, receive_rest};
 use sender::send;
 
-/// The faults and the client load of one ledger test.
+/// The faults and the client load of one message delivery test.
 struct LedgerPlan {
     /// Number of sender and recipient pairs.
     pairs: usize,
-    /// How often the server is stopped.
+    /// How many times the server is stopped and restarted.
     rounds: u64,
-    /// The signal that stops it.
+    /// Name of the signal that stops the server in each round.
     signal: &'static str,
     extra: &'static str,
     /// The disk that loses power after each round. Without one, the kernel keeps unsynced data.
@@ -45,7 +45,7 @@ struct LedgerPlan {
     kind: fn(usize) -> RecipientKind,
     /// Whether a pair's sender uses no stream management.
     is_plain_sender: fn(usize) -> bool,
-    /// A connection breaks once in this many client steps, on average.
+    /// On average, a client breaks its connection once in this many sent bursts or received elements.
     cut_every: u64,
 }
 
@@ -66,14 +66,14 @@ struct Round<'a> {
     kind: fn(usize) -> RecipientKind,
     is_plain_sender: fn(usize) -> bool,
     cut_every: u64,
-    /// Number of events for which a late recipient stays offline.
+    /// How long a recipient that reconnects late stays offline, measured in increments of the `progress` counter.
     absence: u64,
 }
 
 // === impl LedgerPlan ===
 
 impl LedgerPlan {
-    /// Half as many clients, for plans in which each message takes longer.
+    /// A plan with half the default number of clients, for tests in which each message takes longer.
     fn small() -> Self {
         Self {
             pairs: clients() / 4,
@@ -369,7 +369,8 @@ async fn the_ledger_detects_message_loss_on_a_disk_that_does_not_sync() {
     let plan = LedgerPlan {
         rounds: 3,
         disk: Some(SimulatedDisk::new().unwrap().lying("messages")),
-        // The server would reject a log of which only random sectors survived.
+        // Discard all unsynced writes: the server would reject a message log file of which only
+        // random sectors survived.
         keeps_any: false,
         ..LedgerPlan::small()
     };

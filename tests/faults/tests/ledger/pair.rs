@@ -9,24 +9,25 @@ use crate::support::number;
 
 const SID: &str = "urn:xmpp:sid:0";
 
-/// The messages that one pair has sent and received, by number.
+/// Records the fate of each numbered message from one sender to its recipient.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PairLedger {
-    /// The last number that was sent.
+    /// Sequence number of the last message sent.
     pub(super) sent: u64,
-    /// The numbers that were acknowledged.
+    /// Sequence numbers of the messages that the server acknowledged.
     acknowledged: BTreeSet<u64>,
-    /// The numbers that bounced with an error.
+    /// Sequence numbers of the messages that bounced with an error.
     refused: BTreeSet<u64>,
-    /// The numbers in order of first receipt.
+    /// Sequence numbers of the received messages, in order of first receipt.
     received: Vec<u64>,
-    /// The stanza id of each received number, and the reverse map.
+    /// The stanza id (XEP-0359) of each received message, by sequence number.
     ids: BTreeMap<u64, String>,
     numbers: BTreeMap<String, u64>,
     /// Descriptions of violations of the delivery guarantee.
     violations: Vec<String>,
-    /// How often a stream was resumed, and how often that was refused.
+    /// Number of successful stream resumptions.
     pub(super) resumed: u64,
+    /// Number of stream resumptions that the server refused.
     pub(super) failed: u64,
     /// Number of duplicate deliveries.
     pub(super) duplicates: u64,

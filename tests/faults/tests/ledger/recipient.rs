@@ -148,7 +148,8 @@ async fn log_in(round: &Round<'_>, index: usize) -> Result<Client, ClientError> 
     .await
 }
 
-/// Receives the remaining messages, up to a marker sent to itself. An account's queued messages arrive in order.
+/// Receives the recipient's remaining messages. It sends itself a marker message and reads up to that, because an
+/// account's queued messages arrive in order.
 pub(super) async fn receive_rest(round: &Round<'_>, index: usize, pair: &RefCell<PairLedger>) {
     let mut client = log_in(round, index).await.unwrap();
     client.send("<presence/>").await.unwrap();

@@ -94,8 +94,8 @@ fn message(index: usize, number: u64, bytes: usize) -> String {
 // === impl Sender ===
 
 impl<'a> Sender<'a> {
-    /// Resumes the previous stream and resends unacknowledged messages, or starts a new session. In that case
-    /// their fate stays unknown, and their numbers are not reused.
+    /// Resumes the previous stream and resends its unacknowledged messages, or else starts a new session. A new session
+    /// neither resends those messages nor reuses their numbers, so they may or may not arrive.
     async fn begin(
         round: &'a Round<'a>,
         index: usize,

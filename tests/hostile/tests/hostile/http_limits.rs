@@ -113,7 +113,7 @@ async fn a_client_that_reads_no_responses_gets_backpressure() {
     let server = start(&[]).await;
     let mut socket = connect(&server, 1).await;
     let requests = "OPTIONS /http-bind HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(4096);
-    // Far more than the kernel's buffers hold.
+    // Send far more requests than the kernel's socket buffers can hold.
     for _ in 0..512 {
         let written = timeout(
             Duration::from_secs(2),

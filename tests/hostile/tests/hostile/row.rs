@@ -30,7 +30,7 @@ pub(crate) enum ConnectionStage {
 /// The expected response to a hostile input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ExpectedOutcome {
-    /// A stream error of this condition, the end of the stream, the end of the connection.
+    /// A stream error with this condition, after which the server closes the stream and the connection.
     Stream(String),
     /// A SASL failure with this condition; the stream stays open.
     Sasl(String),
@@ -48,7 +48,7 @@ pub(crate) enum ExpectedOutcome {
     Closed,
     /// A TLS alert instead of XML.
     Alert,
-    /// The row's act function succeeds.
+    /// The test function that the table row names returns `Ok`.
     Holds,
 }
 

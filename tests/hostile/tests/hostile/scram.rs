@@ -30,7 +30,7 @@ pub(crate) struct ScramAttempt {
 // === impl ScramAttempt ===
 
 impl ScramAttempt {
-    /// An exchange that is valid if the header is valid and `data` matches it.
+    /// Creates an untampered SCRAM attempt with this GS2 header and channel binding data.
     pub(crate) fn valid(header: &'static str, data: &[u8]) -> Self {
         Self {
             mechanism: if header.starts_with('p') {

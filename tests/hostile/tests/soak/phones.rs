@@ -171,7 +171,7 @@ pub(crate) async fn message_phone(soak: &SoakContext, number: usize) {
     let mut device = soak.server.log_in(&phone(number), "desk").await.unwrap();
     let mut pace = interval(SEND_INTERVAL);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Continue past the end, because a phone checks the time only after it has received enough stanzas.
+    // Keep sending after the test's end time: a phone checks the clock only after it has received enough stanzas.
     let end = soak.end + 3 * OFFLINE_TIME;
     while Instant::now() < end {
         tokio::select! {

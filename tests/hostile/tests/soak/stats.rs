@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use rookery_testkit::Server;
 
-/// Allowed memory growth after the warm-up: a factor plus a constant.
+/// Factor by which memory use may grow after the warm-up. `GROWTH_KIB` is allowed on top.
 const GROWTH: f64 = 1.05;
 const GROWTH_KIB: f64 = 6.0 * 1024.0;
-/// Allowed latency growth: a factor plus a constant. Generous, because the machine may be busy.
+/// Factor by which latency may grow. `SLOWER_MS` is allowed on top. Both are generous, because the machine may be busy.
 const SLOWER: f64 = 3.0;
 const SLOWER_MS: f64 = 200.0;
 

@@ -12,7 +12,7 @@ use crate::SoakContext;
 const SEND_INTERVAL: Duration = Duration::from_millis(100);
 /// A chatting user changes its presence after this many messages.
 const MESSAGES_PER_PRESENCE: u64 = 20;
-/// How long the last message may take.
+/// How long to wait at the end of the test for the last chat message to arrive.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Enough 64 KiB messages to overflow the kernel's and the server's buffers for one client.
 const FLOOD: usize = 160;

@@ -15,7 +15,7 @@ fn each_part_has_1023_octets_at_most() {
         (JidPart::Resource, JidPartProblem::TooLong)
     );
     assert_eq!(fault(&bad), (JidPart::Domain, JidPartProblem::TooLong));
-    // Octets of UTF-8, not characters.
+    // The length limit counts UTF-8 bytes, not characters: these 512 characters take 1024 bytes.
     let wide = "\u{e9}".repeat(512);
     assert_eq!(
         fault(&format!("{wide}@b")),
@@ -148,10 +148,12 @@ fn localparts_are_compared_without_case_and_resourceparts_with_it() {
 
 #[test]
 fn resourceparts_may_match_opaque_string_or_resourceprep() {
-    // Both profiles compose characters and map non-ASCII spaces to U+0020 (RFC 8265 §4.2.2).
+    // Both PRECIS and stringprep compose characters and map non-ASCII spaces to U+0020 (RFC 8265 §4.2.2).
     assert_eq!(jid("b/e\u{301}").resource(), Some("\u{e9}"));
     assert_eq!(jid("b/a\u{3000}b").resource(), Some("a b"));
-    // The first emoji is newer than stringprep, but only stringprep handles joiners and variation selectors.
+    // The first emoji is newer than stringprep's Unicode tables, and stays unchanged. The others
+    // have a variation selector or joiner, which only the stringprep fallback accepts, by removing
+    // it.
     assert_eq!(jid("b/\u{1f980}").resource(), Some("\u{1f980}"));
     assert_eq!(jid("b/\u{2764}\u{fe0f}").resource(), Some("\u{2764}"));
     assert_eq!(

@@ -92,7 +92,7 @@ fn non_jids_of_table_2_that_rfc_6122_allows_are_refused_when_enforced() {
         };
         assert_eq!(enforced, Err(refused), "{text}");
     }
-    // Nodeprep has mapped the numeral to letters, so the result is a valid name.
+    // Nodeprep maps the Roman numeral U+2163 to the letters `iv`, which gives a valid localpart.
     assert_eq!(jid("henry\u{2163}@example.com"), jid("henryiv@example.com"));
     assert_eq!(
         jid("\u{265A}@example.com").enforce().unwrap_err().part,

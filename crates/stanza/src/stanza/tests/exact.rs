@@ -4,9 +4,9 @@ use super::*;
 
 /// Payloads that careless reserialisation would change.
 const PAYLOADS: &[&str] = &[
-    // White space, references, quotes, empty elements written both ways.
+    // A payload with white space, references, both kinds of quotes, and empty elements as `<b></b>` and `<c/>`.
     "\n  <body>  a\t&amp;&quot;&apos;&gt;&#13; > \"' </body>\n  <a x=\"1\" y='2&#10;3'/><b></b><c/>\n",
-    // Prefixes declared, used and redeclared inside.
+    // A payload that declares a namespace prefix, uses it, and redeclares it in a child.
     "<x:a xmlns:x='urn:1'><x:b xmlns:x='urn:2' x:c='d'><e xmlns=''/></x:b></x:a><f xmlns='urn:3'><g xml:lang='de'/></f>",
     // An element that redeclares its namespace.
     "<body xmlns='jabber:client'>b</body>",

@@ -1,4 +1,4 @@
-//! Components that exceed their limits. Each act starts its own server.
+//! Tests of components (XEP-0114) that exceed their limits. Each test starts its own server.
 
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
@@ -100,7 +100,7 @@ pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
     _servers: &TestServers,
     source: IpAddr,
 ) -> ActResult {
-    // During each slow sync, all of the component's in-flight stanzas queue up for one account.
+    // Slow down the disk, so that the component's stanzas pile up at the recipient's account during each sync.
     let disk = spawn_blocking(SimulatedDisk::new).await??;
     let disk = disk.slow(Duration::from_millis(100));
     let address = free_address()?;
@@ -170,7 +170,7 @@ pub(super) async fn who_writes_to_a_component_that_does_not_read_is_told(
     Ok(())
 }
 
-/// Whether an error comes before the answer to the ping.
+/// Whether the message just sent bounced with `remote-server-timeout` before the ping that follows it was answered.
 async fn has_bounced(writer: &mut Client) -> Result<bool, ClientError> {
     let answer = writer.element().await?;
     if answer.attribute("id") == Some("p") {

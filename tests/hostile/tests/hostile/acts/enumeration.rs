@@ -14,10 +14,10 @@ use super::logins::{SASL, begin, secured};
 use super::{ActResult, check};
 use crate::servers::{self, TestServers};
 
-/// An existing and a nonexistent username of equal length.
+/// The name of an existing account. It is as long as `UNKNOWN`, the name of a nonexistent one.
 const KNOWN: &str = "known";
 const UNKNOWN: &str = "nobod";
-/// How often each name is tried when time is measured.
+/// Minimum number of login attempts per username in the timing comparison.
 const MIN_SAMPLES: usize = 20;
 const MAX_SAMPLES: usize = 250;
 /// Maximum relative difference between the two timings. Password hashing dominates a login, so a server that

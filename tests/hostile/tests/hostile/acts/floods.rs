@@ -13,7 +13,8 @@ use super::{ActResult, LONG_TIMEOUT, bound, check, has_error, read_to_close, rec
 use crate::row::ConnectionStage;
 use crate::servers::{self, Canary, TestServers};
 
-/// These limits match the configuration of the `low_limits` and `short_timeouts` servers.
+/// Maximum sessions per account. This and the limits below match the configuration of the test servers `low_limits` and
+/// `short_timeouts`.
 const SESSIONS: usize = 5;
 const ROSTER_ITEMS: usize = 20;
 const REQUESTS: usize = 3;

@@ -37,7 +37,7 @@ pub(super) async fn begin(
     Ok((answer.name().to_owned(), condition.unwrap_or(data)))
 }
 
-/// The `short_timeouts` server allows three failed logins from each address.
+/// Checks that an IP address is refused after too many failed logins. The test server allows three.
 pub(super) async fn an_address_that_fails_too_often_is_refused(
     servers: &TestServers,
     source: IpAddr,

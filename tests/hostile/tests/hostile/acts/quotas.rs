@@ -8,7 +8,7 @@ use rookery_testkit::Client;
 use super::{ActResult, bound, check, has_error};
 use crate::servers::TestServers;
 
-/// These limits match the configuration of the `low_limits` server.
+/// Maximum size of a vCard. This and the limits below match the configuration of the test server `low_limits`.
 const VCARD_BYTES: usize = 4096;
 const ELEMENTS: usize = 10;
 const BLOCKED: usize = 20;

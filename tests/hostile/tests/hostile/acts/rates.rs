@@ -1,4 +1,4 @@
-//! Connection, login and stanza rate limits (RFC 6120 §13.12). Each act starts its own server.
+//! Tests of the connection, login and stanza rate limits (RFC 6120 §13.12). Each test starts its own server.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use crate::servers::{self, Canary, TestServers};
 
 const CONNECTIONS: usize = 5;
 const PER_MINUTE: usize = 20;
-/// The minimum value of `logins_in_progress`.
+/// The test server's limit on concurrent logins: the lowest value that `limits.logins_in_progress` accepts.
 const LOGINS: usize = 16;
 /// How long to wait when no response is expected. It can be short, because a slow server cannot
 /// make such a check fail.
@@ -36,7 +36,8 @@ async fn is_refused(server: &Server, source: IpAddr) -> Result<bool, Box<dyn Err
     }
 }
 
-/// Tries a few connections, because a refusal can take longer than `QUIET_PERIOD`.
+/// Whether the server refuses any of five new connections. One attempt is not enough, because a refusal can take longer
+/// than `QUIET_PERIOD`.
 async fn is_soon_refused(server: &Server, source: IpAddr) -> Result<bool, Box<dyn Error>> {
     for _ in 0..5 {
         if is_refused(server, source).await? {

@@ -11,7 +11,7 @@ use crate::servers::{self, TestServers};
 
 /// The `accounts_per_address` limit of the `low_limits` server.
 const ACCOUNTS: usize = 2;
-/// How many names an address may try for each account that it may make.
+/// Number of usernames that one IP address may try for each account that it is allowed to register.
 const TRIES: usize = 10;
 
 /// Sends a `jabber:iq:register` set. Returns `result`, or the error condition.
@@ -120,7 +120,7 @@ pub(super) async fn nobody_touches_an_account_before_login(
         let outcome = ask(&mut client, inside).await?;
         check(outcome == wanted, format!("{inside}: {outcome}"))?;
     }
-    // A spoofed `from` must not help.
+    // The password change must also fail if the client spoofs the account's JID in `from`.
     client
         .send(
             "<iq type='set' id='r' from='known@localhost'><query xmlns='jabber:iq:register'>\

@@ -12,12 +12,13 @@ use crate::servers::TestServers;
 const HANDSHAKE: u8 = 22;
 const ALERT: u8 = 21;
 const TLS_1_2: u16 = 0x0303;
-/// Alerts of RFC 5246 §7.2.
+/// Code of the TLS alert `handshake_failure` (RFC 5246 §7.2).
 const HANDSHAKE_FAILURE: u8 = 40;
 const PROTOCOL_VERSION: u8 = 70;
 /// The ECDSA suites that RFC 9325 §4.2 recommends: ECDHE with AES-GCM and ChaCha20.
 const SAFE: &[u16] = &[0xc02b, 0xc02c, 0xcca9];
-/// NULL, export, RC4, 3DES, AES-CBC, without forward secrecy, anonymous, SHA-1 with ECDHE.
+/// Weak cipher suites that the server must refuse: NULL, export, RC4, 3DES, AES-CBC, those without forward secrecy,
+/// anonymous ones, and ECDHE with SHA-1.
 const WEAK: &[u16] = &[
     0x0000, 0x0001, 0x0003, 0x0004, 0x0005, 0x000a, 0x002f, 0x0035, 0x003c, 0x009c, 0x009d, 0x0034,
     0x006d, 0xc006, 0xc007, 0xc008, 0xc009, 0xc00a, 0xc012, 0xc013, 0xc014, 0xc023, 0xc024, 0xc027,
