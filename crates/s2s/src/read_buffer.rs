@@ -48,7 +48,7 @@ pub(crate) async fn wait_for_end<S: AsyncRead + Unpin>(stream: &mut S) {
         {}
     };
     if timeout(CLOSE_TIMEOUT, ended).await.is_err() {
-        tracing::debug!("timed out waiting for the remote server to close its side of the s2s connection");
+        tracing::debug!("timed out waiting for the remote server to close the s2s connection");
     }
 }
 
