@@ -145,8 +145,8 @@ async fn come_and_go(
         session: SessionId(session),
     };
     let mut taken = Histogram::new(3)?;
-    // How long one bind/unbind cycle of a session would take, in microseconds, if the total rate
-    // were one change per second. A cycle is two changes, and all sessions share the rate.
+    // Microseconds per bind/unbind cycle of one session, before dividing by the total rate. A cycle is two routing
+    // table changes, and the sessions of all nodes share the rate.
     let round = 2_000_000 * NODES * load.sessions;
     let pause = (load.rate > 0).then(|| round / load.rate);
     let first = pause.unwrap_or_default() * session / load.sessions;

@@ -124,7 +124,8 @@ pub(crate) async fn identify(
     Ok(identity)
 }
 
-/// Creates the identity of a new node. It joins the cluster of its peers, if they have one.
+/// Creates the identity of a new node: as a future member of its peers' cluster if there is one, or else as the founder
+/// of a new cluster. Keeps asking the peers while this node may not found one.
 async fn create_identity(
     settings: &ClusterNodeSettings,
     others: &PeerDiscovery,
@@ -178,8 +179,8 @@ fn unadmitted_identity(
     })
 }
 
-/// Checks that the store still belongs to the cluster of a returning member. Skipped if the store is unreachable,
-/// because the cluster must be able to restart without it.
+/// Checks, when a member restarts, that the shared store still belongs to its cluster. Skips the check if the store is
+/// unreachable, so that the cluster can restart during a store outage.
 async fn check_store(
     settings: &ClusterNodeSettings,
     identity: &NodeIdentity,

@@ -149,8 +149,8 @@ impl PeerDiscovery {
             .await
     }
 
-    /// Returns the first socket address whose node satisfies `is_wanted`. A node that fails the TLS handshake cannot
-    /// be checked, and counts as a match.
+    /// Requests the status of the node at each of `sockets`, and returns the first address whose reply satisfies
+    /// `is_wanted`. A failed TLS handshake also counts as a match, because that node cannot be ruled out.
     async fn find_running(
         &self,
         sockets: Vec<SocketAddr>,
@@ -200,12 +200,10 @@ impl PeerDiscovery {
 // === impl PeerStatuses ===
 
 impl PeerStatuses {
-    /// Adds the status replies of nodes that are not in `cluster.peers`, but were found through the
-    /// store. If a configured peer has replied, replies from any other cluster are dropped: they
-    /// could hide that `cluster.peers` points to the wrong cluster.
+    /// Merges in the status replies of nodes that were found through the store rather than in `cluster.peers`.
     ///
-    /// An address from the store may be stale, so a failed TLS handshake with it counts only as
-    /// "unreachable".
+    /// If a configured peer has replied, replies from other clusters are dropped, so that they cannot hide a wrong
+    /// `cluster.peers`. A failed TLS handshake counts only as "unreachable", because the stored address may be stale.
     fn add_announced(&mut self, announced: Self) {
         let configured = self.clusters();
         let fits =

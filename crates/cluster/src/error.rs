@@ -100,8 +100,8 @@ pub enum ClusterError {
     /// The last node cannot leave.
     #[error("cannot remove the only node of a cluster")]
     OnlyNode,
-    /// Raft has stopped on this node.
-    #[error("the Raft log has stopped: {0}")]
+    /// Raft is not running on this node: it could not start, it has failed, or the node is shutting down.
+    #[error("Raft is not running on this node, because of a failure or a shutdown: {0}")]
     Stopped(String),
     /// A command could not be committed to the Raft log.
     #[error(transparent)]

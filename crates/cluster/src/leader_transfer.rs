@@ -1,12 +1,14 @@
-//! Leadership transfer.
+//! Transfers Raft leadership to a chosen voter (the successor), which openraft cannot do itself.
 //!
-//! openraft does not support it, and a voter grants no vote while it receives heartbeats. So the leader pauses
-//! proposals until the successor has the whole log. It then announces the next term, in the successor's name, to every
-//! voter including itself, which releases them from the old leader. The successor then starts a normal election. If
-//! any step fails, an election timeout elects a leader anyway.
+//! A voter grants no vote while it receives heartbeats, so the transfer takes three steps:
 //!
-//! The announcement is an `AppendEntries` request whose previous entry does not exist: a voter adopts the term and
-//! leaves its log unchanged.
+//! 1. The leader pauses proposals until the successor has the whole log.
+//! 2. The leader announces the next term to all voters, including itself, with the successor as its sender. The voters
+//!    then stop following the old leader.
+//! 3. The successor starts a normal election.
+//!
+//! If a step fails, a leader is elected after the election timeout. The announcement is an `AppendEntries` request
+//! whose previous entry does not exist, so a voter adopts the term and leaves its log unchanged.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -67,7 +67,7 @@ pub(crate) struct RaftMember {
     pub(crate) readiness: Mutex<NodeReadiness>,
 }
 
-/// This node's readiness, as reported by its server.
+/// The readiness conditions that this node does not meet yet, and whether it is stopping. Sent in status replies.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeReadiness {
     pub(crate) closed_gates: Vec<String>,
@@ -81,7 +81,7 @@ pub enum ProposeError {
     #[error("the cluster has no reachable leader")]
     NoLeader,
     /// Raft has stopped on this node.
-    #[error("the Raft log has stopped: {0}")]
+    #[error("Raft is not running on this node, because of a failure or a shutdown: {0}")]
     Stopped(String),
     /// The leader's reply cannot be decoded.
     #[error("cannot decode the leader's reply: {0}")]
@@ -127,7 +127,7 @@ impl RaftMember {
         metrics.current_leader.is_some() && is_confirmed
     }
 
-    /// The voters: two sets during a joint-consensus change.
+    /// The member ids of the Raft voters: one set, or the old and the new set during a change (joint consensus).
     pub(crate) fn voters(&self) -> Vec<BTreeSet<u64>> {
         let metrics = self.raft.metrics().borrow().clone();
         let group = metrics.membership_config.membership();

@@ -26,7 +26,7 @@ label! {
 }
 
 label! {
-    /// A position in the Raft log.
+    /// Metric label that says which Raft log index a gauge reports.
     pub(crate) enum RaftLogPosition("pointer") {
         /// The newest entry on this node.
         Last = "last",
@@ -170,7 +170,7 @@ pub(crate) struct RaftDurationMetrics {
     pub(crate) snapshots: HistogramFamily<SnapshotOperation>,
 }
 
-/// Metrics by peer.
+/// Gauges for each other node: its state, heartbeat age, round-trip time and clock offset.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerHealthMetrics {
     pub(crate) states: DynamicLabelMetric<Gauge, (PeerHealth,)>,

@@ -67,7 +67,7 @@ pub(crate) async fn run(member: Arc<RaftMember>, metrics: ClusterMetrics, direct
             .set(i64::from(member.table.members().version()));
         if has_stopped {
             if let Err(why) = now.running_state {
-                tracing::info!(%why, "the Raft log has stopped");
+                tracing::info!(%why, "Raft has stopped on this node until its next start");
             }
             return;
         }
@@ -151,7 +151,7 @@ fn update_membership_metrics(now: &RaftMetrics, serving: &[u64], metrics: &Clust
     }
 }
 
-/// Sets each follower's heartbeat age.
+/// Sets, for each follower, the gauge of the time since it last replied to the leader.
 fn update_heartbeat_ages(
     now: &RaftMetrics,
     unresponsive: &LastRaftContact,

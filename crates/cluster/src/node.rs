@@ -342,7 +342,8 @@ impl ClusterNode {
         }))
     }
 
-    /// Creates the queues to the other nodes. They accept peer messages at once, and send them on tasks of `scope`.
+    /// Creates the forwarder that exchanges stanzas and other messages with the other nodes, and starts accepting their
+    /// streams. Its tasks run in `scope`.
     pub fn forwarder(
         &self,
         settings: PeerQueueLimits,
@@ -450,9 +451,8 @@ impl ClusterNode {
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = &metrics.membership_config;
         let votes = group.membership().voter_ids().any(|id| id == member.0);
-        // The leader sees a membership change before it is committed, so the leader counts the
-        // member as a voter until the commit. A follower needs no such check, because it learns of
-        // the change from the leader.
+        // The leader sees a membership change before it is committed, so on the leader, count `member` as a voter until
+        // the latest change is applied. A follower needs no such check: it learns of the change from the leader.
         let is_agreed = metrics.last_applied >= *group.log_id();
         votes || (metrics.state == ServerState::Leader && !is_agreed)
     }

@@ -110,7 +110,7 @@ impl PeerChannels {
         SessionsClient::with_interceptor(self.channel(member.0, known), self.caller.clone())
     }
 
-    /// A client for the lease service, on the Raft channel.
+    /// Returns a gRPC client for lease renewals and failure inquiries to `member`. It shares the Raft connection.
     pub(crate) fn leases(
         &self,
         member: u64,
@@ -233,7 +233,8 @@ impl PeerChannels {
 }
 
 impl PeerApi for PeerChannels {
-    /// Opens a separate connection, so that Raft traffic never waits behind peer messages.
+    /// Streams message batches to the node at `address`. Uses a connection of its own, so that Raft RPCs never wait
+    /// behind forwarded stanzas.
     fn forward(
         &self,
         address: &str,

@@ -49,10 +49,9 @@ struct QueuedProposal {
     span: Option<TraceSpan>,
 }
 
-/// Routing table changes that no caller waits for, and that are retried until they are committed.
+/// Queue of the routing table changes that are retried in the background until they are committed.
 ///
-/// Each either removes a table entry (at most one change per entry) or records that an external
-/// component has connected.
+/// It holds only removals of table entries (at most one per entry) and new connections of external components.
 #[derive(Debug, Default)]
 struct RouteChangeRetryQueue {
     changes: Mutex<Vec<RouteChange>>,
@@ -69,7 +68,7 @@ pub enum RouteChangeError {
     #[error(transparent)]
     Unknown(#[from] ProposeError),
     /// The node is being stopped.
-    #[error("the node is being stopped")]
+    #[error("the routing table change was not confirmed: this node is shutting down")]
     Stopped,
 }
 

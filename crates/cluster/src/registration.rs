@@ -144,8 +144,8 @@ impl NodeProcessRegistration<'_> {
         drop(timeout(INTRODUCTION_TIMEOUT, join_all(calls)).await);
     }
 
-    /// Commits a command and waits until this node has applied it. Returns the answer, and when the successful attempt
-    /// began. Works even if all nodes have restarted at other addresses.
+    /// Commits a command to the Raft log during start-up, and waits until this node has applied it. Returns its result
+    /// and the start time of the successful attempt. Works even if all nodes have restarted at new addresses.
     async fn commit(
         &self,
         command: &RoutingCommand,
@@ -159,7 +159,7 @@ impl NodeProcessRegistration<'_> {
         );
         loop {
             if member.has_stopped() {
-                let why = "it cannot be written; check the disk".to_owned();
+                let why = "the Raft log cannot be written; check the disk".to_owned();
                 return Err(ClusterError::Stopped(why));
             }
             let (mut done, mut heard) = (None, PeerStatuses::default());

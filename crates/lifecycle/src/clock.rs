@@ -18,8 +18,8 @@ pub struct Clock {
     inner: Arc<ClockState>,
 }
 
-/// A function that returns the `Clock`'s creation time as Unix time: the system time minus the
-/// `Clock`'s age. The result changes only when the system clock jumps.
+/// A function that returns the Unix time at which the `Clock` was created, computed as the current system time minus
+/// the time elapsed since then. A change in its result reveals a jump of the system clock.
 type WallTimeSource = Box<dyn Fn() -> Duration + Send + Sync>;
 
 struct ClockState {

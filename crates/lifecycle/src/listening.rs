@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::scope::TaskSpawnError;
 
-/// How long to wait after accepting failed for want of file descriptors or memory.
+/// Pause after `accept` fails because file descriptors or memory have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Options of a listening socket and of the connections that it accepts.

@@ -1,4 +1,4 @@
-//! Builds the hosts, the authenticator and the account operations.
+//! Builds the table of virtual hosts, the authenticator, and the services for account administration.
 
 use std::sync::Arc;
 

@@ -98,7 +98,8 @@ pub(crate) fn load_all(config: &RookeryConfig) -> Result<Vec<(String, HostTlsCon
     Ok(hosts)
 }
 
-/// Test-loads the configured certificates, and returns anything that clients or other nodes may reject.
+/// Test-loads the configured certificates, and returns warnings about problems for which clients or other nodes may
+/// reject them.
 ///
 /// # Errors
 /// The first certificate that cannot be used.

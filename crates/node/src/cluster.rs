@@ -228,8 +228,8 @@ impl ClusterMembership {
 
     /// Announces to the other nodes that this process stops, and shuts down Raft on this node.
     pub(crate) async fn leave(&self) {
-        // Step down as Raft leader and voter, even though the drain already did. Since then,
-        // another node may have left, or may have made this node the leader.
+        // Step down as Raft leader and voter again: since the drain did so, another node may have left the cluster, or
+        // may have made this node the leader.
         if self.node.has_leader() {
             self.node.step_down().await;
         }

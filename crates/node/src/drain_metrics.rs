@@ -6,9 +6,9 @@ use rookery_lifecycle::Clock;
 use rookery_telemetry::{CounterFamily, DurationGauge, GaugeFamily, MetricRegistry, label};
 
 label! {
-    /// When the sessions of a draining node were counted.
+    /// Metric label that distinguishes a draining node's initial session count from its current one.
     pub(crate) enum DrainPhase("phase") {
-        /// At the start of the drain, including sessions that were still binding.
+        /// Sessions on the node when the drain began, including those that were still binding a resource.
         Initial = "initial",
         /// Sessions that are still on the node now.
         Remaining = "remaining",
@@ -84,7 +84,7 @@ impl DrainMetrics {
         self.sessions.of(DrainPhase::Remaining).set(0);
     }
 
-    /// Records that the node serves again.
+    /// Resets the gauge of the drain's initial session count, when the drain is cancelled and the node serves again.
     pub(crate) fn record_undrained(&self) {
         self.sessions.of(DrainPhase::Initial).set(0);
     }

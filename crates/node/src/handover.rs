@@ -43,7 +43,7 @@ pub(crate) struct NodeDrainCoordinator {
     pub(crate) drain_metrics: DrainMetrics,
     pub(crate) registry: MetricRegistry,
     pub(crate) clock: Clock,
-    /// Allows only one handover at a time.
+    /// Ensures that only one task at a time moves this node's sessions to other nodes.
     pub(crate) lock: Arc<Mutex<()>>,
 }
 

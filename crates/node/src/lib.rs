@@ -100,7 +100,7 @@ async fn run_node(loaded: LoadedConfig, control: Handle) -> Result<(), NodeError
     let development = development::is_development_server(&loaded);
     let file = loaded.file.as_ref();
     let file = file.map_or_else(|| "none".to_owned(), |file| file.display().to_string());
-    tracing::info!(file, "configuration read");
+    tracing::info!(file, "configuration loaded");
     let started = tokio::select! {
         started = Box::pin(ServerNode::start(loaded, control, registry)) => started,
         () = signals.wait_for_shutdown() => {

@@ -1,7 +1,7 @@
 //! The running configuration, and its reload from the file.
 //!
-//! When the file changes, or on SIGHUP, it is read and validated as at start-up. Reloadable changes go to the
-//! listeners that subsystems registered. An invalid file changes nothing.
+//! When the file changes, or on SIGHUP, it is read and validated as at start-up. Changes that need no restart are
+//! passed to the callbacks that subsystems have registered. An invalid file changes nothing.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -276,7 +276,7 @@ impl fmt::Debug for RunningSettings {
 // === impl ConfigReloadError ===
 
 impl ConfigReloadError {
-    /// Logs the rejection, one line per key.
+    /// Logs why the changed configuration was rejected, with one line per invalid setting.
     fn report(&self) {
         const REJECTED: &str =
             "the changed configuration is rejected; keeping the current settings";

@@ -162,7 +162,7 @@ impl WorkerThreads {
     }
 }
 
-/// Sends heartbeats for as long as its thread makes progress.
+/// Periodically records a heartbeat for the current thread, so that the health checks notice if the thread hangs.
 #[expect(
     clippy::infinite_loop,
     reason = "the task ends with its thread, or is cancelled at shutdown"

@@ -1,4 +1,4 @@
-//! Sets up the HTTP listener for clients. Its streams are handled like those over TCP.
+//! Sets up the HTTP listener for clients. XMPP streams over WebSocket and BOSH are handled like those over TCP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -45,7 +45,7 @@ impl HttpStreamAcceptor for C2sStreamAcceptor {
         match self.0.admit(listener, client, is_https).await {
             Ok(place) => Ok(Box::new(HttpConnectionSlot(place))),
             Err(reason) => {
-                tracing::debug!(%client, ?reason, "HTTP client refused: no connection slot");
+                tracing::debug!(%client, ?reason, "WebSocket or BOSH client refused by connection admission control");
                 Err(ClientNotAdmitted)
             }
         }

@@ -301,7 +301,8 @@ impl<'a> RouteBatchApplier<'a> {
     }
 }
 
-/// Applies a bind to an account's routes, and returns its outcome and the events for other sessions.
+/// Adds a session's resource bind to its account's routing table entries. Returns the outcome, and the events for other
+/// sessions that hold or wait for that resource.
 fn bind(
     routes: &mut AccountSessionRoutes,
     named: &RoutedSessionKey,

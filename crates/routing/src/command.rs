@@ -49,7 +49,7 @@ pub enum RoutingCommand {
     Down(NodeProcessId),
     /// Removes the node from the cluster.
     Remove(MemberId),
-    /// Activates this version of the log, wire and snapshot formats.
+    /// Switches the cluster to this protocol version, which covers the Raft log, wire and snapshot formats.
     Finalize(u32),
     /// Changes proposed by one node process, applied in order.
     Batch {
@@ -139,7 +139,7 @@ pub enum RoutingCommandResult {
     Admitted(MemberId),
     /// The id of the newly registered node process.
     Registered(NodeProcessId),
-    /// The command was applied, now or earlier.
+    /// The command has taken effect, either now or in an earlier attempt.
     Done,
     /// The answers to the changes of a batch, in their order.
     Changed(Vec<RouteChangeOutcome>),
@@ -179,7 +179,7 @@ pub enum RoutingCommandRefusal {
 /// The result of one change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteChangeOutcome {
-    /// The change was applied, now or earlier.
+    /// The change has taken effect, either now or in an earlier attempt.
     Done,
     /// The bind is pending: the new session gets the resource once the session named here has closed.
     Pending(SessionRef),

@@ -169,8 +169,8 @@ impl ClusterRoutingTable {
 // === impl ClusterRoutingTable: applying Raft log entries and removing dead nodes' entries ===
 
 impl ClusterRoutingTable {
-    /// Whether an account has just moved to another node, and this node must be notified. It must
-    /// if it handled the account before, or hosts one of the account's sessions.
+    /// Whether a change of an account's sessions has moved the account to another node, in a way that concerns this
+    /// node: it handled the account before, or it hosts one of the account's sessions.
     ///
     /// `before` is the node process that hosted the account's oldest session before the change.
     pub(crate) fn home_move_affects_this_node(

@@ -71,7 +71,7 @@ async fn a_node_without_a_quorum_is_started_but_not_ready() {
     }
     let (first, others) = cluster.nodes.split_first_mut().unwrap();
     first.launch().unwrap();
-    // A single node has no quorum.
+    // Only one node has restarted, so it has no quorum and cannot finish starting.
     while first
         .get("/startupz")
         .await
@@ -124,7 +124,8 @@ async fn sessions_of_a_node_that_died_take_no_memory_on_the_others() {
     cluster.nodes[0].until_metric(entries, 0.0).await.unwrap();
 }
 
-/// A command prefix under which `rookery-nodes` resolves to three addresses, like a headless service.
+/// Returns a wrapper command that gives a process its own `/etc/hosts`. There, `rookery-nodes` resolves to three
+/// addresses, like a Kubernetes headless service.
 fn in_a_service(directory: &Path) -> Vec<String> {
     let hosts = directory.join("hosts");
     let lines = (2..5).map(|host| format!("127.0.0.{host} rookery-nodes\n"));

@@ -339,7 +339,7 @@ fn a_damaged_message_log_is_found_and_repaired() {
     let err = workdir.run(&["log", "check"]).failed(2);
     assert!(err.contains("no message log in rookery-data"), "{err}");
     assert!(!workdir.path().join("rookery-data").exists());
-    // Erasing an account's log writes a record that the test can damage.
+    // Erase an account's messages only to get a record into the message log, which the test then corrupts.
     let romeo = "romeo@localhost";
     erase(&workdir.path().join("rookery-data/messages"), romeo);
     workdir.run(&["log", "check"]).done();

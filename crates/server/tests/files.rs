@@ -35,7 +35,7 @@ fn with_input(mut command: Command, input: &[u8]) -> Output {
     child.wait_with_output().unwrap()
 }
 
-/// Exit code, standard output, standard error.
+/// Returns a finished command's exit code, standard output and standard error.
 fn outcome(output: Output) -> (i32, String, String) {
     let text = |bytes| String::from_utf8(bytes).unwrap();
     let code = output.status.code().unwrap();
@@ -177,7 +177,7 @@ fn new_files_get_the_owner_of_the_data_directory() {
     let workdir = workdir();
     let data = workdir.path().join("data");
     std::fs::create_dir(&data).unwrap();
-    // Only root can change the owner. For other users the directory stays their own.
+    // `chown` succeeds only if the test runs as root. Otherwise the directory keeps the test's user as its owner.
     let is_given = chown(&data, Some(1234), Some(1234)).is_ok();
     // The data directory's owner needs access to its parent.
     std::fs::set_permissions(
@@ -208,7 +208,7 @@ fn the_readme_quick_start_works() {
     let readme = include_str!("../../../README.md");
     let (_, run_it) = readme.split_once("## Run it").unwrap();
     let blocks: Vec<&str> = run_it.split("```").skip(1).step_by(2).collect();
-    // The first block builds the binary, which already exists.
+    // Skip the README's first code block: it builds the binary, which the test already has.
     let [_, configuration, commands, ..] = blocks[..] else {
         panic!("{run_it}")
     };

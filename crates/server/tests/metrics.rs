@@ -44,7 +44,7 @@ const EXPECTED_VALUES: [(&str, f64); 20] = [
         "message_delivery_duration_seconds_count{path=\"offline\"}",
         1.0,
     ),
-    // Bob's message, and the error for Alice.
+    // Two local deliveries: the message to Bob, and the error reply to Alice.
     (
         "message_delivery_duration_seconds_count{path=\"local\"}",
         2.0,
@@ -70,7 +70,7 @@ fn options(accounts: &[&str]) -> ServerOptions {
     }
 }
 
-/// Sends a request that the server answers after everything before it.
+/// Pings the server and waits for the reply, which shows that it has processed the client's earlier stanzas.
 async fn wait(client: &mut Client, id: &str) {
     let ping =
         format!("<iq type='get' id='{id}' to='localhost'><ping xmlns='urn:xmpp:ping'/></iq>");
@@ -231,7 +231,7 @@ async fn exposed(server: &Server) -> BTreeMap<String, ExposedFamily> {
     families
 }
 
-/// The labels that a line of the reference lists, with their values: `` `kind`: message, iq; `host` ``.
+/// Parses a metric's labels and their values from the reference `metrics.md`: `` `kind`: message, iq; `host` ``.
 fn listed(labels: &str) -> impl Iterator<Item = String> {
     let labels = labels
         .split("; ")
@@ -298,7 +298,7 @@ fn metrics_named_in_the_operations_docs_exist() {
         std::fs::read_to_string(pages.join(name)).unwrap()
     };
     let is_part = |byte: char| byte.is_ascii_alphanumeric() || byte == '_';
-    // Another test compares the reference with the exposed metrics.
+    // Take the valid metric names from `metrics.md`; another test checks that page against `/metrics`.
     let reference = page("metrics.md");
     let known: BTreeSet<&str> = reference.split(|byte| !is_part(byte)).collect();
     for name in ["running.md", "cluster.md", "redis.md", "components.md"] {

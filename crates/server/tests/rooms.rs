@@ -123,8 +123,8 @@ async fn a_busy_room_is_destroyed_and_created_again_at_once() {
     );
     let say =
         |id: &str| format!("<message type='groupchat' to='{TEAM}' id='{id}'><body/></message>");
-    // A burst of messages pushes the room's message ids ahead of the clock, and so ahead of the ids
-    // of a new room with the same JID.
+    // Message ids are based on the clock, and a burst pushes them ahead of it. Send a burst, then destroy and recreate
+    // the room, so that the new room's ids would start below the old room's.
     let destroy = format!(
         "<iq type='set' id='end' to='{TEAM}'><query xmlns='http://jabber.org/protocol/muc#owner'><destroy/></query></iq>"
     );

@@ -21,7 +21,7 @@ async fn server(accounts: &[&str]) -> Server {
     Server::start(options).await.unwrap()
 }
 
-/// Exit code, standard output, standard error.
+/// Runs a `rookery` command against `server`, and returns its exit code, standard output and standard error.
 fn run(server: &Server, arguments: &[&str]) -> (i32, String, String) {
     let output = server.command(arguments).unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();

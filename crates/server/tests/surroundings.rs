@@ -23,7 +23,7 @@ async fn a_low_open_file_limit_is_logged_and_reserves_files_for_the_store() {
         server.log()
     );
     let capacity = server.metric("rookery_connection_capacity").await.unwrap();
-    // A quarter of the connections is reserved for HTTP.
+    // The capacity is what the open-file limit allows, minus the quarter that is reserved for HTTP connections.
     assert_eq!(capacity, Some(113.0));
     // More connections than the open-file limit.
     let connections: Vec<TcpStream> = (0..400)

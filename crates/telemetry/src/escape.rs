@@ -22,7 +22,7 @@ pub fn escape(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// C0 and C1 controls, the line and paragraph separators, and Unicode's `Bidi_Control` characters.
+/// Whether `c` must be escaped: a C0 or C1 control, a line or paragraph separator, or a `Bidi_Control` character.
 fn needs_escape(c: char) -> bool {
     c.is_control()
         || matches!(

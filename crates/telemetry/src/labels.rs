@@ -118,23 +118,23 @@ mod tests {
     use super::*;
 
     crate::label! {
-        /// Two values.
+        /// A test label with two values.
         enum YesOrNoTestLabel("two") {
-            /// Yes.
+            /// The label value `yes`.
             Yes = "yes",
-            /// No.
+            /// The label value `no`.
             No = "no",
         }
     }
 
     crate::label! {
-        /// Three values.
+        /// A test label with three values.
         enum NumberTestLabel("three") {
-            /// One.
+            /// The label value `1`.
             One = "1",
-            /// Two.
+            /// The label value `2`.
             Two = "2",
-            /// Many.
+            /// The label value `3`.
             Many = "3",
         }
     }

@@ -52,8 +52,10 @@ pub enum LogSetupError {
         /// The configured value.
         level: String,
     },
-    /// The log subscriber no longer exists.
-    #[error("log.level: cannot be changed: {0}")]
+    /// The log level cannot be reloaded, because the `tracing` subscriber no longer exists.
+    #[error(
+        "bug: the new log.level was not applied, because the logger is no longer available: {0}"
+    )]
     SubscriberGone(#[from] reload::Error),
     /// Logging was set up before.
     #[error("bug: logging is already set up")]

@@ -34,8 +34,8 @@ pub(crate) async fn start(
         },
         peers: founder.into_iter().collect(),
         claims: Arc::new(MemoryStore::new()),
-        // The benchmark nodes share no store, and a joining node refuses an empty one. Setting
-        // `replaces` to any value turns that check off.
+        // Each benchmark node has its own empty store. A joining node normally refuses to start with an empty store;
+        // any value of `replaces` turns that check off.
         replaces: Some("nobody".to_owned()),
         registry: MetricRegistry::new(),
         tls: None,

@@ -146,7 +146,7 @@ impl PeerAddressResolver {
 
 #[cfg(test)]
 impl PeerAddressResolver {
-    /// A resolver without TLS, over an empty store.
+    /// Creates a test resolver that uses no TLS and an empty in-memory store.
     pub(crate) fn for_tests() -> Self {
         let scope = TaskScope::new("test", tokio::runtime::Handle::current(), 2);
         let store = Arc::new(rookery_storage::memory::MemoryStore::new());

@@ -157,11 +157,10 @@ async fn remove_replaced_member(
     }
 }
 
-/// Whether the old member `former` is still running. It is if it has replicated a Raft entry that
-/// was written after the new member `successor` joined.
+/// Whether the member `former` still runs, judged by whether it has replicated a Raft entry written after the member
+/// `successor` joined.
 ///
-/// The check can compare a log index with a member id, because a member's id is the index of the
-/// Raft entry that admitted it.
+/// A member's id is the index of the Raft entry that admitted it, so it can be compared with a log index.
 fn is_replicating(member: &RaftMember, former: MemberId, successor: MemberId) -> bool {
     let metrics = member.raft.metrics().borrow().clone();
     let has = metrics.replication.iter().flatten();

@@ -21,8 +21,8 @@ use super::receiving::{PeerInbox, caller_dead_status};
 /// reconnect, but not a restart of that node.
 #[derive(Debug)]
 pub(super) struct PeerReceiveState {
-    /// The id that this node got when it last started. It is sent in the first acknowledgement, so
-    /// that the peer can detect a restart.
+    /// This node's process id, which changes with every restart. The first acknowledgement carries it, so that the peer
+    /// can detect a restart.
     run: u32,
     /// Sequence number of the last message from the peer that was dispatched on this node.
     received: AtomicU64,
@@ -94,8 +94,8 @@ impl PeerReceiveState {
         if has_greeted && settled.is_pending() {
             return Poll::Pending;
         }
-        // Acknowledge nothing during shutdown. Dropping a message marks it as handled, and shutdown
-        // drops messages unprocessed. Check the flag after the poll, whose result may include them.
+        // Send no acknowledgements during shutdown: it drops messages unprocessed, and a dropped message counts as
+        // handled. Check the flag after polling, because `settled` may already list such messages.
         if self.stopped_acknowledging.load(Ordering::SeqCst) {
             return Poll::Ready(None);
         }

@@ -1,7 +1,7 @@
-//! The flush: a last exchange with each peer before a node exits, which waits until no messages are in flight.
+//! Before a node exits, it sends each peer a `Flush` message and waits until no messages are in flight between them.
 //!
-//! Without it, a peer would resend messages that this node has handled but not yet acknowledged. It would also bounce
-//! the requests that are still in transit.
+//! Otherwise a peer would resend messages that this node has handled but not yet acknowledged, and would bounce the
+//! requests that are still in transit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -82,7 +82,7 @@ struct PeerForwarderState {
     limits: PeerQueueLimits,
     table: Arc<dyn RoutingTableView>,
     peers: Arc<dyn PeerApi>,
-    /// The id that this node got when it last started.
+    /// This node's process id in the cluster, which changes with every restart.
     run: NodeProcessId,
     metrics: ForwardingMetrics,
     scope: TaskScope,

@@ -23,8 +23,8 @@ use crate::peer_api::PeerAckStream;
 /// Maximum number of queued batches per peer. Further batches are not read from the stream.
 const MAX_QUEUED_BATCHES: usize = 8;
 
-/// Consecutive messages from a peer share one timestamp and one flow-control guard if their ages
-/// differ by less than this.
+/// Consecutive messages from a peer whose timestamps differ by less than this are treated as equally old, so that they
+/// can share one `FlowControlPermit` instead of creating one each.
 const AGE_TOLERANCE: Duration = Duration::from_millis(10);
 
 /// The gRPC service that receives messages from other nodes. It refuses calls until `open` is called at start-up.

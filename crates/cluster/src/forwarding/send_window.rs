@@ -120,7 +120,7 @@ impl SendWindow {
         self.is_open && self.sent < self.messages.len()
     }
 
-    /// How many more peer messages would fill a batch.
+    /// Number of further messages that fit into the next batch, after those that already wait to be sent.
     pub(super) fn batch_room(&self) -> usize {
         MAX_BATCH_MESSAGES.saturating_sub(self.messages.len() - self.sent)
     }
@@ -223,7 +223,7 @@ impl SendWindow {
         self.sent = self.sent.saturating_sub(gone);
     }
 
-    /// Position of a message number in the window, clamped to its bounds.
+    /// Converts a sequence number to an index into `messages`, clamped to `0..=messages.len()`.
     fn index(&self, number: u64) -> usize {
         let index = number.saturating_sub(self.first);
         usize::try_from(index).map_or(self.messages.len(), |index| index.min(self.messages.len()))

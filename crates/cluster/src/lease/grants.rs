@@ -10,8 +10,8 @@ use super::LEASE_DURATION;
 /// A node that has not renewed its lease for this long is considered dead. By then its last lease has expired.
 const DEAD_AFTER: Duration = Duration::from_secs(15);
 
-/// Once this voter refuses a node's lease renewals, the node counts as dead this long after its
-/// last successful renewal. Slightly longer than a lease lasts.
+/// Time from a node's last lease renewal until it counts as dead, if this voter refuses it further renewals. Slightly
+/// longer than a lease lasts, so that the node has stopped serving by then.
 const DEAD_AFTER_REFUSAL: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(500));
 
 /// A node whose port refuses connections is considered dead once it has not renewed its lease for
@@ -162,7 +162,8 @@ mod tests {
         Duration::from_secs(1000 + seconds)
     }
 
-    /// A voter that last renewed the lease of `RUN` at second 10, and renews its own lease every second.
+    /// Builds a voter's renewal records as of second `until`. The voter has renewed its own lease every second; the
+    /// peer `RUN` has renewed only once, at second 10.
     fn witness(until: u64) -> LeaseRenewalTracker {
         let mut witness = LeaseRenewalTracker::new(at(0));
         for second in 1..=until {

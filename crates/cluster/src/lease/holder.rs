@@ -18,7 +18,7 @@ use crate::member::RaftMember;
 use crate::peers::PeerChannels;
 use crate::rpc_metrics::RpcMethod;
 
-/// A peer process that is asked to renew the lease.
+/// Another node that this node asks to renew its lease (its time-limited permission to serve clients).
 #[derive(Clone, Copy, Debug)]
 struct LeasePeer {
     /// The peer's member id.
@@ -159,8 +159,8 @@ async fn request_renewal(
     (peer, sent, reply)
 }
 
-/// The most recent time at which a quorum had granted the lease. During a change of voters, both the old and the
-/// new voters must have a majority.
+/// The send time of the newest lease renewal that a majority of the voters has granted. During a change of voters, this
+/// takes a majority of both the old and the new set.
 fn majority_grant_time(
     voters: &[BTreeSet<u64>],
     granted: &BTreeMap<u64, Duration>,
@@ -214,10 +214,10 @@ impl LeaseRenewalReplies {
         format!("{granted} of {} voters have granted it", all.len())
     }
 
-    /// Returns why this node must not serve clients yet: its connection with a serving or draining
-    /// peer works in only one direction, or has not been tried.
+    /// Checks that this starting node and each serving or draining peer can reach each other. Returns a description of
+    /// the first connection that works in only one direction or is still untested.
     ///
-    /// A peer that is silent in both directions may be dead, and is not waited for.
+    /// A peer that is unreachable in both directions is ignored, because it may be dead.
     fn one_way_connection(&self, member: &RaftMember, own: NodeProcessId) -> Option<String> {
         let members = member.table.members();
         let mut active = members

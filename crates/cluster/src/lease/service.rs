@@ -15,7 +15,8 @@ use tonic::{Request, Response, Status};
 use super::RENEW_INTERVAL;
 use crate::member::RaftMember;
 
-/// The lease service of a member.
+/// The gRPC service that renews other nodes' leases (their time-limited permission to serve clients), and tells the
+/// leader whether this node considers a peer dead.
 #[derive(Debug)]
 pub(crate) struct LeaseService(pub(crate) Arc<RaftMember>);
 

@@ -33,8 +33,8 @@ impl SnapshotReceiver {
 
     /// Writes a snapshot from the leader to disk, and returns it with the leader's Raft vote.
     ///
-    /// The next snapshot transfer waits until the returned snapshot is dropped. The leader may time
-    /// out and resend while openraft is still installing this snapshot.
+    /// The next call waits until the returned snapshot is dropped. Otherwise a leader that times out and resends could
+    /// overwrite the file while openraft is still installing it.
     pub(crate) async fn receive(
         &self,
         mut chunks: impl Stream<Item = Result<SnapshotChunk, Status>> + Unpin,

@@ -243,7 +243,8 @@ fn frames(
     })
 }
 
-/// Maps a gRPC status. openraft backs off from an unreachable or wrong node, and retries other errors at once.
+/// Converts a gRPC error to openraft's error type. An unreachable or wrong node becomes `Unreachable`, which openraft
+/// retries with backoff; it retries other errors at once.
 fn failure(status: Status) -> RaftRpcError {
     match status.code() {
         Code::Unavailable

@@ -16,7 +16,7 @@ use super::message::{self, MissingRaftFieldError};
 use super::snapshot_file::SnapshotFileError;
 use crate::member::RaftMember;
 
-/// The Raft and directory services of a member.
+/// Handles other nodes' gRPC calls for Raft and for this node's status.
 #[derive(Clone, Debug)]
 pub(crate) struct RaftRpcService {
     pub(crate) member: Arc<RaftMember>,

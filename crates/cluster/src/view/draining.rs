@@ -12,9 +12,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{ClusterRouter, ClusterSessionTransfer, node_id};
 
-/// Minimum number of sessions that a draining node moves per [`TICK`], which makes 500 a second.
+/// Minimum number of sessions that a draining node moves per [`TICK`] (500 a second). It moves more only if the drain
+/// would otherwise miss its deadline.
 ///
-/// The rate is limited because each moved client logs in again, which takes milliseconds on its new node.
+/// Moves are paced because each moved client logs in again, which takes milliseconds on its new node.
 const MIN_MOVES_PER_TICK: usize = 25;
 const TICK: Duration = Duration::from_millis(50);
 

@@ -72,7 +72,8 @@ impl ClusterRouter {
         if part == 0 {
             self.table.sweep_rooms();
         }
-        // If the node that owns the account survived, it has already sent the session's unavailable presence.
+        // Keep only the sessions whose account actor died too. A surviving actor has already sent their unavailable
+        // presence.
         let untold = over.filter(|it| it.lost_home);
         let here = untold.filter(|it| self.table.hashed_home(&it.account) == Some(self.own));
         here.filter_map(|it| it.account.with_resource(&it.route.resource).ok())

@@ -1,8 +1,8 @@
-//! Connects this node's sessions to their account's *home*: the actor, on any node, that handles its stanzas.
+//! Connects this node's sessions to the actor that handles their account's stanzas (its *home*), on any node.
 //!
-//! A session calls the local *shard* (one actor per worker thread) that its account belongs to, and the shard forwards
-//! to the home. Only resource binding goes through the Raft log first (RFC 6120 §7.7.2.2). Log order decides which
-//! session gets a resource, and a displaced session stops before its replacement starts.
+//! A session calls a local actor (a *shard*; there is one per worker thread), which forwards the call to the home. Only
+//! resource binding goes through the Raft log first (RFC 6120 §7.7.2.2). Log order decides which session gets a
+//! contested resource, and the old session stops before the new one starts.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ use crate::proposals::RouteChangeError;
 
 /// Delay before retrying an unbind that the account's actor refused because its mailbox was full.
 const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
-/// How long a bind waits for the cluster. Short enough to tell the client to retry before its stream times out.
+/// How long a resource bind waits for the cluster to grant the resource. Short enough that the client gets an error,
+/// and can retry, before its stream times out.
 const BIND_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// What happens when a client asks for a resource that another session has (RFC 6120 §7.7.2.2).

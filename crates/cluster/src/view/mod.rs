@@ -124,7 +124,8 @@ impl ClusterRouter {
         )
     }
 
-    /// Starts probing the forwarding path to the other nodes while this node serves.
+    /// Starts the task that measures the round-trip time of stanza forwarding to the other nodes. It sends no probes
+    /// while this node is joining or draining.
     ///
     /// # Errors
     /// When the node is being stopped.
@@ -160,7 +161,7 @@ impl ClusterRouter {
         let call = call();
         Box::pin(async move {
             let log = |status: &Status| {
-                tracing::debug!(node = node.0, %status, "cannot relay a request to another node");
+                tracing::debug!(node = node.0, %status, "cannot forward a BOSH or service request to another node");
             };
             call?.await.inspect_err(log).ok()
         })

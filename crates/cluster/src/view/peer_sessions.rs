@@ -50,7 +50,7 @@ impl ClusterSessionTransfer {
         Self { view }
     }
 
-    /// Whether no other node serves.
+    /// Whether no other node serves clients, so that this node's sessions have nowhere to move.
     pub fn is_only_serving_node(&self) -> bool {
         self.view.others().is_empty()
     }
@@ -238,9 +238,8 @@ impl ClusterSessionRestore for ClusterSessionTransfer {
             let mut absent: Vec<_> = table.members().iter().map(|(id, _)| id).collect();
             while Instant::now() < until {
                 let members = table.members();
-                // A member is back from its restart if it is serving clients. It is also back if it
-                // started after this node and is already draining again: it may have served between
-                // two polls.
+                // Stop waiting for a member once it serves clients. Also stop if it started after this node and is
+                // already draining: it may have served briefly between two polls.
                 let has_returned = |id| {
                     let is_new = members.run(id) > Some(self.view.run);
                     let is_draining = members

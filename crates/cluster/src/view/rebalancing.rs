@@ -1,9 +1,8 @@
-//! Rebalancing: on an operator's command, a node with many more sessions than the others moves some away. This helps
-//! after adding nodes, which otherwise get only new sessions.
+//! Rebalancing: on an operator's command, a node with many more sessions than the others moves its surplus to them.
+//! This helps after adding nodes, which otherwise get only new sessions.
 //!
-//! Sessions move as in a drain, but slowly, and only above a minimum age, so that a client that reconnects to the same
-//! node is not moved again at once. Rebalancing ends once the node has moved as many sessions as it had too many at
-//! the start.
+//! Sessions move as in a drain, but slowly. Only sessions above a minimum age move, so that a client that reconnects to
+//! the same node is not moved again at once. The surplus is computed once, at the start.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter;
@@ -141,8 +140,8 @@ fn shares(own: u64, others: &BTreeMap<NodeProcessId, u64>) -> Vec<(NodeProcessId
     {
         return Vec::new();
     }
-    // Other overloaded nodes may be moving sessions to the same targets. To avoid overfilling one,
-    // send it only `its deficit * this node's surplus / the total surplus` sessions.
+    // Other overloaded nodes may be moving sessions to the same target node. To avoid overfilling it, fill only the
+    // part of its deficit that matches this node's share of all surplus sessions.
     let surplus = |has: u64| has.saturating_sub(average);
     let surpluses: u64 = others.values().copied().map(surplus).sum::<u64>() + surplus(own);
     let share = |(run, has): (&NodeProcessId, &u64)| {

@@ -54,8 +54,8 @@ impl NodeBuilder {
                 BootstrapMode::Never
             },
             claims: Arc::new(MemoryStore::new()),
-            // Each node has its own empty store here. Setting `replaces` lets a joining node write
-            // the cluster id to it.
+            // Each test node has its own empty store. A joining node normally refuses to start with an empty store;
+            // with `replaces` set, it writes the cluster id there instead.
             replaces: Some("nobody".to_owned()),
             secret: ClusterSecret([listener.local_addr().unwrap().port().to_le_bytes()[0]; 32]),
             clock: Clock::system(),

@@ -29,9 +29,11 @@ async fn proxy(front: TcpListener, behind: Arc<Mutex<String>>) {
     }
 }
 
-/// A node that lost its disk rejoins as a new member at its old address, and the old member is removed.
+/// When a new member joins at an existing member's address, the leader normally assumes a lost disk and removes the old
+/// member. It must not do so while the old member still runs.
 ///
-/// Here the old member still runs. The new one serves only if it gets its lease before the old one first calls it.
+/// The test does not wait for the new node to finish starting: that succeeds only if the new node gets its lease before
+/// the old one first calls it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_live_member_is_not_replaced_by_a_new_one_at_its_address() {
     let front = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -147,7 +147,7 @@ async fn a_node_without_the_snapshot_neither_votes_nor_blocks_commits() {
     }
 }
 
-/// The gRPC library's default message limit is four megabytes.
+/// The change exceeds the gRPC library's default message limit of four megabytes, which the cluster must raise.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_five_megabytes_reaches_every_node() {
     let heartbeat = Duration::from_secs(2);
@@ -167,7 +167,8 @@ async fn a_change_of_five_megabytes_reaches_every_node() {
         changes: vec![RouteChange::Bind(named, BindConflictAction::Displace)],
     };
     let done = RoutingCommandResult::Changed(vec![RouteChangeOutcome::Done]);
-    // The entry is applied locally before the answer, so it went to the leader and back.
+    // `propose` returns only after this follower has applied the entry, so success shows that the large entry reached
+    // the leader and was replicated back.
     assert_eq!(second.node.propose(&long).await, Ok(done));
     second.stop().await;
     first.stop().await;

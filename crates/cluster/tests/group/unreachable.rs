@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::running::{GroupNode, NodeBuilder, new, wait_for_voters};
 
-/// A node that joins `peer`, and whose advertised address is silent until its wire is unblocked.
+/// Prepares a node that will join `peer`. Other nodes cannot reach it until the test unblocks the returned TCP proxy.
 async fn unreachable(peer: &GroupNode) -> (NodeBuilder, FaultyTcpProxy) {
     let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&peer.address]).await;
     let wire = plan.behind_a_wire().await;

@@ -1,4 +1,4 @@
-//! Builds what operators use: the admin socket and the operations listener.
+//! Sets up the administration API with its tokens, the admin socket, and the operations HTTP listener.
 
 use super::NodeContext;
 use crate::error::NodeError;

@@ -64,7 +64,7 @@ pub(crate) struct NodeContext {
     pub(crate) scopes: NodeTaskScopes,
 }
 
-/// Installs all features.
+/// Builds the handlers of all XMPP extensions (features) from their settings and dependencies.
 ///
 /// # Errors
 /// When two features conflict.
@@ -183,7 +183,7 @@ impl NodeContext {
         ))
     }
 
-    /// Installs all features.
+    /// Builds the handlers of all XMPP extensions (features) with this node's stores, accounts and uploads.
     pub(crate) fn features(
         &self,
         stores: &OpenedStores,

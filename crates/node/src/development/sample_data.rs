@@ -46,7 +46,8 @@ pub(super) async fn create(node: &ServerNode, accounts: &str) {
     }
 }
 
-/// Requests a subscription, and approves the contact's in advance (RFC 6121 §3.4).
+/// Builds the stanzas that add `name` as a contact: they subscribe to its presence, and pre-approve its own
+/// subscription request (RFC 6121 §3.4).
 fn add_contact(name: &str) -> [String; 3] {
     [
         format!("<presence to='{name}@{HOST}' type='subscribed'/>"),

@@ -280,7 +280,7 @@ fn homes(
     }
 }
 
-/// Adds the room, settings, federation and cluster operations, where they apply.
+/// Adds the administration operations for rooms and settings, and those for federation and the cluster if enabled.
 fn with_node_operations(
     operations: AdminOperations,
     cluster: Option<&ClusterMembership>,

@@ -16,7 +16,7 @@ use crate::members::{MemberId, NodeProcessId};
 use crate::sessions::SessionRef;
 use crate::snapshot::{SnapshotDecodeError, SnapshotDecoder};
 
-/// One of each change.
+/// A sample of each kind of `RouteChange`.
 fn changes() -> Vec<RouteChange> {
     let room = parts("balcony@rooms.example.com").0;
     let (standby, to) = (Some(NodeProcessId(4)), Some(NodeProcessId(4)));
@@ -51,7 +51,7 @@ fn changes() -> Vec<RouteChange> {
     ]
 }
 
-/// One of each command.
+/// A sample of each kind of `RoutingCommand`.
 fn commands() -> Vec<RoutingCommand> {
     let address: Arc<str> = "node-1:7000".into();
     vec![

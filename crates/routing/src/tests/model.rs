@@ -20,7 +20,7 @@ const ACCOUNTS: [&str; 4] = [
 ];
 const RESOURCES: [&str; 3] = ["balcony", "orchard", ""];
 
-/// The model: all routes as one list in bind order.
+/// The reference model that the routing table is compared with: a plain list of all sessions, in bind order.
 #[derive(Clone, Debug, Default)]
 struct Model {
     routes: Vec<(usize, SessionRoute)>,

@@ -80,8 +80,8 @@ fn only_the_latest_bind_stays_pending_for_a_resource() {
         resource: resource.clone(),
         session: place(2, 20),
     };
-    // `Displaced` is emitted again, because the superseded bind may have been refused before it
-    // asked the resource's holder to close.
+    // The third bind asks the resource's holder to close again (`Displaced`), because the second bind may have been
+    // refused before it sent that request.
     let displaced = RoutingEvent::Displaced {
         account,
         resource,
@@ -262,7 +262,7 @@ fn entrusting_a_session_notifies_the_target_node() {
     assert_eq!(cluster.events(), [entrusted]);
 }
 
-/// A node repeats its proposal if the answer is lost.
+/// Moving a session twice must be harmless, because a node repeats its Raft proposal if the leader's reply is lost.
 #[test]
 fn entrusting_a_session_twice_is_idempotent() {
     let mut cluster = TestCluster::of(2);

@@ -6,7 +6,7 @@ use rookery_testkit::{Client, Server, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Nothing expires, so that the data of an earlier version stays readable.
+/// The test server's settings. They disable all expiry, so that data recorded with an earlier release stays readable.
 const SETTINGS: &str = "[auth]\niterations = 4096\n[uploads]\nmax_age_days = 0\n[archive]\nmax_age_days = 0\n\
     [features.strangers]\nmessages = \"refuse\"\n[federation]\naddress = [\"127.0.0.1:0\"]\nname_servers = [\"127.0.0.1:9\"]\n";
 /// A SIP domain whose proxy never answers.
@@ -29,7 +29,7 @@ pub(crate) fn options(store: &str) -> ServerOptions {
     }
 }
 
-/// Sends an IQ and returns its answer as text, after the messages that came before it.
+/// Sends an IQ, and returns the raw XML of everything received up to and including its response.
 pub(crate) async fn ask(client: &mut Client, kind: &str, to: &str, payload: &str) -> String {
     client
         .send(format!(

@@ -155,7 +155,10 @@ async fn a_recreated_account_inherits_no_data_in_redis() {
     delete_alice(&redis.configuration()).await;
 }
 
-/// `ALL_DATA_FORMER=/path/to/rookery` runs the fixture on that binary instead, and leaves its data in `target/tmp/all_data.hex`.
+/// Checks that this version reads a recorded data directory of the previous release.
+///
+/// With `ALL_DATA_FORMER=/path/to/rookery`, the test generates the data with that binary instead, and saves it to
+/// `target/tmp/all_data.hex`.
 #[tokio::test(flavor = "multi_thread")]
 async fn all_data_of_the_previous_release_is_readable() {
     let mut files = include_str!("1ca6625.hex").to_owned();

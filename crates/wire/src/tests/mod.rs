@@ -20,7 +20,8 @@ const DEFINITIONS: [&str; 4] = [
     include_str!("../../../../proto/rookery/cluster/v1/sessions.proto"),
 ];
 
-/// Encodes each message as a line with its name and hex bytes, and checks that the golden line decodes to it.
+/// Builds the golden file's line (name and hex bytes) for each protobuf message, and checks that the line on record
+/// decodes to the same message.
 struct GoldenChecker {
     golden: std::str::Lines<'static>,
     written: String,
@@ -267,7 +268,7 @@ fn delivery() -> Delivery {
     }
 }
 
-/// The parts of peer messages.
+/// Adds golden lines for the protobuf types that are nested in the messages forwarded between nodes.
 fn parts(lines: &mut GoldenChecker) {
     lines.add(child());
     lines.add(stanza());
@@ -350,7 +351,7 @@ fn to_session(lines: &mut GoldenChecker) {
     }
 }
 
-/// Stanzas for accounts.
+/// Builds samples of the three protobuf messages that forward stanzas to accounts on another node.
 fn stanzas() -> (Single, FanOut, Probe) {
     let to = vec![text("a@b")];
     let single = Single {

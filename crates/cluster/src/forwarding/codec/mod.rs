@@ -1,8 +1,8 @@
-//! Wire encoding of peer messages (`forwarding.proto`).
+//! Protobuf encoding of the messages that nodes forward to each other (`forwarding.proto`).
 //!
-//! Stanzas are serialised as XML. The other recipients of a fan-out are not sent, because each node works them out
-//! itself. The sender's flow-control permit is not sent either: the receiver creates its own. Times are sent as ages,
-//! so clocks need not agree; time in transit is not counted.
+//! Stanzas are serialised as XML. Two things are not sent, because the receiving node rebuilds them: the other
+//! recipients of a multi-recipient stanza (fan-out), and the flow-control guard. Timestamps are sent as elapsed times,
+//! so the nodes' clocks need not agree; time in transit is not counted.
 
 mod read;
 #[cfg(test)]

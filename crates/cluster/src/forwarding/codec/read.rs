@@ -41,7 +41,7 @@ pub struct DecodedPeerMessage {
     /// Whether the sending node is holding back a client's XEP-0198 acknowledgement until this
     /// message is delivered, stored or bounced.
     pub is_awaited: bool,
-    /// When the sending node began the work that led to this message, usually by reading a stanza.
+    /// The time of the event on the sending node that caused this message, usually the arrival of a stanza.
     pub since: Instant,
 }
 

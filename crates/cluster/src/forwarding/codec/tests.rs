@@ -27,7 +27,7 @@ use rookery_xml::Element;
 
 use super::{DecodedPeerMessage, PeerMessageEncoder, decode};
 
-/// An instant late enough after boot that ages can be subtracted from it.
+/// The tests' current time. It lies in the future, so that subtracting a message's age cannot underflow `Instant`.
 fn now() -> Instant {
     tokio::time::Instant::now().into_std() + Duration::from_secs(1000)
 }
@@ -91,7 +91,7 @@ fn rows() -> BoxedStrategy<StoredMessageId> {
         .boxed()
 }
 
-/// Generates deliveries with ages of up to a million microseconds.
+/// Generates random stanza deliveries to a session, with timestamps up to one second before `now`.
 fn deliveries(now: Instant) -> BoxedStrategy<Vec<SessionDelivery>> {
     let modes = prop_oneof![
         Just(UndeliveredStanzaRecovery::Session),
@@ -260,7 +260,8 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
     .boxed()
 }
 
-/// A permit for input that was read this many microseconds ago.
+/// Builds the flow-control guard of a stanza that was read `age` microseconds before `now`. With `is_awaited`, the
+/// guard reports when the stanza has been handled.
 fn permit(now: Instant, age: u64, is_awaited: bool) -> FlowControlPermit {
     let nothing = StanzaAndByteCount {
         stanzas: 0,
@@ -303,7 +304,7 @@ proptest! {
     }
 }
 
-/// The encoding that other versions depend on.
+/// Pins the encoded bytes, because nodes of other server versions must be able to decode them.
 #[test]
 fn golden_bytes_are_written_and_read() {
     let now = now();

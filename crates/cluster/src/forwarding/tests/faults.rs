@@ -84,7 +84,8 @@ async fn a_stalled_peer_gets_a_bounded_window_and_blocks_no_other_peer() {
     let (first, mut second) = ForwardingNode::two(settings).await;
     let view = first.view.of_another_node();
     let mut third = ForwardingNode::start(3, settings, view).await;
-    // The second node accepts no messages until it has applied this Raft log entry.
+    // Stall the second node by leaving its routing table behind: it dispatches no message from the first node until it
+    // has applied Raft index 7 too.
     first.view.apply(7);
     third.view.apply(7);
     let posted =
@@ -93,7 +94,7 @@ async fn a_stalled_peer_gets_a_bounded_window_and_blocks_no_other_peer() {
     assert!(posted <= 1 + (16 << 20) / LARGE_BODY_BYTES as u64);
     first.forwarder.post(THIRD, message(1)).unwrap();
     assert_eq!(id(&third.next().await), 1);
-    // After this pause, the stalled node has been sent at most one full window.
+    // Let the sender run until backpressure stops it. Most messages for the stalled node must remain unsent.
     tokio::time::sleep(Duration::from_millis(300)).await;
     let sent = first.sent_to(SECOND);
     assert!(

@@ -19,8 +19,7 @@ use nodes::{ForwardingNode, id, message};
 
 const SECOND: NodeId = NodeId(2);
 
-/// Creates an unlimited flow-control credit. Its in-flight count shows how many messages the peer
-/// has not acknowledged.
+/// Creates a flow-control counter without a limit. Tests read from it how many messages the peer has not acknowledged.
 fn credit() -> Arc<SenderCredit> {
     SenderCredit::new(StanzaAndByteCount {
         stanzas: usize::MAX,
@@ -28,7 +27,7 @@ fn credit() -> Arc<SenderCredit> {
     })
 }
 
-/// A peer message that counts against `credit` until it is acknowledged.
+/// Builds a test message that the flow-control counter `credit` counts as in flight until the peer acknowledges it.
 fn credited(id: u64, credit: &Arc<SenderCredit>) -> PeerEnvelope {
     let one = StanzaAndByteCount {
         stanzas: 1,
@@ -138,7 +137,7 @@ async fn peer_messages_arrive_exactly_once_across_reconnects() {
     let mut held = Vec::new();
     let mut posted = 0;
     for number in 1..=MESSAGES {
-        // Keep a few hundred in flight.
+        // Keep sending up to 700 messages ahead of the receiver.
         while posted < MESSAGES && posted < number + 700 {
             posted += 1;
             let posted = first.forwarder.post(SECOND, credited(posted, &credit));

@@ -1,4 +1,4 @@
-//! Test nodes that have only queues, and a routing table that the test controls.
+//! Minimal test nodes that only forward messages to each other, using a fake routing table instead of Raft.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -186,7 +186,7 @@ impl ForwardingNode {
         }
     }
 
-    /// Two nodes, the first with these settings.
+    /// Starts two test nodes. The first has the queue limits `settings`, and the second the default limits.
     pub(super) async fn two(settings: PeerQueueLimits) -> (Self, Self) {
         let view = FakeTable::new();
         let there = view.of_another_node();
@@ -232,7 +232,7 @@ pub(super) fn id(envelope: &PeerEnvelope) -> u64 {
     stanza.id.as_ref().unwrap().parse().unwrap()
 }
 
-/// Applies a generous timeout.
+/// Awaits `what`, and panics if it takes more than 30 seconds.
 pub(super) async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
     let waited = tokio::time::timeout(Duration::from_secs(30), what).await;
     waited.expect("timed out")

@@ -38,7 +38,7 @@ pub(crate) struct RaftLog {
     writer: Arc<RaftLogWriter>,
 }
 
-/// The state that results from replaying the records.
+/// The in-memory copy of the Raft log: this node's vote, the entries, and the last committed and purged entry ids.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct RaftLogContents {
     vote: Option<Vote>,
@@ -93,7 +93,7 @@ impl RaftLog {
         })
     }
 
-    /// Whether nothing was ever written.
+    /// Whether the Raft log is new: it holds no vote and has never held an entry.
     pub(crate) fn is_empty(&self) -> bool {
         *self.contents.lock() == RaftLogContents::default()
     }
@@ -235,7 +235,7 @@ fn size(entry: &RaftEntry) -> usize {
 // === impl RaftLogContents ===
 
 impl RaftLogContents {
-    /// Applies one record.
+    /// Updates the in-memory Raft log with one record: a vote, entry, truncation, purge or commit index.
     fn apply(&mut self, record: RaftLogRecord) {
         match record {
             RaftLogRecord::Vote(vote) => self.vote = Some(vote),

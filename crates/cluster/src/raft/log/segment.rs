@@ -53,12 +53,11 @@ impl RaftLogSegment {
     }
 }
 
-/// Reads all segments in order. A torn write at the very end is ignored, and the next record
-/// overwrites it.
+/// Reads all segment files of the Raft log in order. A torn write at the end of the newest one is ignored, and the next
+/// record overwrites it.
 ///
-/// Earlier server versions could also leave a torn write in an older segment after a power loss.
-/// That is an error only if a log entry was lost, because each segment begins with a copy of all
-/// other state.
+/// Earlier server versions could also leave a torn write in an older segment after a power loss. That is an error only
+/// if a log entry is missing: the next segment repeats the vote, commit index and purge position.
 pub(crate) fn read_all(
     directory: &Path,
     mut take: impl FnMut(RaftLogRecord),

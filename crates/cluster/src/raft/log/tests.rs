@@ -22,7 +22,7 @@ use crate::raft::{RaftTypeConfig, StorageError};
 
 struct TestStoreBuilder;
 
-/// Resources that must outlive a store under test.
+/// The temporary directory and event receiver that must stay alive while a test uses its Raft storage.
 type StoreResources = (TempDir, mpsc::Receiver<AppliedRaftEntry>);
 
 impl StoreBuilder<RaftTypeConfig, RaftLog, RoutingStateMachine, StoreResources>
@@ -137,8 +137,8 @@ async fn a_log_with_damage_before_intact_records_is_refused() {
     ));
 }
 
-/// Opens a two-segment log as an earlier version left it after a power loss: the first segment ends with the
-/// unsynced bytes `end`. The second segment has the entries in `second`.
+/// Opens a Raft log of two segment files, damaged as a power loss could leave it under an earlier server version. The
+/// first file ends with the unsynced bytes `end`; the second holds the entries with the indexes `second`.
 async fn without_the_end_of_its_first_segment(
     end: &[u8],
     second: std::ops::Range<u64>,
@@ -175,7 +175,8 @@ async fn a_gap_between_segments_is_refused() {
 /// Environment variable with the log directory for the child process below.
 const DIRECTORY_VAR: &str = "ROOKERY_TEST_RAFT_LOG";
 
-/// Fills a segment so that its last record needs no sync. The next test runs this as a child process.
+/// Fills a Raft log segment, ending with commit records, which are written without fsync.
+/// `a_segment_is_synced_before_the_next_one_begins` runs this as a child process on a simulated disk.
 #[tokio::test]
 async fn child_process_fills_a_segment() {
     let Some(directory) = std::env::var_os(DIRECTORY_VAR).map(PathBuf::from) else {

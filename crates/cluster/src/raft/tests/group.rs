@@ -37,7 +37,7 @@ use crate::raft::log::RaftLog;
 use crate::raft::machine::{AppliedRaftEntry, RoutingStateMachine};
 use crate::raft::{self, LogId, NodeAddress, Raft, RaftEntry, StorageError, Vote};
 
-/// Members 1, 2 and 3. Member 1 is the leader.
+/// An in-process Raft group for tests, with the members 1, 2 and 3. Member 1 is the leader.
 pub(super) struct Group {
     pub(super) members: Vec<RaftMember>,
     /// Scope of the tasks that handle the members' requests.
@@ -45,7 +45,7 @@ pub(super) struct Group {
     _disks: Vec<MemberResources>,
 }
 
-/// Resources that must outlive a member.
+/// The temporary directory and event receiver that must stay alive while a test member runs.
 pub(super) type MemberResources = (TempDir, mpsc::Receiver<AppliedRaftEntry>);
 
 /// An in-process network.
@@ -58,7 +58,7 @@ struct LocalClient {
     member: u64,
 }
 
-/// A log with delayed syncs.
+/// A Raft log that simulates a slow disk by delaying each fsync.
 struct SlowLog {
     log: RaftLog,
     sync: Duration,
@@ -207,7 +207,8 @@ impl SlowLog {
     }
 }
 
-/// Simulates a slow disk. It also holds the paused test clock, which would otherwise skip ahead when idle.
+/// Simulates a slow disk: sleeps for `time`, then awaits `work`. A blocking task runs during `work`, which stops
+/// tokio's paused clock from auto-advancing during the real I/O.
 async fn sync<T>(time: Duration, work: impl Future<Output = T>) -> T {
     tokio::time::sleep(time).await;
     let (done, working) = std::sync::mpsc::channel::<()>();

@@ -23,7 +23,7 @@ fn nothing() -> bytes::Bytes {
         .into()
 }
 
-/// openraft sends no heartbeats while it waits for the disk, and many proposals synced one by one take long.
+/// openraft syncs proposals one by one and sends no heartbeats meanwhile, so too many at once would cause an election.
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_a_slow_disk_stays_leader_under_concurrent_proposals() {
     const NODES: usize = 20;
@@ -55,7 +55,8 @@ async fn a_follower_with_a_stalled_disk_blocks_no_commit_and_starts_no_election(
         most = most.max(group.scope.running());
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    // Ten seconds of heartbeats may be queued, but not the entries that the leader keeps resending.
+    // Each request that waits for the stalled follower is one task. The limit allows for ten seconds of heartbeats, but
+    // is exceeded if the leader's resent log entries pile up too.
     assert!(most <= 40, "{most}");
     let now = leader.raft.metrics().borrow().clone();
     assert_eq!((now.current_term, now.current_leader), (term, Some(1)));
@@ -74,7 +75,8 @@ async fn installing_a_snapshot_does_not_block_the_runtime() {
     installing.await.unwrap();
 }
 
-/// The paused clock does not advance during file writes, so the timeout proves that the second snapshot is blocked.
+/// Receiving a second snapshot must wait while the first is in use. The test detects that wait with a timeout, which
+/// slow file writes cannot trigger because tokio's clock is paused.
 #[tokio::test(start_paused = true)]
 async fn a_resent_snapshot_does_not_overwrite_the_one_being_read() {
     let directory = tempfile::tempdir().unwrap();
