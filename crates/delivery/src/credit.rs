@@ -69,9 +69,9 @@ enum PermitDropAction {
     Numbered(StanzaCompletionGuard),
     /// Keeps the stanzas counted in an `InFlightCounter` until the permit is dropped.
     InFlight { _counted: InFlightCounter },
-    /// Other permits that were merged into this one.
+    /// Flow-control permits that were merged into this one, and are released with it.
     Merged(Vec<FlowControlPermit>),
-    /// A tracing span.
+    /// The tracing span of the stanzas, which is kept open until the permit is dropped.
     Traced(TraceSpan),
 }
 

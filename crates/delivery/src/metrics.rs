@@ -25,43 +25,42 @@ label! {
 label! {
     /// A limit that was exceeded. The label value is the name of its setting, if it has one.
     pub enum ExceededLimit("limit") {
-        /// The size of a stanza, or of an element during negotiation.
+        /// The limit on the size of a stanza, or of an element during stream negotiation.
         StanzaBytes = "stream.max_stanza_bytes",
-        /// How deep elements are nested.
+        /// The limit on the nesting depth of XML elements.
         Depth = "stream.max_depth",
-        /// The number of attributes of one element.
+        /// The limit on the number of attributes of one XML element.
         Attributes = "stream.max_attributes",
-        /// The number of XML namespace declarations in scope.
+        /// The limit on the number of XML namespace declarations in scope.
         Namespaces = "stream.max_namespaces",
-        /// The length of an XML name, in bytes.
+        /// The limit on the length of an XML name, in bytes.
         NameBytes = "stream.max_name_bytes",
-        /// Bytes that a client sends before authentication.
+        /// The limit on the bytes that a client may send before authentication.
         BytesBeforeAuth = "stream.max_bytes_before_auth",
-        /// The number of authentication attempts on one stream.
+        /// The limit on authentication attempts on one stream.
         SaslRetries = "stream.sasl_retries",
-        /// The number of attempts to bind a resource on one stream.
+        /// The limit on attempts to bind a resource on one stream.
         BindRetries = "stream.bind_retries",
         /// The node's memory limit. Only logins refused for this reason are counted here; refused
         /// connections have their own metric.
         Memory = "limits.memory_bytes",
-        /// The number of bound resources of one account.
+        /// The limit on the number of bound resources of one account.
         Sessions = "router.sessions_per_account",
-        /// The number of contacts in one roster.
+        /// The limit on the number of contacts in one roster.
         RosterItems = "router.roster_items",
-        /// The size of one roster, in bytes.
+        /// The limit on the size of one roster, in bytes.
         RosterBytes = "router.roster_bytes",
-        /// Pending subscription requests.
+        /// The limit on the number of unanswered presence subscription requests to one account.
         SubscriptionRequests = "router.subscription_requests",
-        /// Offline messages of one account, or their bytes.
+        /// The limit on the number or total size of one account's offline messages.
         Offline = "router.offline_messages",
-        /// Stanzas queued for one account, or their bytes.
+        /// The limit on the number or total size of the stanzas queued for one account.
         QueuedStanzas = "router.waiting_stanzas",
-        /// Bytes that one worker thread buffers for another whose mailbox is full.
+        /// The limit on the bytes that one worker thread buffers for another whose mailbox is full.
         CrossThreadBytes = "router.waiting_parcel_bytes",
-        /// The number of recipients of one session's directed presence.
+        /// The limit on the number of recipients of one session's directed presence.
         DirectedPresence = "directed_presence",
-        /// The number of concurrent background tasks that wait for the store or for an XMPP
-        /// feature's handler.
+        /// The limit on concurrent background tasks that wait for the store or for an XMPP feature's handler.
         Tasks = "tasks",
     }
 }

@@ -53,8 +53,8 @@ impl StanzaSourceNode {
         }
     }
 
-    /// Returns a copy that refers to the stanza or recipient at index `at` of the same peer
-    /// message.
+    /// Returns this source with its item index set to `at`: the position of a stanza or recipient
+    /// within the message that the other node sent.
     #[must_use]
     pub fn item(mut self, at: u32) -> Self {
         if let Self::Node { item, .. } = &mut self {

@@ -29,8 +29,8 @@ pub struct ServiceStanza {
     pub stanza: Stanza,
     /// Counts the stanza against its sender's in-flight limit until it is written to the service.
     pub permit: Option<FlowControlPermit>,
-    /// On a message: its deduplication id, which stays the same if the message is resent after a
-    /// node crash. On presence: identifies the available session that sent it.
+    /// For a message, the deduplication id, which stays the same if the message is resent after a
+    /// node crash. For presence, an id of the available session that sent it.
     pub ingress: Option<StanzaDedupId>,
     /// The node and peer message that the stanza came from. Used to send the stanza back if its
     /// recipient moves to another node.
@@ -120,7 +120,7 @@ pub trait DomainService: Send + Sync + fmt::Debug {
         let _ = domain;
     }
 
-    /// Sets whether the node is draining: handing over its work and accepting none.
+    /// Tells the service whether this node is draining: handing its work over to other nodes and accepting no new work.
     fn set_draining(&self, is_draining: bool) {
         let _ = is_draining;
     }
@@ -131,7 +131,8 @@ pub trait DomainService: Send + Sync + fmt::Debug {
         Box::pin(std::future::ready(()))
     }
 
-    /// Whether a sender on this service gets an error for a message to an account that does not exist.
+    /// Whether to bounce `message`, which came from one of this service's domains and is addressed
+    /// to a nonexistent account. The error reveals that the account does not exist.
     fn reveals_unknown_account(&self, message: &Stanza) -> bool {
         let _ = message;
         true
@@ -410,7 +411,8 @@ impl DomainServices {
         !self.by_domain.contains_key(domain) && self.of(domain).is_some()
     }
 
-    /// Whether the sender gets an error for a message to an account that does not exist.
+    /// Whether to bounce `message`, which is addressed to a nonexistent account. The service of the
+    /// sender's domain decides, because the error reveals that the account does not exist.
     pub fn reveals_unknown_account(&self, message: &Stanza) -> bool {
         let from = message.from.as_ref();
         let service = from.and_then(|from| self.of(from.domain()));
@@ -457,7 +459,8 @@ impl DomainServices {
         overdue.flatten().collect()
     }
 
-    /// Sets whether the node is draining: handing over its work and accepting none.
+    /// Tells all services whether this node is draining: handing its work over to other nodes and
+    /// accepting no new work.
     pub fn set_draining(&self, is_draining: bool) {
         for service in self.all.iter() {
             service.set_draining(is_draining);

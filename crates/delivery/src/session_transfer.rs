@@ -119,7 +119,7 @@ pub struct MovedOrRestoredSession {
     pub unconfirmed: Vec<StoredMessageId>,
 }
 
-/// The BOSH sessions (XEP-0124) of this node, whose requests may arrive at any node.
+/// Handles BOSH requests (XEP-0124) that arrived at another node but belong to a session on this one.
 pub trait ForwardedBoshHandler: Send + Sync + fmt::Debug {
     /// Handles a serialised BOSH request that another node received, and returns the response.
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes>;

@@ -164,7 +164,7 @@ impl<T> PerRecipientOutbox<T> {
         })
     }
 
-    /// Holds a new item of this size until the move is over.
+    /// Holds back a new stanza of `size` bytes until its recipient has finished moving to another node.
     pub fn hold(&mut self, size: usize, item: T) {
         let moving = self.moving();
         moving.held_bytes += size;

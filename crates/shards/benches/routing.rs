@@ -1,4 +1,4 @@
-//! Measures routing a chat message from the sender's session to the recipient's, through both homes.
+//! Benchmarks routing a chat message from the sender's session to the recipient's, through the actors of both accounts.
 #![expect(
     clippy::unwrap_used,
     reason = "a benchmark that cannot be set up ends there"
@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 /// The number of stanzas per simulated socket read.
 const BATCH: usize = 64;
 
-/// A session port that counts its deliveries.
+/// A fake client session that counts the stanzas delivered to it.
 #[derive(Debug, Default)]
 struct DeliveryCountingSession {
     stanzas: AtomicUsize,
@@ -97,7 +97,8 @@ impl BenchRouter {
         }
     }
 
-    /// Binds the first account on `arbiter` whose number is at least `from`.
+    /// Binds a session for a numbered test account: the first one, counting up from `from`, that
+    /// runs on the worker thread with index `arbiter`.
     fn connect(
         &mut self,
         arbiter: usize,

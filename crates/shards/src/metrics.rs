@@ -58,7 +58,7 @@ label! {
 }
 
 label! {
-    /// The kind of state machine that is counted.
+    /// Metric label for the kind of state machine that a count, queue length or restart refers to.
     pub(crate) enum StateMachineLabel("actor") {
         /// The state machine of an account.
         Account = "account",

@@ -17,7 +17,7 @@ const MANAGEMENT_NAMESPACES: [&str; 3] = [
     "http://jabber.org/protocol/pubsub#owner",
 ];
 
-/// The fields of a room's form that grant affiliations.
+/// The fields of the room configuration form that make users admins or owners (XEP-0045 §10.2).
 const AFFILIATION_FIELDS: [&str; 2] = ["muc#roomconfig_roomadmins", "muc#roomconfig_roomowners"];
 
 impl Account {

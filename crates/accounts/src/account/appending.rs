@@ -97,8 +97,8 @@ impl PendingMessageAppend {
         (&self.stanza, &self.with, self.received)
     }
 
-    /// Counts the message for the in-flight messages metric while it waits to be stored: 1, or 0 if
-    /// it was already forwarded to its recipient.
+    /// The amount that this message adds to the in-flight messages gauge while it waits to be
+    /// stored: 1, or 0 if it was already forwarded to its recipient.
     pub(super) fn messages(&self) -> i64 {
         match self.next_action {
             ActionAfterLogAppend::SendCarbons => 0,
@@ -256,7 +256,7 @@ impl Account {
     ) {
         let mut treatment = self.treatment(&stanza, SenderOrRecipient::Recipient, cx);
         if ingress.is_some_and(|id| id.redelivery_session().is_some()) {
-            // Its carbons were sent when it was first routed.
+            // This is a redelivery to one session. Send no carbons: they were sent when the message was first routed.
             treatment.copies = CarbonEligibility::No;
         }
         if self.existence != AccountExistence::Stored {
@@ -337,12 +337,11 @@ impl Account {
         named.map(str::to_owned).collect()
     }
 
-    /// Whether this node has already delivered the stored message `row`, so that its duplicate
-    /// `append` needs no delivery. Duplicates arise when another node resends a federated message.
+    /// Whether `append`, a federated message that another node has resent, needs no delivery
+    /// because this node has already delivered the stored original, `row`.
     ///
-    /// Only messages that were delivered on arrival, after this node loaded the account, count as
-    /// delivered. Others may not have reached all clients: the account's previous node may have
-    /// crashed, or the write may have timed out.
+    /// Only an original that was delivered on arrival, after this node loaded the account, counts. Any other may not
+    /// have reached all clients: the account's previous node may have crashed, or the write may have timed out.
     pub(super) fn has_delivered(
         &self,
         append: &PendingMessageAppend,

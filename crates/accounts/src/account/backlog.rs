@@ -387,10 +387,10 @@ impl Account {
         (self.owed.reading, self.owed.is_outdated) = (None, false);
     }
 
-    /// Records, in the backlogs of the other sessions, that one client has received this stored
-    /// message. Returns whether the message is still in any backlog.
+    /// Marks a stored message as received by one of the account's clients, in every session's backlog that holds it.
     ///
-    /// If so, it stays unconfirmed in the message log until those sessions have it too.
+    /// Returns whether any backlog holds it. If so, the message stays unconfirmed in the message
+    /// log until those sessions have it too.
     pub(super) fn mark_confirmed_in_backlogs(&mut self, row: StoredMessageId) -> bool {
         let backlogs = self
             .sessions

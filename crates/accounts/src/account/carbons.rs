@@ -20,8 +20,8 @@ pub(super) const MAX_COPIED_MESSAGES: usize = 64;
 #[derive(Clone, Copy)]
 pub(super) struct MessageToCarbonCopy<'a> {
     pub(super) message: &'a Stanza,
-    /// How the carbons are treated if they are not delivered: as copies that may be lost. Also
-    /// records whether the original message was resent after a crash.
+    /// Marks the carbons as best-effort, so that they are not rerouted if a client misses them.
+    /// Also records whether the original message was resent after a crash.
     pub(super) recovery: UndeliveredStanzaRecovery,
 }
 

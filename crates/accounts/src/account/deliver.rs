@@ -39,8 +39,8 @@ impl Account {
         let Some((last, others)) = to.split_last() else {
             return self.bounce_or_drop(stanza, step.next_effects());
         };
-        // Skip the push notification for a groupchat message. Such a message goes to one session
-        // only, and the notification is triggered if that session loses its connection.
+        // A groupchat message causes no push notification here. It is addressed to a single
+        // session, which requests the notification itself if it loses its connection.
         let is_unseen = treatment.push != PushUrgency::No
             && stanza.kind != StanzaType::Message(MessageType::Groupchat)
             && self.is_unseen(to, cx);

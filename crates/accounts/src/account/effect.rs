@@ -258,8 +258,8 @@ impl StoreOperationWithEffects {
 // === impl AccountStoreOperation ===
 
 impl AccountStoreOperation {
-    /// This operation's share of the in-flight messages metric: 1 if it appends a message that has
-    /// yet to be delivered or forwarded, otherwise 0.
+    /// The amount that this operation adds to the in-flight messages gauge: 1 if it stores a
+    /// message that has yet to be delivered or forwarded, otherwise 0.
     pub(crate) fn messages(&self) -> i64 {
         match self {
             Self::Append(append) => append.messages(),
@@ -346,8 +346,8 @@ impl AccountEffect {
         )
     }
 
-    /// How much this pending action adds to the in-flight messages metric: 1 if it routes, bounces
-    /// or finishes a message, -1 if it will count a message as accepted, otherwise 0.
+    /// The amount that this pending action adds to the in-flight messages gauge: 1 if it routes or bounces a message,
+    /// or counts a message's outcome. -1 if it has yet to count a message as accepted. Otherwise 0.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Accepted => -1,

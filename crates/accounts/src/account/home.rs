@@ -16,8 +16,8 @@ use super::{
     StoreJobResults, UnackedMessageSummary,
 };
 
-/// An account's actions that wait for store writes. There is one entry for each handled stanza or
-/// event, together with its origin.
+/// An account's actions that wait for store writes: one entry for each handled stanza or event,
+/// with the node that it came from and its sender's flow-control permit.
 pub type EffectsAwaitingStoreWrite = Vec<(AccountInputOutcome, InputSourceAndPermit)>;
 
 /// A batch of an account's inputs that are handled together.
@@ -50,7 +50,7 @@ pub struct AccountPanic;
 pub struct ActionsAfterStoreReply {
     /// The actions and further writes that follow from the store's results.
     pub steps: EffectsAwaitingStoreWrite,
-    /// Work that needs a further store operation. It runs before any writes in `steps`.
+    /// Store operations left over from earlier batches, such as retried appends. They run before any writes in `steps`.
     pub turn: AccountInputBatch,
     /// The account's state machine has panicked.
     pub has_panicked: bool,

@@ -24,7 +24,8 @@ pub enum AccountInput {
         session: SessionKey,
         /// The stanza that the client sent.
         stanza: Stanza,
-        /// The deduplication id that the message was given, if another node began to handle it before.
+        /// The message's deduplication id, if it already has one because it is being resent after
+        /// its account changed nodes.
         ingress: Option<StanzaDedupId>,
     },
     /// A stanza addressed to the account. A message may have a deduplication id, set by the sender's account.
@@ -111,7 +112,8 @@ impl AccountInput {
         matches!(self, Self::Unbound { session, .. } if session.id == id)
     }
 
-    /// Whether this input must stay in order with the other inputs from its session.
+    /// Whether this input is a client's stanza or a session's unbind. These must stay in the order
+    /// in which the session sent them.
     pub fn is_of_session(&self) -> bool {
         matches!(self, Self::Sent { .. } | Self::Unbound { .. })
     }
@@ -149,7 +151,7 @@ impl AccountInput {
         }
     }
 
-    /// Whether this input matters to an account that has no session, so that the account must be loaded for it.
+    /// Whether an offline account must be loaded from the store to handle this input.
     #[inline]
     pub fn needs_offline_account(&self) -> bool {
         match self {

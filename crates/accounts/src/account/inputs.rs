@@ -36,7 +36,8 @@ pub struct InputQueue {
 // === impl InputSourceAndPermit ===
 
 impl InputSourceAndPermit {
-    /// Whether the server may acknowledge this input to its sender once it is fully processed.
+    /// Whether the sender may get an acknowledgement for this input, so that a message in it must
+    /// be stored before delivery.
     pub fn is_awaited(&self) -> bool {
         self.permit
             .as_ref()

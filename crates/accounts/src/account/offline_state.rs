@@ -106,7 +106,8 @@ impl UnackedMessageSummary {
 // === impl OfflineMessageState ===
 
 impl OfflineMessageState {
-    /// Updates the number of offline messages and the newest id from the tail of the message log.
+    /// Updates the number of offline messages, and the id of the newest stored message, with the
+    /// values in `tail`, which were read from the message log.
     pub(super) fn update_from_tail(&mut self, tail: LastIdAndUndeliveredCount) {
         if self.last.is_none() {
             self.last_at_open = tail.last;

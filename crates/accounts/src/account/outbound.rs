@@ -28,7 +28,7 @@ impl Account {
             }
             // Forward an IQ reply even if the sending session has ended, because the requester is waiting for it.
             StanzaType::Iq(IqType::Result | IqType::Error) => {}
-            // The session was replaced, and is being closed.
+            // Drop the stanza: its session is no longer bound, because a newer session has replaced it.
             _ if self.sessions.get(session.id).is_none() => {
                 return step.next_effects().ignore(&stanza);
             }

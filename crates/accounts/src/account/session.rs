@@ -50,8 +50,8 @@ pub(crate) struct AccountSession {
     pub(super) detached: bool,
     /// Whether the connected client is active or inactive (XEP-0352).
     pub(super) client_state: ClientState,
-    /// Tracks whether the user is actively using the client, in addition to what `client_state`
-    /// says.
+    /// Evidence that the user is actively using the client, such as a recently written message.
+    /// Supplements `client_state`, which not all clients report.
     pub(super) attention: ClientActivityState,
     /// Whether the session is moving to another node. Its messages wait in the message log until it has registered
     /// there, or the move is cancelled.

@@ -137,8 +137,8 @@ impl AccountSessions {
         before.is_none()
     }
 
-    /// Whether another session also got every bare-JID message that the ended session got. That is
-    /// so if the other session's presence priority was never the lower of the two.
+    /// Whether another session received every message to the bare JID that the session `ended`
+    /// received. True if that session's presence priority was never below the priority of `ended`.
     pub(crate) fn cover(&self, ended: &AccountSession) -> bool {
         self.covering(ended).next().is_some()
     }

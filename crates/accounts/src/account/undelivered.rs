@@ -68,7 +68,8 @@ impl Account {
         }
     }
 
-    /// Routes a message anew that a session did not deliver, unless the account's other sessions have it too.
+    /// Reroutes a message that a session did not deliver to its client, unless another session of
+    /// the account has received it too.
     pub(super) fn message_returned(
         &mut self,
         mut stanza: Stanza,

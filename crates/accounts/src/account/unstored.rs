@@ -62,8 +62,8 @@ impl AccountSession {
 // === impl Account ===
 
 impl Account {
-    /// Keeps an ended session's rerouted messages in order. The session that receives offline
-    /// messages gets its queued unstored messages before the stored message `row`.
+    /// Preserves the order of an ended session's rerouted messages: the unstored ones that are queued so far for the
+    /// session that receives offline messages will be delivered before the stored message `row`.
     pub(super) fn returned_before(&mut self, row: StoredMessageId) {
         let offline_recipient = self
             .owed

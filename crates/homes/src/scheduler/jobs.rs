@@ -18,8 +18,8 @@ pub(super) struct RunningStoreJobs<S, A> {
     /// Follow-up writes and actions of finished store jobs. They start once all running jobs are
     /// done.
     retries: Vec<S>,
-    /// Later work that needs more than an append to the message log, and so must wait until all
-    /// running jobs are done.
+    /// Pending store operations, with their actions, that include more than appends to the message
+    /// log. They must wait until all running jobs are done.
     blocked: Vec<S>,
 }
 

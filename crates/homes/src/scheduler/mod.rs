@@ -25,7 +25,7 @@ const MAX_BATCH: usize = 256;
 /// The result of handling one stanza or event of an account or room: store writes, and the actions
 /// that follow them.
 pub trait ActorInputOutcome {
-    /// Whether this work includes a store read or write.
+    /// Whether handling the input requested any store read or write.
     fn has_writes(&self) -> bool;
 
     /// Whether all of these store operations are appends to the message log, which may run
@@ -36,7 +36,7 @@ pub trait ActorInputOutcome {
     /// added to the same batch.
     fn ends_batch(&self) -> bool;
 
-    /// Whether one of these actions sends a stanza, which later stanzas must not overtake.
+    /// Whether handling the input produced a stanza to send, which later stanzas must not overtake.
     fn sends(&self) -> bool;
 }
 
@@ -97,7 +97,7 @@ pub struct FinishedStoreJob<S, A> {
     pub steps: Vec<S>,
     /// The store's answer.
     pub answer: A,
-    /// Work from earlier jobs that needs another store operation.
+    /// Follow-up store operations of earlier jobs, such as retried appends, with the actions that wait for them.
     pub retries: Vec<S>,
     /// Later writes and actions that had to wait for this job, and may start now.
     pub unblocked: Vec<S>,

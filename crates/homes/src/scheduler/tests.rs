@@ -1,4 +1,4 @@
-//! Checks that effects keep their order when store jobs complete in any order.
+//! Checks that the scheduler releases an actor's actions in input order, even if store jobs complete out of order.
 
 use std::collections::VecDeque;
 
@@ -32,7 +32,7 @@ impl ActorInputOutcome for StoreAccess {
     }
 }
 
-/// A shell whose inputs are numbered steps.
+/// A fake actor that drives the scheduler. Each of its inputs is a kind of store access with a sequence number.
 #[derive(Default)]
 struct FakeShell {
     scheduler: StoreJobScheduler<(StoreAccess, usize), ()>,
@@ -59,7 +59,8 @@ impl FakeShell {
         self.work(Vec::new())
     }
 
-    /// Runs a turn, and returns its result unless that starts a job.
+    /// Handles one batch of queued inputs, and returns the scheduler's next action. `None` if the
+    /// batch started a store job or could not begin.
     fn work(
         &mut self,
         steps: Vec<(StoreAccess, usize)>,

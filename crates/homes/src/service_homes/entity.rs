@@ -24,7 +24,7 @@ pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 pub trait ServiceStateMachine: Sized + Unpin + 'static {
     /// State that all rooms or pubsub domains of the service share.
     type Service: Send + Sync + 'static;
-    /// The value that one of the entity's timers or background tasks produces.
+    /// The value that a timer or background task of the room or pubsub service produces.
     type Event: Unpin + 'static;
     /// The store writes, and the actions that follow them, that result from one input.
     type Step: ActorInputOutcome + Unpin + 'static;
@@ -33,7 +33,7 @@ pub trait ServiceStateMachine: Sized + Unpin + 'static {
 
     /// The entity kind, such as room, under which the store keeps this state machine's data.
     const KIND: rookery_storage::StoredEntityKind;
-    /// The kinds of records that are loaded when the entity is opened.
+    /// The kinds of stored records to read when the room or pubsub service is loaded.
     const RECORDS: &'static [&'static str];
     /// Maximum stanzas queued for one room or pubsub service. Further ones bounce with `remote-server-timeout`.
     const MAX_QUEUED: usize;

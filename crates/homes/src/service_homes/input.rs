@@ -19,8 +19,8 @@ pub(super) enum ServiceActorInput<V> {
     Stanza(ServiceStanza),
     /// The result of one of the state machine's own timers or tasks.
     Event(V),
-    /// An event from outside the state machine, sent by the service that it belongs to. As for a
-    /// stanza, the state machine is first loaded from the store if necessary.
+    /// An event that the enclosing service sends to this room or domain. Like a stanza, it causes
+    /// the state to be loaded from the store if necessary.
     ExternalEvent(V),
     NodesChanged,
 }

@@ -53,7 +53,7 @@ pub struct ServiceRouterDeps {
     pub services: DomainServices,
     /// The other nodes of the cluster.
     pub nodes: Arc<dyn ClusterPeerRouting>,
-    /// Owns the task that resends stanzas once their recipient has moved to another node.
+    /// The scope in which the router spawns its task for resending stanzas whose recipient has moved to another node.
     pub scope: TaskScope,
     /// The source of the current time.
     pub clock: Clock,

@@ -28,11 +28,11 @@ pub(super) struct PendingAppendBatches(Mutex<VecDeque<AppendBatch>>);
 struct AppendBatch {
     messages: Vec<NewMessageRow>,
     bytes: usize,
-    /// The jobs that the messages belong to, in order.
+    /// Which account's store job each run of consecutive messages in the batch belongs to, in order.
     parts: Vec<AccountAppendsInBatch>,
 }
 
-/// The share of one account's store job in a batch of appends.
+/// Identifies one account's store job within a shared message log write, and counts the messages that it added.
 #[derive(Debug)]
 struct AccountAppendsInBatch {
     slot_index: AccountSlotIndex,

@@ -142,8 +142,9 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Handles the result of writing clients' delivery confirmations to the message log. A write
-    /// that succeeds at the first attempt is reported only if a queued input waits for it.
+    /// Handles the result of writing clients' delivery confirmations to the message log. On
+    /// success, resumes the account's input queue; on failure, schedules a retry. A successful
+    /// first attempt arrives here only if a queued input waits for it.
     pub(super) fn handle_confirmation_result(&mut self, noted: DeliveryConfirmationsWritten) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;

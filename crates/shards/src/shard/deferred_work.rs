@@ -22,11 +22,11 @@ pub(super) enum DeferredShardWork {
     Input(BareJid, AccountInput, Option<FlowControlPermit>),
     /// Reroute the unsent deliveries of a session that has moved to another node.
     Resend(BareJid, SessionId, Vec<SessionDelivery>),
-    /// Report the failure of an account load that could not be started.
+    /// Handle a failed account load, whose background task could not be started.
     Loaded(Box<AccountLoaded>),
-    /// Report the failure of store jobs that could not be started.
+    /// Handle failed store jobs, whose background task could not be started.
     Written(StoreJobsFinished),
-    /// Report the failure of a confirmation write that could not be started.
+    /// Handle a failed write of clients' delivery confirmations, whose background task could not be started.
     ConfirmationFailed(Box<DeliveryConfirmationsWritten>),
     /// Route a feature's answer to an IQ request.
     Replied(Box<FeatureIqAnswered>),

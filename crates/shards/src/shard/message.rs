@@ -201,7 +201,7 @@ impl ShardStanzaBatch {
 }
 
 impl StoreJobsFinished {
-    /// The result of a single job.
+    /// Creates the actor message that reports the results of a single store job.
     pub(super) fn one(place: AccountSlotIndex, number: u64, answers: StoreJobResults) -> Self {
         Self(vec![AccountStoreJobResult {
             slot_index: place,

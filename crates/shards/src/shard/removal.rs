@@ -124,7 +124,7 @@ impl AccountRemovalNotifier {
         let outward = ServiceStanza::new(stanza, None, permit);
         let handed = self.shards.send_to_service(outward, &self.metrics);
         if let Err(untaken) = handed {
-            tracing::debug!(why = ?untaken.why, "cannot notify a room of an account removal");
+            tracing::debug!(why = ?untaken.why, "account removal not sent to a room; it applies when the room loads");
         }
     }
 

@@ -16,7 +16,7 @@ pub(super) struct AccountClusterState {
     /// The session registrations that the account waits for after it has moved to this node; `None`
     /// once all its sessions have registered.
     pub(super) pending_registrations: Option<AwaitedSessionRegistrations>,
-    /// Counts the stanzas in flight from local sessions.
+    /// Counts the in-flight stanzas that the account's sessions on this node have sent.
     pub(super) sent: InFlightCounter,
     /// Whether session state has changed and must be sent to the sessions' nodes.
     pub(super) is_changed: bool,

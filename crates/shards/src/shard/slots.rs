@@ -72,9 +72,10 @@ impl LoadedAccountTable {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
 
-    /// Removes and returns the queued stanzas that were read before a cutoff time. `before` gives
-    /// the cutoff; its arguments are whether the account waits for other nodes, and the stanza's
-    /// source.
+    /// Removes and returns the stanzas that have waited too long in the accounts' queues.
+    ///
+    /// `before(waits_for_nodes, source)` returns the cutoff time for a stanza, given whether its
+    /// account is waiting for other nodes and which node the stanza came from.
     pub(super) fn take_overdue(
         &mut self,
         before: impl Fn(bool, StanzaSourceNode) -> Instant,

@@ -94,9 +94,8 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Whether an account that is not in memory must be loaded for this input, because the routing
-    /// table lists sessions of it on other nodes. False for an input that reports the end of a
-    /// session.
+    /// Whether the routing table lists sessions of this account, so that the account must be loaded
+    /// to handle `input`. Always false if `input` reports the end of a session.
     fn concerns_elsewhere(&self, account: &BareJid, input: &AccountInput) -> bool {
         let is_over = matches!(
             input,

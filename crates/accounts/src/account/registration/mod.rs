@@ -153,7 +153,8 @@ impl Account {
         }
     }
 
-    /// Restores a session, and then the feature state of the session and the account.
+    /// Adds a session from its serialised `state`, including its presence and the data that
+    /// features keep for the session and the account.
     fn restore_session(
         &mut self,
         key: SessionKey,

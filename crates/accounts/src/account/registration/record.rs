@@ -53,7 +53,8 @@ pub(super) struct AccountSessionRecord {
     /// Whether the session's client is inactive (XEP-0352).
     #[prost(bool, tag = "16")]
     pub(super) inactive: bool,
-    /// The account's feature state that is not in the store.
+    /// State that features (XEP implementations) keep in memory for the whole account, and that
+    /// cannot be reloaded from the store.
     #[prost(message, repeated, tag = "17")]
     pub(super) of_account: Vec<FeatureStateRecord>,
     /// The number of roster pushes that the account has sent, from which push ids are made.
@@ -86,8 +87,8 @@ pub(super) struct PendingIqQueryRecord {
 /// The serialised backlog of a session: the messages that it has yet to receive.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct BacklogRecord {
-    /// Ids of the stored messages that wait for this session and that no client has received. Those that another
-    /// client has received are in `had`.
+    /// Ids of the stored messages that are queued for this session and that none of the account's clients has received.
+    /// The field `had` lists the queued ones that another client has received.
     #[prost(message, repeated, tag = "2")]
     pub(super) own: Vec<MessageLogIdRecord>,
     #[prost(message, repeated, tag = "3")]

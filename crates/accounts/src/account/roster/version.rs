@@ -14,8 +14,8 @@ use super::contacts::CompactRosterEntries;
 /// of earlier releases, which counted up from 1 for each account.
 const UNIQUE_BIT: u64 = 1 << 52;
 
-/// The number of random bits in a roster version. They come from a number that is drawn for each
-/// instance of the account's actor, and keep versions unique.
+/// The number of random bits in a roster version. They are drawn anew for each instance of the
+/// account's actor, so that two instances do not generate the same version.
 const HOME_BITS: u32 = 10;
 
 /// Generates a roster version greater than `before`, from the time `now` in unix milliseconds and the random number

@@ -167,7 +167,8 @@ impl Account {
             || self.roster.listed_count() < cx.env.config.get().roster_items
     }
 
-    /// Stores the approved item, then sends `subscribed` and the user's presence to the contact.
+    /// Builds the store write that saves an approved subscription in the roster. Once it is
+    /// durable, the contact gets `subscribed` and the user's presence.
     fn approved(
         &mut self,
         item: RosterItem,

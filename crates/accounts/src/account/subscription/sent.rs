@@ -57,7 +57,7 @@ impl Account {
         if visible {
             self.push_item(&after, &update, &mut then);
         }
-        // §3.1.5: current presence follows the approval and the push.
+        // RFC 6121 §3.1.5: after the approval and the roster push, send the new subscriber the user's current presence.
         if row.state.has_from() && !state.has_from() {
             self.greet_subscriber(after.jid.as_jid(), cx, &mut then);
         }

@@ -40,7 +40,7 @@ fn archive(server: &TestServer, account: &str) -> Vec<MessageRow> {
     }
 }
 
-/// The id that `by` gave a stanza.
+/// The `<stanza-id/>` (XEP-0359) that the entity `by` added to the delivered stanza.
 fn id(delivery: &SessionDelivery, by: &str) -> Option<String> {
     let children = delivery.stanza.children().unwrap().into_iter();
     let ids = children.filter_map(|child| StanzaId::parse(&child).ok());
@@ -108,7 +108,7 @@ fn an_unconfirmed_message_is_redelivered_with_the_same_id_and_a_delay() {
     server.login(JULIET);
     server.send(ROMEO, &chat("juliet@example.com", "1"));
     let first = messages(&mut server, JULIET);
-    // The crash loses all session state of the home.
+    // The crash drops Juliet's account from memory, with all its session state.
     server.crash("juliet@example.com");
     server.login_and_keep(JULIET);
     let again = messages(&mut server, JULIET);

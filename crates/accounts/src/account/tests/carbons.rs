@@ -12,7 +12,8 @@ const GARDEN: &str = "romeo@example.com/garden";
 const JULIET: &str = "juliet@example.com/balcony";
 const CHAMBER: &str = "juliet@example.com/chamber";
 
-/// A server on which `GARDEN` and `CHAMBER` have carbons enabled and a negative priority.
+/// Creates a test server on which Romeo and Juliet each have two clients. The second ones
+/// (`GARDEN`, `CHAMBER`) have carbons enabled and a negative priority.
 fn server() -> TestServer {
     let mut server = TestServer::new(&["romeo", "juliet"]);
     for client in [ROMEO, GARDEN, JULIET, CHAMBER] {

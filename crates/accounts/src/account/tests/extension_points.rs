@@ -1,4 +1,4 @@
-//! The extension points of an account's home, exercised by a test feature.
+//! Tests the hooks through which features extend an account's stanza handling, using a test feature.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Tests with several accounts and no actors. `TestServer` stands in for a shard, and checks after every input
-//! that each account's in-memory state matches the store.
+//! Tests with several accounts and no actors. `TestServer` runs the accounts' state machines synchronously, and checks
+//! after every input that each account's in-memory state matches the store.
 
 mod appending;
 mod bind;

@@ -23,7 +23,7 @@ fn send(server: &mut TestServer, body: usize) {
     ));
 }
 
-/// Sends a message that is not logged.
+/// Sends Juliet a chat message with a `<no-store/>` hint (XEP-0334), which keeps it out of the message log.
 fn send_unlogged(server: &mut TestServer, body: usize) {
     let hint = "<no-store xmlns='urn:xmpp:hints'/>";
     server.send(ROMEO, &format!(
@@ -35,7 +35,7 @@ fn owed_count(server: &TestServer) -> usize {
     server.owed("juliet@example.com").len()
 }
 
-/// The row ids of the logged deliveries.
+/// The message log ids of those deliveries that are stored messages.
 fn rows(deliveries: &[SessionDelivery]) -> Vec<StoredMessageId> {
     let rows = deliveries
         .iter()

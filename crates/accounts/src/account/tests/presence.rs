@@ -123,7 +123,8 @@ fn probe_of_a_stranger_is_answered_with_unsubscribed_by_s4_3_2() {
     let mut server = friends();
     server.login("tybalt@example.com/home");
     for to in ["juliet@example.com", BALCONY, "nobody@example.com"] {
-        // A user who never subscribed does not receive the `unsubscribed` reply (table 9).
+        // The client gets nothing: its server drops an `unsubscribed` reply if the user never
+        // subscribed (RFC 6121 Appendix A, Table 9).
         server.send(
             "tybalt@example.com/home",
             &format!("<presence to='{to}' type='probe'/>"),

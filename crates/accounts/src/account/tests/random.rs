@@ -47,7 +47,8 @@ fn address() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Stanzas for the feature in `extension_points`: blocks, broadcasts and replies to its queries.
+/// Generates stanzas for the `LocalpartBlocker` test feature: block requests, messages for it to
+/// broadcast, and replies to its IQ queries.
 fn for_feature() -> impl Strategy<Value = String> {
     let name = prop::sample::select(vec!["a", "b", "c", "nobody"]);
     prop_oneof![
@@ -137,8 +138,8 @@ struct TrackedIq {
     requester: String,
     asked: Option<String>,
     answers: usize,
-    /// No answer is due: the request reached a client that may stay silent, or the requester left or blocked the
-    /// recipient.
+    /// Whether the IQ request may stay unanswered: it reached a client that need not reply, or the
+    /// requester has disconnected or blocked the recipient.
     excused: bool,
 }
 
@@ -178,7 +179,8 @@ impl IqTracker {
         }
     }
 
-    /// An account that blocks another does not get its answers either.
+    /// Stops expecting answers to the IQ requests that the account of `client` sent to the user
+    /// `name`, whom it has now blocked.
     fn blocked(&mut self, client: &str, name: &str) {
         for request in self.sent.values_mut() {
             let is_own = request.requester.split('/').next() == client.split('/').next();
@@ -188,7 +190,7 @@ impl IqTracker {
         }
     }
 
-    /// Excuses the requests of a client that has disconnected.
+    /// Stops expecting answers to the IQ requests of a client that has disconnected.
     fn gone(&mut self, client: &str) {
         for request in self
             .sent
@@ -268,7 +270,8 @@ impl ActionRunner {
         }
     }
 
-    /// Disconnects a client. Returned stanzas count as undelivered, and delivered requests may stay unanswered.
+    /// Disconnects a client. Its session hands the last `returned` stanzas back as undelivered. IQ
+    /// requests among the earlier stanzas may stay unanswered.
     fn disconnect(&mut self, client: &str, returned: usize) {
         let mut deliveries = self.server.deliveries(client);
         let undelivered = deliveries.split_off(deliveries.len().saturating_sub(returned));
@@ -291,7 +294,8 @@ impl ActionRunner {
         deliveries
     }
 
-    /// Ends the sessions, which reroutes held deliveries. After that every request has its answer.
+    /// Disconnects the sessions that reject deliveries, so that their stanzas are rerouted. Then
+    /// asserts that every IQ request that needs an answer got exactly one.
     fn end(mut self) -> TestServer {
         for client in std::mem::take(&mut self.refusing) {
             self.read(&client);
@@ -357,7 +361,8 @@ fn assert_rosters_agree(server: &mut TestServer) {
     }
 }
 
-/// Removes push ids, because a new home restarts their count if no session has seen one.
+/// Removes the counter from the ids of IQ pushes (`push-N`), because it may restart when an account
+/// moves to another node.
 fn without_numbers(transcript: Vec<String>) -> Vec<String> {
     let without = |one: String| {
         let mut parts = one.split("id='push-");
@@ -369,7 +374,8 @@ fn without_numbers(transcript: Vec<String>) -> Vec<String> {
     transcript.into_iter().map(without).collect()
 }
 
-/// The sessions' output when all effective `actions` are applied, and when some are skipped.
+/// Runs the `actions` that match `counts` twice, the second time without those that match
+/// `is_left_out`. Returns two lists of everything that the sessions were sent, one for each run.
 fn transcript(
     mut actions: Vec<ClientAction>,
     counts: impl Fn(&ClientAction) -> bool,
@@ -401,7 +407,8 @@ proptest! {
         assert_rosters_agree(&mut run_actions(TestServer::new(&ACCOUNTS), actions));
     }
 
-    /// Excludes sessions that reject deliveries, because the next home retries those.
+    /// Clients receive the same stanzas whether or not their account moves to another node.
+    /// Sessions never reject deliveries in this test, because the new node would retry those.
     #[test]
     fn a_home_move_is_invisible_to_clients(actions in actions(true)) {
         let others =
@@ -410,7 +417,8 @@ proptest! {
         prop_assert_eq!(without_numbers(moved), without_numbers(stayed));
     }
 
-    /// Excludes sessions that reject deliveries, because they may be offered fewer.
+    /// Clients receive the same stanzas whether or not another node takes over their account's message log. Sessions
+    /// never reject deliveries in this test, because a takeover can change how many they are offered.
     #[test]
     fn fencing_a_home_is_invisible_to_clients(actions in actions(true)) {
         let others = |one: &ClientAction| !matches!(one, ClientAction::FailStore(_) | ClientAction::Refuse(_));

@@ -1,4 +1,5 @@
-//! Sessions register with a new home of their account. `random` tests that clients notice nothing.
+//! Tests restoring an account's sessions on a node that takes over the account. The property tests
+//! in `random` check that clients notice nothing.
 
 use proptest::prelude::*;
 use rookery_delivery::SessionId;
@@ -15,7 +16,7 @@ const ORCHARD: &str = "romeo@example.com/orchard";
 const SQUARE: &str = "romeo@example.com/square";
 const JULIET: &str = "juliet@example.com/balcony";
 
-/// Session data that a filter requires.
+/// Per-session feature data that is marked as required: a session whose copy cannot be decoded is closed.
 #[derive(Debug, PartialEq)]
 struct RequiredData;
 

@@ -20,7 +20,7 @@ fn server() -> TestServer {
     server
 }
 
-/// Removes romeo's account: stores juliet's removal record and notifies her home.
+/// Deletes Romeo's account, records the removal in Juliet's stored data, and sends her account the removal notice.
 fn remove_romeo(server: &mut TestServer) {
     let (romeo, juliet) = (bare("romeo@example.com"), bare("juliet@example.com"));
     let note = AccountRecordUpdate {

@@ -24,7 +24,7 @@ fn result(id: &str) -> String {
     format!("<iq to='{JULIET}' id='{id}' type='result'/>")
 }
 
-/// A client's received stanzas, split into roster versions and the stanzas without them.
+/// Returns the roster versions in the stanzas that a client has received, and those stanzas with the versions removed.
 fn received(server: &mut TestServer, client: &str) -> (Vec<u64>, Vec<String>) {
     let received = server.received(client);
     let (mut versions, stanzas): (Vec<_>, Vec<_>) =
@@ -204,7 +204,7 @@ fn names_and_groups_share_a_byte_limit_per_roster() {
     server.clear_received();
     server.send(JULIET, &set("<item jid='romeo@example.com' name='Ro'/>"));
     assert!(server.received(JULIET)[0].contains("<resource-constraint "));
-    // An item is counted once, however often it is changed.
+    // Changing an existing item replaces its size in the roster's total, so this change stays within the limit.
     server.send(
         JULIET,
         &set("<item jid='nurse@example.com' name='1234567890'/>"),
@@ -264,7 +264,8 @@ fn an_unknown_version_gets_the_whole_roster_by_s2_6_3() {
     server.send(JULIET, &get(""));
     change(&mut server, "<item jid='a@example.com'/>");
     let last = change(&mut server, "<item jid='b@example.com'/>");
-    // Versions from an earlier account, or from after a restored backup, which this roster never had.
+    // Well-formed versions that this roster never had, such as those of a deleted account with the
+    // same name, or those lost by restoring a backup.
     let others = [last - 4, last + 2].map(|version| version.to_string());
     // Versions from earlier releases and from other servers.
     let others = others.iter().map(String::as_str);

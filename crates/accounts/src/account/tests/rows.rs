@@ -1,5 +1,5 @@
-//! Under any client or home failure, an accepted message is delivered with one id, in order, and never after its
-//! confirmation.
+//! Property test: despite client disconnects and server crashes, each accepted message is delivered
+//! in order, always with the same stanza id, and never again once a client has confirmed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +15,16 @@ const RESOURCES: [&str; 3] = ["1", "2", "3"];
 
 #[derive(Clone, Debug)]
 enum MessageAction {
-    /// Send this many messages.
+    /// Send this many messages to the account under test.
     Send(usize),
     /// A client connects, with this priority.
     Connect(String, i8),
     Priority(String, i8),
-    /// A client reads its deliveries and confirms up to this many rows.
+    /// A client reads the stanzas delivered to it, and confirms receipt of up to this many stored messages.
     Read(String, usize),
     /// A client disconnects, and its session returns the unread deliveries.
     Disconnect(String),
-    /// The home crashes, and all its clients are disconnected.
+    /// The account loses its in-memory state in a crash, and all its clients are disconnected.
     Crash,
     /// The clock advances by this many milliseconds.
     Wait(u64),
@@ -48,7 +48,8 @@ fn actions() -> impl Strategy<Value = Vec<MessageAction>> {
     prop::collection::vec(one, 1..60)
 }
 
-/// The body number and row id of an owed message. Asserts that its stanza id is the row id.
+/// Returns the number in a stored message's body, and the message's id in the message log. Asserts
+/// that its stanza id is that id. `None` for other stanzas.
 fn row(delivery: &SessionDelivery) -> Option<(usize, StoredMessageId)> {
     let row = delivery.recovery.row()?;
     let xml = write(&delivery.stanza);
@@ -60,12 +61,12 @@ fn row(delivery: &SessionDelivery) -> Option<(usize, StoredMessageId)> {
 struct DeliveryChecker {
     server: TestServer,
     sent: usize,
-    /// The id of each delivered message.
+    /// The message log id of each delivered message, by the number in its body.
     ids: BTreeMap<usize, StoredMessageId>,
     confirmed: BTreeSet<StoredMessageId>,
-    /// Each client's unconfirmed rows.
+    /// The ids of the stored messages that each client has received but not confirmed.
     unconfirmed: BTreeMap<String, Vec<StoredMessageId>>,
-    /// The last row that each client received without a delay.
+    /// For each client, the id of the last message that it received without a delay stamp. Used to check the order.
     last: BTreeMap<String, StoredMessageId>,
 }
 
@@ -157,7 +158,8 @@ impl DeliveryChecker {
         if let Some(before) = self.ids.insert(number, row) {
             assert_eq!(before, row, "one id for {number}");
         } else if !delivery.stanza.has("delay", ns::DELAY) {
-            // Messages rerouted from a disconnected client may be older.
+            // Check the order only for messages without a delay stamp, because one that was
+            // rerouted from a disconnected client may be older.
             let before = self.last.insert(client.to_owned(), row);
             assert!(before < Some(row), "{number} is out of order");
         }

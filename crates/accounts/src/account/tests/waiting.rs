@@ -1,4 +1,4 @@
-//! Pending messages that the home reports to a push notification feature (XEP-0357).
+//! Tests which undelivered messages an account reports to the push notification feature (XEP-0357).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,8 @@ use crate::config::RouterConfig;
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-/// Records the reported messages, and whether there is no device to notify.
+/// A fake push notification feature. It records the messages reported to it, and sends no
+/// notification while its flag (the user has no push device) is set.
 #[derive(Clone, Debug, Default)]
 struct PushRecorder(Arc<Mutex<Vec<String>>>, Arc<AtomicBool>);
 

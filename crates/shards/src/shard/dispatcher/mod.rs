@@ -64,7 +64,7 @@ impl StanzaDispatcher {
             AccountEffect::FanOut { stanza, to } => {
                 let name = match stanza.kind {
                     StanzaType::Presence(_) => "presence.fan_out",
-                    // A PEP notification (XEP-0163).
+                    // The only other stanzas that an account sends to many recipients are PEP notifications (XEP-0163).
                     StanzaType::Message(_) | StanzaType::Iq(_) => "pubsub.fan_out",
                 };
                 let traced = permit.and_then(|permit| permit.fan_out(name, || to.len()));

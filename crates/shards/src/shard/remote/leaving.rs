@@ -312,9 +312,11 @@ impl AccountToNodeRouter<'_> {
         Some(unsent(rest))
     }
 
-    /// Removes the pending session registrations from the queue of an account that is leaving this
-    /// node; the sessions must register with its next node instead. Adds the local ones to
-    /// `sessions`, and returns the stanzas not yet sent to the others.
+    /// Removes the session registrations from the input queue of an account that is leaving this
+    /// node, because the sessions must register with its next node instead.
+    ///
+    /// Adds the ids of the local sessions to `sessions`. Returns the stanzas not yet sent to the
+    /// sessions on other nodes.
     fn register_again(
         &mut self,
         account: &BareJid,

@@ -210,9 +210,9 @@ impl AccountToNodeRouter<'_> {
                 port.is_suspended = session.is_suspended;
             }
         }
-        // Check whether this node has more sessions of the account to register. A session that has
-        // just moved here registers on its own. The others follow only once the account's previous
-        // node has returned their unprocessed stanzas.
+        // Keep waiting for this node's own registration if it still has a record of the account's
+        // previous node. A session that has just moved here registers at once, but the other local
+        // sessions register only after that node has returned their unprocessed stanzas.
         let is_first =
             |it: &ShardClusterState| from == it.nodes.own_id() && it.homes.contains_key(account);
         let is_first = self.local.remote.as_deref().is_some_and(is_first);

@@ -24,7 +24,7 @@ pub(in crate::shard) struct RemoteSession {
     pub(super) node: NodeId,
     pub(super) key: SessionKey,
     clock: Clock,
-    /// Counts the deliveries in transit.
+    /// Counts the stanzas and bytes that are in transit to the session's node.
     sent: Arc<SenderCredit>,
     /// Bytes queued for the client on the session's node, as last reported.
     waiting: AtomicUsize,

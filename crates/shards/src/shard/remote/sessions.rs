@@ -33,8 +33,8 @@ impl ShardClusterState {
         sessions.any(|(key, node)| key.id == session && node != self.nodes.own_id())
     }
 
-    /// Whether an account on this node accepts this stanza or event. It rejects a session's status
-    /// report if the session has since left the node that sent the report.
+    /// Whether to pass this input to the account. False only for an outdated report that a session
+    /// is connected, detached or about to move: one sent by a node that the session has since left.
     pub(in crate::shard) fn admits(
         &self,
         account: &BareJid,

@@ -238,7 +238,8 @@ impl ShardSessions {
         bound.map(|(id, _)| *id).chain(waiting).collect()
     }
 
-    /// Takes the sessions that were asked to end and still exist.
+    /// Removes and returns the close requests of the sessions that have not ended yet, so that the
+    /// caller can repeat them.
     pub(super) fn take_closing(&mut self) -> SessionIdMap<SessionCloseReason> {
         let mut closing = std::mem::take(&mut self.closing);
         closing.retain(|id, _| self.ports.contains_key(id) || self.binding.contains_key(id));

@@ -29,9 +29,8 @@ impl ShardSessions {
         }
     }
 
-    /// Cancels the move of a local session whose account is on another node: resumes deliveries to
-    /// it, and updates its `state` in the metrics. Called when the session reports its state, which
-    /// a moving session does not do.
+    /// Resumes deliveries to a local session whose account is on another node, and records its `state` in the metrics.
+    /// Called when the session reports that it is connected or detached, which cancels any move to another node.
     pub(in crate::shard) fn cancel_move(&mut self, session: SessionId, state: SessionStateLabel) {
         self.count_as(session, state);
         self.resume_port(session);

@@ -21,7 +21,7 @@ pub(in crate::shard) struct SessionDeliveryState {
     pub(in crate::shard) jid: Jid,
     /// The handle of the session, if the session is on another node.
     pub(in crate::shard) remote_port: Option<Arc<RemoteSession>>,
-    /// The state under which the metrics count the session.
+    /// Whether the metrics currently count the session as active, inactive or detached.
     pub(in crate::shard) state: SessionStateLabel,
     /// The deliveries that the session gets after the current actor message.
     pub(in crate::shard) outgoing: Vec<SessionDelivery>,

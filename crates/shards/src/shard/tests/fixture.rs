@@ -1,4 +1,4 @@
-//! Test fixture: a router over two arbiters, and its clients.
+//! Test fixture: an account router that runs on two worker threads, and fake clients for it.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -41,7 +41,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The future result of a bind.
 pub(super) type BindStatus = BoxFuture<'static, Result<BoundResource, BindRefused>>;
 
-/// The load of one small stanza, for tests in which the load does not matter.
+/// A flow-control amount of one small stanza, for tests in which the amount does not matter.
 pub(super) const ONE_STANZA: StanzaAndByteCount = StanzaAndByteCount {
     stanzas: 1,
     bytes: 100,
@@ -126,7 +126,7 @@ impl Feature for DeferredReply {
 /// A host that archives nothing.
 pub(super) const UNARCHIVED_HOST: &str = "forgetful.example.com";
 
-/// Takes a permit for one stanza, timestamped now.
+/// Counts one stanza as in flight against the sender's limit `credit`, until the returned permit is dropped.
 pub(super) fn take_permit(credit: &Arc<SenderCredit>) -> FlowControlPermit {
     credit.take(ONE_STANZA, tokio::time::Instant::now().into_std())
 }
@@ -148,7 +148,7 @@ impl SessionDeliverySink for ChannelPort {
     }
 
     fn close(&self, reason: SessionCloseReason) {
-        // Repeated close requests may be dropped.
+        // Ignore a full channel: the router repeats close requests, and the test needs only the first.
         self.closed.try_send(reason).unwrap_or_default();
     }
 
@@ -353,21 +353,22 @@ impl TestShards {
         timeout(TIMEOUT, noted).await.expect("rows are confirmed");
     }
 
-    /// Releases the reply to one `<later/>` request.
+    /// Lets the `DeferredReply` test feature answer one `<later/>` IQ request.
     pub(super) fn answer_later(&self) {
         self.later.notify_one();
     }
 
-    /// Waits until no message is in flight and every accepted one is settled.
+    /// Waits until no message is in flight, and every accepted one was delivered, stored, bounced or dropped.
     pub(super) async fn wait_settled(&self) {
         let settled = async {
-            // A round trip flushes each shard's mailbox; stanzas between shards need another.
+            // Asking for the session count waits until each account actor has handled its mailbox.
+            // Repeat it, because the actors may have sent each other more stanzas meanwhile.
             for _ in 0..1000 {
                 self.router.sessions().await;
                 let (accepted, settled, in_flight, lost) = self.router.ledger();
                 assert_eq!(lost, 0);
                 if in_flight == 0 && accepted > 0 && accepted == settled {
-                    // One more round trip completes the effects of the counted messages.
+                    // Query the actors once more, so that they have finished delivering the messages that they counted.
                     self.router.sessions().await;
                     return;
                 }

@@ -1,4 +1,4 @@
-//! Shard tests with real mailboxes, two arbiters and a store that can be paused.
+//! Tests of the actors that run accounts, with real mailboxes, two worker threads and a store that can be paused.
 
 mod fixture;
 mod outside;
@@ -86,7 +86,7 @@ fn order_is_kept_between_shards_to_bare_and_full_jids_alike_by_rfc6120_s10_1() {
                 &romeo,
                 &[
                     &chat(to, batch * 2),
-                    // A roster write at the sender's home, between the two messages.
+                    // This roster set makes the sender's account wait for the store between the two messages.
                     &format!(
                         "<iq type='set' id='s'><query xmlns='jabber:iq:roster'>{item}</query></iq>"
                     ),
@@ -150,7 +150,8 @@ fn a_slow_store_blocks_only_the_account_that_waits_for_it() {
         shards.submit(&juliet, &["<presence/>"]);
         shards.submit(&juliet, &[&chat(juliet.key.jid.as_str(), 0)]);
         juliet.next().await;
-        // This message arrives only after the offline messages have been read.
+        // Wait for Juliet's message to herself. It arrives only after her offline messages have
+        // been read from the store.
         juliet.next().await;
         let away = shards.account(1, 1);
         shards.store.close();
@@ -270,7 +271,7 @@ fn a_confirmation_is_persisted_when_the_log_recovers() {
             .inject_failure(Some(StoreError::Unavailable("test".to_owned())));
         let row = owed[0].id;
         shards.router.confirmed(&juliet.key, vec![row]).unwrap();
-        // Confirmations are batched briefly.
+        // Wait for the attempt to write the client's delivery confirmation, which is delayed briefly for batching.
         tokio::time::sleep(Duration::from_millis(100)).await;
         shards.router.sessions().await;
         shards.log.inject_failure(None);

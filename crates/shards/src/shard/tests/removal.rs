@@ -166,7 +166,8 @@ fn probing_an_offline_contact_keeps_the_subscription() {
             shards.submit(&juliet, &["<presence/>"]);
             juliet.next().await;
         }
-        // The round trip to the contact's home ensures that the probe has been answered.
+        // This call waits for the actor of the contact's account, so the presence probe has been
+        // answered when it returns.
         shards.router.close_account(&away).await;
         assert_eq!(subscription(&shards, &account).await, Subscription::Both);
     });

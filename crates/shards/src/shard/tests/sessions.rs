@@ -25,7 +25,7 @@ fn a_panic_closes_only_the_sessions_of_that_account() {
         assert!(nurse.next().await.contains("<body>1</body>"));
         assert_eq!(juliet.closed().await, SessionCloseReason::Internal);
         shards.router.unbind(&juliet.key, vec![]).unwrap();
-        // The account continues from its stored state.
+        // After the panic, the account is reloaded from the store and works again.
         let account = shards.account(1, 0);
         let mut back = shards.connect(&account, "balcony").await;
         shards.submit(&romeo, &[&to_juliet("well")]);
@@ -179,7 +179,8 @@ fn a_carbon_that_becomes_durable_during_a_bind_reaches_the_new_session_by_xep038
         let romeo = shards.connect(&account, "orchard").await;
         shards.store.close();
         let item = "<iq type='set' id='s'><query xmlns='jabber:iq:roster'><item jid='a@example.com'/></query></iq>";
-        // The message and the bind queue behind the roster write, then wait for the log together.
+        // The store is paused, so the message and the bind below queue behind this roster write.
+        // Afterwards, both wait for the same message log operation.
         shards.submit(&romeo, &[item, &chat(shards.account(1, 0).as_str(), 1)]);
         let terms = BindParams {
             carbons: true,

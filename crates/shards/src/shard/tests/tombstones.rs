@@ -46,7 +46,7 @@ fn a_retracted_message_is_replaced_by_a_tombstone_in_both_archives_by_xep0424_s4
                 let texts = texts.map(|row| String::from_utf8(row.payload.to_vec()).unwrap());
                 texts.collect::<Vec<_>>()
             };
-            // The sender's rows may become durable after the messages have arrived.
+            // Poll the sender's archive, because its entries may be written after the recipient has got the messages.
             let mut texts = read().await;
             while texts.len() < 4 || texts[2].contains("<body>") {
                 tokio::time::sleep(Duration::from_millis(5)).await;

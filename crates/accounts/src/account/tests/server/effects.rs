@@ -125,7 +125,8 @@ impl TestServer {
         }
     }
 
-    /// Performs the writes of these steps synchronously.
+    /// Runs the account's pending store operations (`steps`) synchronously, then performs the
+    /// actions that waited for them.
     fn write(&mut self, jid: &BareJid, mut steps: EffectsAwaitingStoreWrite) {
         let mut job = AccountStoreJob::new(jid.clone(), self.accounts[jid].account.epoch());
         let is_full = self.full.as_ref() == Some(jid);
@@ -166,8 +167,8 @@ impl TestServer {
                 self.perform_all(jid, step);
             }
             if let Some(epoch) = fenced {
-                // The store has rejected this home's epoch. Adopt the new epoch, so that the same
-                // home can stand in for the one that took over.
+                // The store rejected the write because the test simulated a takeover by another node. Adopt that node's
+                // fencing token (epoch), so that this account instance can play the new owner.
                 let (home, _) = self.home(jid).unwrap();
                 home.account.begin_epoch(epoch);
                 home.scheduler.is_fenced = false;
@@ -203,7 +204,7 @@ impl TestServer {
                 self.route(stanza, None);
             }
             AccountEffect::Forward(stanza, ingress) => self.route(stanza, Some(ingress)),
-            // Rows whose confirmation fails are delivered again.
+            // Ignore a failure to record the confirmation: the messages are then delivered again.
             AccountEffect::Confirm(rows) => {
                 drop(self.log.confirm(account, rows).now_or_never().unwrap());
             }

@@ -43,7 +43,7 @@ use crate::job::{AccountStoreJob, open_account};
 use crate::labels::RoutingOutcome;
 use setup::{credentials, features, hosts};
 
-/// Messages accepted, settled, and lost.
+/// Message counts with which tests check that none goes missing: accepted, finished (by outcome) and lost.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
     pub(super) accepted: i64,
@@ -77,16 +77,16 @@ pub(super) struct TestServer {
     failing: bool,
     /// The account whose log appends fail as if the log were full.
     pub(super) full: Option<BareJid>,
-    /// How many messages went out without a copy for their sender.
+    /// The number of messages that were forwarded but could not be written to their sender's archive.
     pub(super) uncopied: usize,
     sessions: u64,
     homes: u64,
-    /// All output to sessions, in order, without row ids.
+    /// Everything that was sent to sessions, in order, as text without the stored messages' ids.
     pub(super) transcript: Vec<String>,
     /// The number of log reads for offline messages.
     pub(super) reads: usize,
     pub(super) now: u64,
-    /// Senders may get acknowledgements for their stanzas.
+    /// Whether senders may get acknowledgements (XEP-0198), so that messages must be stored before delivery.
     pub(super) promised: bool,
     /// Whether the server is a single node.
     is_only_home: bool,
@@ -241,7 +241,7 @@ impl TestServer {
         session.features().follow(topic);
     }
 
-    /// Drops the account's home and all its sessions.
+    /// Simulates a crash: drops the account's in-memory state and all its sessions.
     pub(super) fn crash(&mut self, account: &str) {
         self.accounts.remove(&bare(account));
         self.clients
@@ -270,7 +270,7 @@ impl TestServer {
         self.send_at_once(client, &[xml]);
     }
 
-    /// Sends a batch, all of which reaches the account before any of its effects.
+    /// Sends several stanzas from the client. The account handles all of them before any stanza that they cause.
     pub(super) fn send_at_once(&mut self, client: &str, stanzas: &[&str]) {
         let client = jid(client);
         let id = SessionId(self.clients.get(&client).map_or(0, |client| client.session));
@@ -289,7 +289,7 @@ impl TestServer {
         self.input(&account, last);
     }
 
-    /// Ends the client's session, which returns `undelivered` to the home.
+    /// Ends the client's session, which hands the `undelivered` stanzas back to the account for rerouting.
     pub(super) fn disconnect(&mut self, client: &str, undelivered: Vec<SessionDelivery>) {
         let client = jid(client);
         let Some(gone) = self.clients.remove(&client) else {
@@ -308,7 +308,8 @@ impl TestServer {
         );
     }
 
-    /// Detaches the client's session from its connection, with `waiting` unacknowledged.
+    /// Simulates a lost connection that the client may resume (XEP-0198 §5). `waiting` holds the
+    /// messages that the client has not acknowledged.
     pub(super) fn detach(&mut self, client: &str, waiting: Vec<SessionDelivery>) {
         let client = jid(client);
         let session = SessionId(self.clients[&client].session);
@@ -327,7 +328,7 @@ impl TestServer {
         self.input(&client.bare(), AccountInput::Connected(session, state));
     }
 
-    /// Confirms that the client has received these rows.
+    /// Confirms that the client has received the stored messages with these ids.
     pub(super) fn confirm(&mut self, client: &str, rows: Vec<StoredMessageId>) {
         let client = jid(client);
         let session = SessionId(self.clients[&client].session);
@@ -346,7 +347,7 @@ impl TestServer {
         self.clients.get_mut(&jid(client)).unwrap().refuses = Some(why);
     }
 
-    /// The stanzas that the client received since the last call, as text without row ids.
+    /// The stanzas that the client received since the last call, as XML without `<stanza-id/>` elements.
     pub(super) fn received(&mut self, client: &str) -> Vec<String> {
         let deliveries = self.deliveries(client).into_iter();
         let without_id = deliveries.map(|mut delivery| {
@@ -390,7 +391,7 @@ impl TestServer {
         self.accounts.remove(&bare(account));
     }
 
-    /// The sessions of an account, as their nodes register them.
+    /// Serialises each session of the account into the form that is sent to a node that takes over the account.
     pub(super) fn registrations(&self, account: &str) -> Vec<SessionRegistration> {
         let home = &self.accounts[&bare(account)].account;
         let registration = |session: &super::super::session::AccountSession| {
@@ -406,8 +407,8 @@ impl TestServer {
         home.sessions.iter().map(registration).collect()
     }
 
-    /// Moves the account's home to another node and registers its sessions there. Does nothing if the account is not
-    /// loaded or the store is failing.
+    /// Simulates a move of the account to another node: drops it from memory, reloads it and
+    /// restores its sessions. Does nothing if the account is not loaded or the store is failing.
     pub(super) fn move_home(&mut self, account: &str) {
         self.is_only_home = false;
         let jid = bare(account);
@@ -435,7 +436,8 @@ impl TestServer {
         }
         if self.accounts.contains_key(&jid) {
             let mut again = self.registrations(account);
-            // A closing session may get its rejected deliveries again.
+            // Leave closing sessions out of the comparison. The deliveries that they rejected may
+            // be offered again after the move, which changes their state.
             for registered in [&mut sessions, &mut again] {
                 registered.retain(|session| !takes_nothing.contains(&session.key.id));
             }
@@ -443,7 +445,8 @@ impl TestServer {
         }
     }
 
-    /// Opens the account's log with a later epoch, without notifying the current home.
+    /// Simulates a takeover by another node: opens the account's message log with a higher fencing
+    /// token (epoch). The loaded account is not told, so its next append is rejected.
     pub(super) fn fence(&mut self, account: &str) {
         self.is_only_home = false;
         let account = bare(account);
@@ -452,7 +455,7 @@ impl TestServer {
         drop(self.log.open(&account, epoch).now_or_never().unwrap());
     }
 
-    /// Queues all inputs while the store works on the first.
+    /// Queues all `inputs` before the account handles any, as happens when they arrive during a store write.
     pub(super) fn input_together<const N: usize>(
         &mut self,
         account: &str,
