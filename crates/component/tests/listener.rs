@@ -1,4 +1,4 @@
-//! Tests of the component listener over real sockets, with fake account homes.
+//! Tests of the component listener over real sockets, with a mock in place of the server's stanza routing.
 #![expect(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -35,7 +35,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const NAME: &str = "irc.example.com";
 const SECRET: &str = "correct horse";
 
-/// A call that the listener made to the homes.
+/// A call that the listener made to the mock `ServiceStanzaSink`.
 #[derive(Debug)]
 enum Event {
     Submitted(Vec<Stanza>, FlowControlPermit),
@@ -425,7 +425,7 @@ fn in_flight_limit_pauses_reading_from_the_component() {
                 panic!("a batch")
             };
             peer.send(&presence);
-            // A response shows that the connection is alive.
+            // While reading from the component is paused, stanzas to it are still written.
             fixture.deliver(1).unwrap();
             peer.until("/>");
             assert!(matches!(fixture.next(), Event::Written(_)));

@@ -317,7 +317,7 @@ mod tests {
         assert_eq!(kept.get::<TestLocationState>(), None);
     }
 
-    /// A feature that records where a user was seen.
+    /// A test feature that registers `TestLocationState` as its session data.
     struct TestLocationFeature;
 
     impl Feature for TestLocationFeature {

@@ -18,7 +18,7 @@ pub trait OwnerOnlyDiscoNode: Send + Sync + 'static {
 
 /// Answers service discovery about per-account nodes, such as PEP nodes, to any sender that has access.
 pub trait AccountDiscoNodes: Send + Sync + 'static {
-    /// Lists the nodes visible to the sender, as items of the account.
+    /// Returns a disco#items `<item/>` for each of the account's nodes that the requester may see.
     fn list(&self, context: &IqContext<'_>) -> Vec<Element>;
 
     /// Answers disco#info. `None` if there is no such node.

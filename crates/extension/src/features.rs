@@ -308,7 +308,7 @@ impl InstalledFeatures {
         })
     }
 
-    /// The messages to send to a new presence subscriber.
+    /// Collects from all features the messages to send to a contact whose presence subscription was just approved.
     pub fn on_subscriber_approved(&self, contact: &Jid, account: AccountView<'_>) -> Vec<Stanza> {
         self.dispatch_session_event(|events| events.on_subscriber_approved(contact, account))
     }

@@ -73,6 +73,6 @@ pub trait Feature: Send + Sync {
     /// The standards and service discovery entries of the feature.
     fn spec(&self) -> FeatureSpec;
 
-    /// Registers the feature's handlers. They are registered nowhere else.
+    /// Adds all of the feature's handlers, such as IQ handlers and stanza filters, to `registry`.
     fn install(self: Box<Self>, registry: &mut FeatureRegistry);
 }

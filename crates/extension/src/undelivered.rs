@@ -10,7 +10,8 @@ use crate::action::FeatureAction;
 pub struct UndeliveredMessage<'a> {
     /// The message as the account received it.
     pub stanza: &'a Stanza,
-    /// The approximate number of pending messages with readable content, including this one.
+    /// Approximate number of the account's undelivered messages that have content for the user to read, including this
+    /// one.
     pub count: u64,
 }
 

@@ -2,7 +2,7 @@
 
 /// The namespace of join presences, which is also the disco feature for MUC.
 pub(crate) const MUC: &str = "http://jabber.org/protocol/muc";
-/// Occupant information and status codes.
+/// The namespace of the `<x/>` element that carries occupant information and status codes.
 pub(crate) const USER: &str = "http://jabber.org/protocol/muc#user";
 /// The namespace of admin requests, which read and change roles and affiliations.
 pub(crate) const ADMIN: &str = "http://jabber.org/protocol/muc#admin";
@@ -30,9 +30,9 @@ pub(crate) const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 pub(crate) const OCCUPANT_ID: &str = "urn:xmpp:occupant-id:0";
 /// XEP-0317: hats.
 pub(crate) const HATS: &str = "urn:xmpp:hats:0";
-/// The forms of the hat commands.
+/// XEP-0317: the namespace of the ad-hoc commands that manage hats, and of their forms.
 pub(crate) const HATS_COMMANDS: &str = "urn:xmpp:hats:commands";
-/// XEP-0424: a retracted message leaves a tombstone in the archive.
+/// XEP-0424: the disco feature that announces that retracted messages leave a tombstone in the archive.
 pub(crate) const TOMBSTONES: &str = "urn:xmpp:message-retract:1#tombstone";
 /// XEP-0425: moderated retraction.
 pub(crate) const MODERATION: &str = "urn:xmpp:message-moderate:1";

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use rookery_delivery::InFlightCounter;
 
-/// A room counts its undelivered stanzas per time period; this is the maximum number of periods. At
-/// the limit, the room extends the current period instead of starting a new one.
+/// Maximum number of time periods for which a room keeps separate counts of undelivered stanzas. At the limit, the
+/// current period is extended.
 const MAX_PERIODS: usize = 8;
 
 /// Tracks which of the stanzas that a room has sent to its occupants have been delivered.
@@ -33,9 +33,8 @@ impl RoomDeliveryProgress {
         }
     }
 
-    /// Returns the counter to attach to the stanzas that the room is about to send, so that their
-    /// delivery is tracked. `time` is the timestamp of the incoming stanza that caused them, if
-    /// any.
+    /// Returns the in-flight counter for stanzas that the room is about to send. Each stanza holds a clone of it until
+    /// delivery. `time` is the timestamp of the incoming stanza that the room is responding to, if any.
     pub(crate) fn track_send(&mut self, time: Option<u64>) -> &InFlightCounter {
         self.sent_until = time.unwrap_or(self.sent_until);
         &self.current

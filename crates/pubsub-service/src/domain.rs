@@ -41,11 +41,11 @@ pub(crate) struct LoadedPubsubDomain {
 
 /// What a pubsub domain must do in response to one stanza.
 pub(crate) enum PubsubDomainAction {
-    /// The payload of the reply and the notifications, or an error.
+    /// Reply without using the store: send this result payload and these notifications, or this error.
     Answer(Result<(Option<Element>, Vec<PubsubNotification>), StanzaError>),
     Read(Box<PubsubItemQuery>),
     Change(Box<PubsubNodeChange>),
-    /// Writes that remove deleted accounts from the nodes.
+    /// Store these writes, which remove the affiliations and subscriptions of deleted accounts.
     RemoveAccounts(Vec<AccountRecordWrite>),
 }
 
@@ -269,8 +269,8 @@ impl ServiceStateMachine for LoadedPubsubDomain {
         output.is_stale = true;
     }
 
-    /// Runs the store operation for a batch of pubsub requests. There is at most one, because a
-    /// batch ends at the first request that needs the store.
+    /// Performs the store read or write that a pubsub request needs. `steps` holds at most one such request, because
+    /// the actor ends a batch of requests at the first one that needs the store.
     fn write(&mut self, steps: Vec<&mut PubsubDomainAction>) -> StoreFuture<PubsubStoreResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps

@@ -27,11 +27,11 @@ pub enum PubsubServiceKind {
 pub enum AccessModel {
     /// Anyone may subscribe and read items.
     Open,
-    /// The account's presence subscribers.
+    /// Only contacts who are subscribed to the PEP owner's presence may subscribe and read items.
     Presence,
-    /// Presence subscribers in certain roster groups.
+    /// Only presence subscribers in the allowed groups of the PEP owner's roster may subscribe and read items.
     Roster,
-    /// Subscribers approved by an owner.
+    /// An owner must approve each subscription request; approved subscribers may read items.
     Authorize,
     /// Only the node's members, publishers and owners may subscribe and read items.
     Whitelist,

@@ -105,7 +105,8 @@ pub(crate) fn last(
 // === impl NotificationRecipients ===
 
 impl NotificationRecipients {
-    /// Builds one notification for the contacts and one for the explicit subscribers.
+    /// Addresses `message` to the recipients: one notification for the PEP owner's contacts, and one for the node's
+    /// explicit subscribers.
     pub(crate) fn notices(&self, message: &Stanza) -> Vec<PubsubNotification> {
         let mut notices = Vec::new();
         if !self.contacts.is_empty() {

@@ -12,7 +12,7 @@ pub(crate) struct NodeConfigOption {
     pub(crate) name: &'static str,
     label: &'static str,
     pub(crate) values: NodeOptionType,
-    /// The defaults for PEP and for a shared service.
+    /// The option's default value in a PEP service, then in a standalone pubsub service.
     defaults: [&'static str; 2],
 }
 

@@ -1,4 +1,4 @@
-//! Tests of each row of the table, with the examples from the standards.
+//! Tests of message classification for each kind of content, with the examples from the standards.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -17,8 +17,8 @@ fn message(attributes: &str, payload: &str) -> Stanza {
     Stanza::parse_trusted(Bytes::from(xml)).unwrap()
 }
 
-/// A treatment in letters: `A`rchived, `O`wed, `C`opied (`E` as the original of an error), `P`ush (`!` for
-/// a call), with `-` where it is not.
+/// Formats a classification as four characters: `A` archived, `O` stored offline, `C` carbon-copied (`E` if only when
+/// the original of this error was), `P` pushed (`!` for a call). `-` means no.
 fn letters(treatment: MessageClassification) -> String {
     let archived = if treatment.archived { 'A' } else { '-' };
     let owed = if treatment.stored_until_delivered {
@@ -39,7 +39,7 @@ fn letters(treatment: MessageClassification) -> String {
     [archived, owed, copies, push].iter().collect()
 }
 
-/// The message's treatment on the sender's side and on the recipient's side.
+/// Classifies a message for its sender and for its recipient, and formats both results with `letters`.
 fn both(stanza: &Stanza) -> (String, String) {
     let of = |side| letters(MessageClassification::of(stanza, side));
     (
@@ -48,7 +48,8 @@ fn both(stanza: &Stanza) -> (String, String) {
     )
 }
 
-/// Checks rows of source, attributes, payload, sender's treatment and recipient's treatment.
+/// Checks test cases of the form (standard cited, message attributes, payload, expected classification for the sender,
+/// expected classification for the recipient).
 fn check(rows: &[(&str, &str, &str, &str, &str)]) {
     for (source, attributes, payload, sender, recipient) in rows {
         let found = both(&message(attributes, payload));
@@ -333,7 +334,7 @@ proptest! {
         kind in prop::sample::select(&[CHAT, NORMAL, HEADLINE, GROUPCHAT, ERROR][..]),
     ) {
         let treatment = MessageClassification::of(&message(kind, &chosen.concat()), SenderOrRecipient::Recipient);
-        // A room message waits in the queue of the session that it wakes.
+        // A groupchat message may trigger a push without being stored, because it stays in the session's queue.
         prop_assert!(treatment.push == PushUrgency::No || treatment.stored_until_delivered || kind == GROUPCHAT);
     }
 }

@@ -107,9 +107,8 @@ struct ArchiveIdLookup {
     /// The messages found so far. If the lookup needs several store reads, the messages' XML is
     /// dropped to save memory, and is read again later for those on the requested page.
     found: Vec<MessageRow>,
-    /// Number of messages that the client has requested by id; their ids come first in `ids`. The
-    /// remaining ids are paging cursors (`before`, `after`), which only need to exist. If this is
-    /// 0, the query reads an ordinary page after the lookup.
+    /// Number of leading entries in `ids` that name messages to return; 0 for an ordinary paged query. The other
+    /// entries are `before` or `after` bounds, which are only checked for existence.
     requested_count: usize,
     page: ArchivePageQuery,
 }

@@ -26,7 +26,7 @@ struct Peer {
     now: Instant,
 }
 
-/// The effects of a stream that the tests check.
+/// The collected output of a component stream: sent bytes, parsed stanzas and state changes.
 #[derive(Debug, Default)]
 struct StreamOutput {
     sent: String,
@@ -404,7 +404,8 @@ fn pieces() -> impl Strategy<Value = Vec<u8>> {
     proptest::collection::vec(piece, 0..12).prop_map(|pieces| pieces.concat())
 }
 
-/// The result of feeding the bytes in chunks of at most this size.
+/// Feeds `bytes` to the stream in chunks of up to `part` bytes. Returns the parsed stanzas, the text sent to the
+/// component, whether it authenticated, and whether the stream disconnects.
 fn feed_in_chunks(mut peer: Peer, bytes: &[u8], part: usize) -> (Vec<String>, String, bool, bool) {
     let mut effects = Vec::new();
     for part in bytes.chunks(part.max(1)) {

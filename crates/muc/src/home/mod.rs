@@ -19,8 +19,8 @@ use crate::room::{
     RoomArchiveEntry, RoomEffect, RoomInputOutcome,
 };
 
-/// The most that a room's stanza timestamps may run ahead of the clock, in milliseconds. They can
-/// run ahead because each must be greater than the last.
+/// Maximum lead of a room's stanza timestamps over the clock, in milliseconds. A burst of stanzas causes such a lead,
+/// because each stanza gets a timestamp at least 1 ms after the previous one.
 const MAX_CLOCK_LEAD_MS: u64 = 10_000;
 
 /// A busy room stores its delivery progress after this many messages, so that few need resending after a crash.
@@ -52,8 +52,8 @@ pub(crate) struct LoadedRoom {
 #[derive(Debug, Default)]
 pub(crate) struct RoomWritesAndActions {
     write: RoomStoreWrite,
-    /// Timestamp of the incoming stanza that caused these actions. Once the resulting replies and
-    /// broadcasts are delivered, the room can record delivery as complete up to this time.
+    /// When the room handled the stanza that caused these writes and actions, in unix milliseconds. `None` if no stanza
+    /// caused them.
     time: Option<u64>,
     /// Whether these writes include a groupchat message to which the store has yet to assign an archive id.
     awaits_row: bool,
@@ -115,8 +115,7 @@ pub(crate) enum RoomActionAfterWrite {
 // === impl RoomWritesAndActions ===
 
 impl RoomWritesAndActions {
-    /// Creates an outcome that only sends `stanza`, if there is one, and writes nothing to the
-    /// store.
+    /// Creates a value with no store writes, whose only action is to send `stanza`, if there is one.
     pub(crate) fn reply(stanza: Option<Stanza>) -> Self {
         Self {
             effects: stanza.map(RoomEffect::Send).into_iter().collect(),
@@ -124,8 +123,7 @@ impl RoomWritesAndActions {
         }
     }
 
-    /// Returns the stanzas that these actions send to a single recipient, and discards everything
-    /// else. Meant for a value that [`Self::reply`] created.
+    /// Extracts the stanza that was passed to [`Self::reply`]. Writes, broadcasts and other actions are discarded.
     pub(crate) fn into_replies(self) -> impl Iterator<Item = Stanza> {
         self.effects.into_iter().filter_map(|effect| match effect {
             RoomEffect::Send(stanza) => Some(stanza),
@@ -192,9 +190,8 @@ impl LoadedRoom {
             newest_sent: newest,
             ..Self::new(room, false, holder)
         };
-        // Before handling any stanza, record in the store that this node hosts the room. If the
-        // room moves again, the next node then waits for this one to unload it, and does not resend
-        // stanzas that this node is still delivering.
+        // First record in the store that this cluster node hosts the room. If the room moves again, its next node waits
+        // for this one to unload it, instead of resending stanzas that are still in flight.
         let mut claim = RoomWritesAndActions::default();
         if home.room.occupants() > 0 && !home.holds_checkpoint() {
             home.write_checkpoint(holder, &mut claim);
@@ -222,7 +219,7 @@ impl LoadedRoom {
         self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
     }
 
-    /// Whether every stanza that the room has sent has been handed to its recipients.
+    /// Whether all stanzas that the room has sent have been delivered.
     pub(crate) fn is_settled(&mut self) -> bool {
         self.progress.is_settled()
     }
@@ -298,8 +295,8 @@ impl LoadedRoom {
         self.room_time
     }
 
-    /// Converts the room state machine's result into store writes and actions. Also saves the
-    /// room's delivery progress if that is due.
+    /// Converts the output of the `Room` state machine into store writes and actions. Periodically adds a write that
+    /// records up to when the room's stanzas were delivered.
     pub(crate) fn wrap_step(&mut self, decided: RoomInputOutcome) -> RoomWritesAndActions {
         let message = decided.append.map(|append| PendingArchiveMessage {
             append,
@@ -358,8 +355,8 @@ impl LoadedRoom {
         steps: Vec<&mut RoomWritesAndActions>,
         rows: &[StoredMessageId],
     ) {
-        // A store write starts only after the messages of the previous one were broadcast, so those
-        // messages now count as sent.
+        // The room broadcasts the messages of one store write before it starts the next. So the messages of the
+        // previous write have been sent by now.
         self.newest_sent = self.newest_sent.max(self.newest_written);
         self.newest_written = rows.iter().max().copied();
         for (step, row) in steps.into_iter().filter(|step| step.awaits_row).zip(rows) {
@@ -367,11 +364,11 @@ impl LoadedRoom {
         }
     }
 
-    /// Returns the actions to perform now that the writes of `step` are durable, and a counter of
-    /// undelivered stanzas.
+    /// Returns the stanzas to send and the archive operations to start for `step`. Call it after the store has
+    /// completed the writes of `step`.
     ///
-    /// The caller must attach the counter to every stanza that it sends. Otherwise the room could
-    /// record a stanza as delivered too early.
+    /// Also returns the room's counter of in-flight stanzas. Each sent stanza must hold a clone of it until delivery;
+    /// otherwise the room considers the stanza delivered and does not resend it after a crash.
     pub(crate) fn perform(
         &mut self,
         step: RoomWritesAndActions,
@@ -416,9 +413,8 @@ impl LoadedRoom {
                 mut is_history,
             } => {
                 if let Some(row) = row.filter(|row| Some(*row) <= self.newest_sent) {
-                    // This message is a duplicate, resent by the sender's cluster node after a
-                    // crash. The occupants already got it when the room was reloaded. Reflect it
-                    // only to the sender, so that the sender's node stops resending it.
+                    // The sender's cluster node has resent this message after a crash, and the occupants already have
+                    // it. Echo it only to the sender, whose node keeps resending it until it sees the echo.
                     (to, is_history) = (
                         self.room.senders_awaiting_reflection(&stanza, row.time()),
                         false,

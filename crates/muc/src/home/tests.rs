@@ -1,4 +1,4 @@
-//! A room's home across writes, crashes and moves.
+//! Tests of what a room stores and sends, including after a crash or a move to another cluster node.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ fn stanza(from: &str, xml: &str) -> Stanza {
     stanza.with_from(Jid::parse(from).unwrap())
 }
 
-/// A room with the steps that it has not written yet.
+/// A room under test, with its pending store writes and outgoing stanzas.
 struct TestRoomHome {
     home: LoadedRoom,
     steps: Vec<RoomWritesAndActions>,
@@ -55,7 +55,8 @@ fn new_home() -> TestRoomHome {
     TestRoomHome { home, steps }
 }
 
-/// Writes and performs all pending steps. Returns the kind and recipient of each stanza sent.
+/// Completes the room's pending store writes, as if its messages got the archive ids in `rows`. Returns the type and
+/// recipient of each stanza that the room then sends.
 fn flush(home: &mut TestRoomHome, rows: &[StoredMessageId]) -> Vec<(StanzaType, String)> {
     let mut sent = Vec::new();
     for out in home.home.run(std::mem::take(&mut home.steps), rows, 2_000) {
@@ -73,7 +74,7 @@ fn flush(home: &mut TestRoomHome, rows: &[StoredMessageId]) -> Vec<(StanzaType, 
     sent
 }
 
-/// Reopens the room in a new home, as after a crash or a move.
+/// Simulates loading the room from the store after a crash or a move to another cluster node.
 fn reopened(
     home: TestRoomHome,
     repeated: Vec<HistoryMessage>,

@@ -1,4 +1,4 @@
-//! Commands and forms of a room.
+//! Tests of a room's ad-hoc commands and data forms.
 
 use super::tests::{TestRoom, action, codes_for, open_room};
 use super::*;
@@ -58,7 +58,7 @@ fn hats_assigned_by_admins_are_visible_to_all_occupants_xep_0317() {
     assert!(text(&fixture.send_as(2, &action((2, 0, 0))), 2).contains(hat));
     let listed = execute(&mut fixture, 1, "urn:xmpp:hats:commands:list", &[]);
     assert!(text(&listed, 1).contains("urn:x:teacher"));
-    // The list of wearers holds real JIDs, which not every occupant may see.
+    // The list of hat assignments (XEP-0317) contains real JIDs, so an ordinary occupant may not read it.
     let assigned = "urn:xmpp:hats:commands:list-assigned";
     assert_eq!(
         codes_for(&execute(&mut fixture, 1, assigned, &[]), 1),

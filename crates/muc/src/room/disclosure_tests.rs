@@ -1,4 +1,5 @@
-//! Checks the visibility table in `docs/operations/rooms.md` for each kind of room and each route to the data.
+//! Checks who can read a room's archive, subject and JIDs under each room configuration, against the table in
+//! `docs/operations/rooms.md`.
 
 use rookery_stanza::Stanza;
 
@@ -122,7 +123,7 @@ fn room(kind: RoomKind) -> TestRoom {
     fixture
 }
 
-/// The data that one user can read, by route.
+/// Which of a room's data one user could read through disco, admin and archive queries, or mention notifications.
 #[derive(Debug, PartialEq, Eq)]
 struct VisibleData {
     archive: bool,

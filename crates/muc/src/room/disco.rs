@@ -89,7 +89,7 @@ impl Room {
         Ok(query.with_child(self.room_info_form(from).to_element()))
     }
 
-    /// Builds the extended room information (§16.5.4). Clients read from it what occupants may do.
+    /// Builds the `muc#roominfo` form for the room's disco#info response (XEP-0045 §16.5.4).
     fn room_info_form(&self, user: &Jid) -> DataForm {
         let (access, talk) = (&self.settings.access, &self.settings.messaging);
         let about = &self.settings.about;

@@ -53,8 +53,8 @@ impl Room {
             .and_then(|jid| self.account_of(jid));
         let account = match account {
             Some(account) => account,
-            // The user whose messages should be erased is unknown. Give a requester outside the
-            // room `forbidden` either way, so that the error does not reveal who is in the room.
+            // The form names no known user. Outsiders get `forbidden`, as they would for a known user, so that they
+            // cannot probe who is in the room.
             None if !self.has_occupant_access(from) => return refuse(Condition::Forbidden),
             None => return bad_payload(),
         };

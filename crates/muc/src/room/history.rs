@@ -114,12 +114,10 @@ impl Room {
         step
     }
 
-    /// Picks the sender's clients that should get the reflection of `message`, a duplicate that was
-    /// resent after a crash.
+    /// Returns the sender's clients that still need the echo of a groupchat message that was resent after a crash.
     ///
-    /// The reloaded room has already rebroadcast the message, but not to clients that joined after
-    /// `received`, so those are picked. Clients connected to this server are always picked: the
-    /// rebroadcast may have missed them, and their sessions drop duplicates.
+    /// When the room was reloaded, it rebroadcast the message only to clients that had joined before `received`. So the
+    /// result has the clients that joined later. It also has all local clients, because their sessions drop duplicates.
     pub(crate) fn senders_awaiting_reflection(&self, message: &Stanza, received: u64) -> Vec<Jid> {
         let nick = message.from.as_ref().and_then(Jid::resource);
         let clients = self.occupants.clients();

@@ -91,7 +91,7 @@ impl Room {
         Ok(())
     }
 
-    /// An invitation to this room, with its password.
+    /// Builds the invitation message that carries `invite`, and the room's password if it has one.
     pub(super) fn invitation(&self, invite: Element) -> Stanza {
         let mut x = user(invite);
         if let Some(password) = &self.settings.access.password {

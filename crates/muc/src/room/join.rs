@@ -126,8 +126,8 @@ impl Room {
         };
         write_occupant(&occupant, &client, step);
         if self.occupants.is_empty() {
-            // The room was empty, so no earlier stanza awaits delivery. Record delivery as complete
-            // up to this join; the room's actor writes that to the store.
+            // This is the first occupant, so nothing from before this join needs resending after a crash. Mark all
+            // earlier stanzas as delivered.
             self.checkpoint = RoomDeliveryProgressRecord {
                 settled_until: now.saturating_sub(1),
                 ..RoomDeliveryProgressRecord::default()

@@ -155,8 +155,8 @@ impl Room {
     }
 }
 
-/// If the message is a XEP-0424 retraction (§5.1), returns it in a form that can only retract a
-/// message of the same sender.
+/// Parses the `<retract/>` in a message (XEP-0424 §5.1), if it has one. The returned retraction applies only if
+/// `sender` wrote the retracted message.
 fn own_retraction(message: &Stanza, sender: &Occupant, now: u64) -> Option<MessageRetraction> {
     let retract = message
         .child(RetractionRequest::NAME, names::RETRACTION)

@@ -85,7 +85,7 @@ impl Occupants {
         self.by_nick.get(self.nicks.get(client)?)
     }
 
-    /// The occupants of an account.
+    /// The occupants whose real bare JID is `account`. A user can be in the room under several nicknames.
     pub(crate) fn of_account<'a>(
         &'a self,
         account: &'a BareJid,

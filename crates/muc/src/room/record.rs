@@ -83,8 +83,8 @@ pub(crate) struct OccupantRecord {
     session: u64,
 }
 
-/// Records how far delivery of an occupied room's stanzas has progressed, and which node sends them. If that node
-/// fails, other nodes find the room by this record and load it.
+/// The stored record of which cluster node hosts an occupied room, and up to what time the room's stanzas were
+/// delivered. If that node fails, another node finds the room through this record and loads it.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RoomDeliveryProgressRecord {
     /// Always 1. Despite its name, this field is not a count; it only marks the room as occupied.

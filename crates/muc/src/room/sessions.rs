@@ -96,8 +96,8 @@ impl Room {
         departures.any(|it| it.jid == *client && now < it.since + RESENT_JOIN_WINDOW_MS)
     }
 
-    /// Undoes a session replacement: `jid` is in the room through its earlier `session` again. Also
-    /// schedules a check that this session still exists. Returns false if `jid` is not in the room.
+    /// Makes `session`, which had been replaced by another session with the same full JID, the room's session for `jid`
+    /// again. Requests a check that `session` is still alive. Returns false if `jid` is not in the room.
     fn restore_session(&mut self, jid: &Jid, session: u64, step: &mut RoomInputOutcome) -> bool {
         let Some((occupant, client)) = self.occupants.of(jid).zip(self.client(jid)) else {
             return false;
@@ -112,8 +112,8 @@ impl Room {
         true
     }
 
-    /// Returns the id of the session with which `client` joined the room. Returns `None` if that id
-    /// equals `session`, or if either id is unknown (0).
+    /// Returns the id of the session with which `client` joined the room, if it differs from `session`. An id of 0
+    /// means unknown and never counts as different.
     fn other_session(&self, client: &Jid, session: u64) -> Option<u64> {
         let current = self.client(client)?.session;
         (session > 0 && current > 0 && current != session).then_some(current)

@@ -61,7 +61,7 @@ pub enum RoomEffect {
         /// Whether the requester may see real JIDs.
         sees_jids: bool,
     },
-    /// Removes a message from the archive for a moderator, who is answered afterwards.
+    /// Retracts an archived message at a moderator's request (XEP-0425), and then answers the request.
     Moderate(MessageRetraction, Box<ModerationRequest>),
     /// Removes all messages of one user from the archive.
     Erase(Box<MessageErasureRequest>),

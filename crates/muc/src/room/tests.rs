@@ -215,7 +215,7 @@ proptest! {
                 let may_see = before.contains(&to) || after.contains(&to);
                 let own = to.split('@').next().unwrap();
                 let text = String::from_utf8_lossy(stanza.payload()).replace(own, "");
-                // Administrators see the lists (§9.2).
+                // Admin query results, such as the ban list, may contain real JIDs (XEP-0045 §9.2).
                 let is_list = stanza.has("query", ns::ADMIN);
                 prop_assert!(may_see || is_list || !text.contains("veiled"), "{to} sees {text}");
             }
@@ -306,7 +306,7 @@ pub(super) fn configure(fixture: &mut TestRoom, settings: &str) -> Vec<Stanza> {
     fixture.send_as(0, &form)
 }
 
-/// The status codes and conditions that a user was sent.
+/// The MUC status codes and stanza error conditions in the stanzas that were sent to `user`.
 pub(super) fn codes_for(sent: &[Stanza], user: u8) -> Vec<String> {
     let to = TestRoom::client(user);
     let own = sent
@@ -380,7 +380,7 @@ fn an_occupant_of_higher_affiliation_cannot_be_kicked_or_muted_s8_2_s8_4() {
         text.contains("role='moderator'"),
         "everybody sees it: {text}"
     );
-    // A moderator without an affiliation, an administrator and the owner.
+    // User 2 is an unaffiliated moderator, 1 an admin and 0 the owner. None may kick or mute a higher affiliation.
     for (actor, other) in [(2, 1), (2, 0), (1, 0)] {
         let kick = fixture.send_as(actor, &action((actor, 8, other)));
         assert_eq!(codes_for(&kick, actor), ["not-allowed"]);

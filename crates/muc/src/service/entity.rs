@@ -82,8 +82,8 @@ impl RoomActorState {
         Ok(Box::new(LoadedRoom::new(room, true, self.context.holder())))
     }
 
-    /// Performs one action that was waiting for the room's store write. Returns the stanzas to
-    /// send, or spawns a task if the action needs the archive.
+    /// Performs one of the room's actions, after the room's changes were stored. Returns the stanzas to send; an action
+    /// that needs the archive runs in a spawned task instead.
     fn start(
         &self,
         out: RoomActionAfterWrite,

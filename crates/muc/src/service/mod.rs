@@ -154,8 +154,8 @@ impl MucSharedState {
         }
     }
 
-    /// Creates the flow control permit for a stanza that the MUC service originates itself, not in
-    /// reply to a client.
+    /// Creates the flow control permit, which every routed stanza must carry, for a stanza that the MUC service sends
+    /// on its own initiative.
     fn permit(&self) -> FlowControlPermit {
         self.credit.take(NO_LOAD, self.clock.now().into_std())
     }

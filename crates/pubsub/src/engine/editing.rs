@@ -28,7 +28,7 @@ pub(super) struct PubsubItemEditor<'a> {
     pub(super) outcome: ItemEditOutcome,
 }
 
-/// The writes and events that an edit produces.
+/// The store writes and the notification payloads that result from editing a node's items.
 #[derive(Default)]
 pub(super) struct ItemEditOutcome {
     pub(super) writes: Vec<AccountRecordWrite>,
@@ -117,7 +117,7 @@ impl PubsubItemEditor<'_> {
         self.outcome.delete_items(self.name, gone, false);
     }
 
-    /// Removes the items that a new configuration no longer allows.
+    /// Removes expired items, and the oldest items beyond the node's limit. Removes all if `persist_items` is off.
     pub(super) fn trim(&mut self) {
         let most = if self.node.configuration.is_enabled("persist_items") {
             self.max_items

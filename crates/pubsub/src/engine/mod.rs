@@ -36,7 +36,7 @@ pub struct PubsubRequestProcessor<'a> {
     pub profile: PubsubServiceKind,
     /// The service's pubsub nodes.
     pub nodes: &'a PubsubNodeMap,
-    /// The roster of the owning account.
+    /// The roster of the account that owns the PEP service; empty for a standalone service.
     pub contacts: &'a dyn OwnerRoster,
     /// The server's limits on nodes, items and subscriptions.
     pub limits: &'a PubsubLimits,
@@ -145,7 +145,7 @@ impl PubsubRequestProcessor<'_> {
         self.nodes.get(name).ok_or_else(not_found)
     }
 
-    /// The recipients of a node's notifications. `publisher` is the full JID that publishes.
+    /// Returns the recipients of a node's notifications. `publisher` is the full JID that published the item, if any.
     fn audience(&self, node: &PubsubNode, publisher: Option<&Jid>) -> NotificationRecipients {
         if !node.configuration.is_enabled("deliver_notifications") {
             return NotificationRecipients::default();
@@ -172,7 +172,7 @@ impl PubsubRequestProcessor<'_> {
         }
     }
 
-    /// Notifies a node's subscribers and the account's contacts of an event.
+    /// Builds the notifications of an event for a node's subscribers and, for PEP, the owner's contacts.
     fn broadcast(&self, content: Element, node: &PubsubNode) -> Vec<PubsubNotification> {
         let message = event::message(self.address, self.id_prefix, true, event::event(content));
         self.audience(node, None).notices(&message)

@@ -207,7 +207,7 @@ impl PubsubRequestProcessor<'_> {
         Ok(PubsubAction::Answer(Some(answer(with_node(list, only)))))
     }
 
-    /// The named node, or all nodes.
+    /// Returns the node named by `only`, or all nodes if it is `None`.
     fn selected_nodes<'a>(
         &'a self,
         only: Option<&'a str>,

@@ -52,7 +52,7 @@ enum NodeAction {
 struct Model {
     access: &'static str,
     affiliations: BTreeMap<usize, &'static str>,
-    /// Whether the subscription is approved.
+    /// The subscribed users by index, each with whether an owner has approved the subscription.
     subscribed: BTreeMap<usize, bool>,
 }
 
@@ -63,7 +63,7 @@ struct ModelRoster {
     friends: BTreeSet<usize>,
 }
 
-/// An account or a service with one node.
+/// A PEP or standalone pubsub service under test, which has a single pubsub node.
 struct TestNode {
     profile: PubsubServiceKind,
     address: BareJid,
@@ -232,7 +232,7 @@ impl TestNode {
             ns::DATA_FORMS
         );
         let done = self.own(true, &form);
-        // A shared service has no presence information.
+        // A standalone service has no roster, so it rejects the `presence` and `roster` access models.
         assert_eq!(
             done.is_none(),
             self.profile == PubsubServiceKind::Shared && matches!(access, "presence" | "roster")

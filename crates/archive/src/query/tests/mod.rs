@@ -151,7 +151,7 @@ impl TestArchive {
         Ok(ReceivedPage { places, finish })
     }
 
-    /// Runs a query, and returns the positions and whether the page is complete.
+    /// Runs a query. Returns the index in the archive of each result, and whether the reply says `complete='true'`.
     fn places(&self, query: MamQuery) -> (Vec<usize>, bool) {
         let got = self.ask(query).unwrap();
         let ends = got.finish.page.bounds;
@@ -172,7 +172,7 @@ impl TestArchive {
     }
 }
 
-/// A query for a page.
+/// Builds a query for up to `max` messages at this paging position (XEP-0059).
 fn page(max: u32, place: PagePosition) -> MamQuery {
     MamQuery {
         page: ResultSetRequest {
@@ -445,7 +445,7 @@ fn ids_that_are_not_in_the_archive_are_errors_s4_1_3_s4_3_2() {
                 ids: vec![known.clone(), id.clone()],
                 ..MamQuery::default()
             },
-            // The looser bound must exist too.
+            // An unknown `after-id` or `before-id` is an error even if the paging cursor is a known id.
             MamQuery {
                 after_id: Some(id.clone()),
                 ..page(1, PagePosition::After(known.clone()))
