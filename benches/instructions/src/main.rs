@@ -20,13 +20,13 @@ mod xml;
 use std::process::ExitCode;
 
 /// A named benchmark whose CPU instructions are counted.
-struct Case {
+struct BenchmarkCase {
     name: &'static str,
     /// Sets the benchmark up, and returns a closure that runs one iteration.
     prepare: fn() -> Box<dyn FnMut()>,
 }
 
-const CASES: [Case; 23] = [
+const CASES: [BenchmarkCase; 23] = [
     case("scan: a message", || xml::scan(samples::MESSAGE)),
     case("scan: presence", || xml::scan(samples::PRESENCE)),
     case("scan: a request", || xml::scan(samples::REQUEST)),
@@ -65,8 +65,8 @@ const CASES: [Case; 23] = [
     case("login: a SCRAM-SHA-1 exchange", login::scram),
 ];
 
-const fn case(name: &'static str, prepare: fn() -> Box<dyn FnMut()>) -> Case {
-    Case { name, prepare }
+const fn case(name: &'static str, prepare: fn() -> Box<dyn FnMut()>) -> BenchmarkCase {
+    BenchmarkCase { name, prepare }
 }
 
 /// Sample client stanzas that the benchmarks use as input.

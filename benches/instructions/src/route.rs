@@ -31,12 +31,12 @@ const CONTACTS: usize = 20;
 
 /// Stands in for all client sessions, and counts the stanzas delivered to them.
 #[derive(Debug, Default)]
-struct Port {
+struct CountingSessionSink {
     stanzas: AtomicUsize,
     changed: Notify,
 }
 
-impl SessionDeliverySink for Port {
+impl SessionDeliverySink for CountingSessionSink {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.stanzas.fetch_add(batch.len(), Ordering::Relaxed);
         self.changed.notify_one();
@@ -53,16 +53,16 @@ impl SessionDeliverySink for Port {
 }
 
 /// A router with in-memory storage, whose actors all run on the current thread.
-struct Net {
+struct RouterHarness {
     system: SystemRunner,
     router: AccountRouter,
     log: Arc<MemoryMessageLog>,
-    port: Arc<Port>,
+    port: Arc<CountingSessionSink>,
     credit: Arc<SenderCredit>,
     sessions: u64,
 }
 
-impl Net {
+impl RouterHarness {
     fn new() -> Self {
         Self::of(host())
     }
@@ -97,7 +97,7 @@ impl Net {
             router: system.block_on(async { AccountRouter::start(parts, &[arbiter]) }),
             system,
             log,
-            port: Arc::new(Port::default()),
+            port: Arc::new(CountingSessionSink::default()),
             credit: SenderCredit::new(StanzaAndByteCount {
                 stanzas: 512,
                 bytes: 4 << 20,
@@ -237,17 +237,17 @@ fn credentials() -> ScramCredentials {
 
 /// Benchmark: routes one batch of `count` messages to the bare JID of an account with one session.
 pub(crate) fn messages(count: usize) -> Box<dyn FnMut()> {
-    exchange(Net::new(), count, |_| ())
+    exchange(RouterHarness::new(), count, |_| ())
 }
 
 /// Benchmark: routes one batch of `count` messages, and archives each in memory for both sender and recipient.
 pub(crate) fn archived(count: usize) -> Box<dyn FnMut()> {
-    exchange(Net::archiving(), count, |net| {
+    exchange(RouterHarness::archiving(), count, |net| {
         net.forget([juliet(), romeo()]);
     })
 }
 
-fn exchange(mut net: Net, count: usize, after: fn(&Net)) -> Box<dyn FnMut()> {
+fn exchange(mut net: RouterHarness, count: usize, after: fn(&RouterHarness)) -> Box<dyn FnMut()> {
     let sender = net.connect(juliet());
     net.connect(romeo());
     let mut message = read(samples::MESSAGE);
@@ -260,7 +260,7 @@ fn exchange(mut net: Net, count: usize, after: fn(&Net)) -> Box<dyn FnMut()> {
 
 /// Benchmark: 20 accounts each send Romeo a message at the same time. Each is archived for both sender and recipient.
 pub(crate) fn crowd() -> Box<dyn FnMut()> {
-    let mut net = Net::archiving();
+    let mut net = RouterHarness::archiving();
     net.connect(romeo());
     let senders: Vec<SessionKey> = (0..CONTACTS)
         .map(|number| net.connect(account(number)))
@@ -278,7 +278,7 @@ pub(crate) fn crowd() -> Box<dyn FnMut()> {
 
 /// Benchmark: broadcasts a presence to 20 online contacts, and echoes it to the sender.
 pub(crate) fn presence() -> Box<dyn FnMut()> {
-    let mut net = Net::new();
+    let mut net = RouterHarness::new();
     for number in 0..CONTACTS {
         net.connect(account(number));
     }
@@ -293,7 +293,7 @@ pub(crate) fn presence() -> Box<dyn FnMut()> {
 }
 
 pub(crate) fn ping() -> Box<dyn FnMut()> {
-    let mut net = Net::new();
+    let mut net = RouterHarness::new();
     let sender = net.connect(juliet());
     let mut request = read(samples::PING);
     request.from = Some(sender.jid.clone());

@@ -58,7 +58,7 @@ pub struct RouterConfig {
     /// that is overloaded. The excess is dropped, and counted in `rookery_limits_exceeded_total`.
     /// Messages and IQ requests are never buffered: they get `resource-constraint`.
     pub waiting_parcel_bytes: usize,
-    /// Maximum accounts without a session that each arbiter (worker thread) keeps in memory.
+    /// Maximum accounts without a session that each worker thread keeps in memory.
     pub idle_accounts: usize,
 }
 

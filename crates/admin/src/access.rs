@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use crate::metrics::AdminMethod;
+use crate::metrics::AdminOperationKind;
 
 /// Minimum token length; a shorter one could be guessed.
 const MIN_TOKEN_LENGTH: usize = 32;
@@ -73,9 +73,9 @@ pub enum AdminTokenError {
     Hash(usize),
 }
 
-// === impl AdminMethod ===
+// === impl AdminOperationKind ===
 
-impl AdminMethod {
+impl AdminOperationKind {
     /// The minimum role for this operation.
     pub(crate) fn role(self) -> AdminRole {
         match self {
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn the_read_role_has_no_write_or_account_operations() {
-        for method in AdminMethod::VALUES
+        for method in AdminOperationKind::VALUES
             .iter()
             .filter(|method| method.role() == AdminRole::Read)
         {

@@ -5,7 +5,7 @@ use rookery_telemetry::MetricLabel;
 use serde_json::{Map, Value};
 
 use crate::access::AdminRole;
-use crate::metrics::AdminMethod;
+use crate::metrics::AdminOperationKind;
 use crate::request::{Request, Response};
 
 /// The path prefix of all operations.
@@ -16,7 +16,7 @@ pub const MAX_BODY_BYTES: usize = 4 << 20;
 
 /// An administration operation, identified by the name in its URL path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AdminHttpOperation(pub(crate) AdminMethod);
+pub struct AdminHttpOperation(pub(crate) AdminOperationKind);
 
 /// A request that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +28,7 @@ pub struct InvalidAdminRequest(#[from] serde_json::Error);
 impl AdminHttpOperation {
     /// All operations of the administration API.
     pub fn all() -> impl Iterator<Item = Self> {
-        AdminMethod::VALUES.iter().copied().map(Self)
+        AdminOperationKind::VALUES.iter().copied().map(Self)
     }
 
     /// Finds the operation with this name.
@@ -71,10 +71,10 @@ impl Request {
     /// Never, for the existing request types.
     pub(crate) fn parts(&self) -> serde_json::Result<(AdminHttpOperation, Map<String, Value>)> {
         let Value::Object(mut fields) = serde_json::to_value(self)? else {
-            return Ok((AdminHttpOperation(AdminMethod::of(self)), Map::new()));
+            return Ok((AdminHttpOperation(AdminOperationKind::of(self)), Map::new()));
         };
         fields.retain(|name, value| name != "operation" && !value.is_null());
-        Ok((AdminHttpOperation(AdminMethod::of(self)), fields))
+        Ok((AdminHttpOperation(AdminOperationKind::of(self)), fields))
     }
 }
 

@@ -6,7 +6,7 @@ use crate::request::{Request, Response};
 
 label! {
     /// An administration operation, as a metric label. These names are also used in request paths.
-    pub(crate) enum AdminMethod("method") {
+    pub(crate) enum AdminOperationKind("method") {
         /// Create an account.
         AddUser = "add_user",
         /// Delete an account.
@@ -56,7 +56,7 @@ label! {
 
 label! {
     /// The outcome of a request.
-    pub(crate) enum AdminOutcome("code") {
+    pub(crate) enum AdminOutcomeLabel("code") {
         /// The operation succeeded.
         Ok = "ok",
         /// The operation was refused, forbidden or not confirmed.
@@ -69,7 +69,7 @@ label! {
 /// The metrics of administration requests.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminMetrics {
-    requests: CounterFamily2<AdminMethod, AdminOutcome>,
+    requests: CounterFamily2<AdminOperationKind, AdminOutcomeLabel>,
 }
 
 // === impl AdminMetrics ===
@@ -84,21 +84,21 @@ impl AdminMetrics {
         Self { requests }
     }
 
-    pub(crate) fn count(&self, method: AdminMethod, response: &Response) {
+    pub(crate) fn count(&self, method: AdminOperationKind, response: &Response) {
         let code = match response {
             Response::Refused { .. }
             | Response::Forbidden { .. }
-            | Response::Unconfirmed { .. } => AdminOutcome::Refused,
-            Response::Failed { .. } => AdminOutcome::Failed,
-            _ => AdminOutcome::Ok,
+            | Response::Unconfirmed { .. } => AdminOutcomeLabel::Refused,
+            Response::Failed { .. } => AdminOutcomeLabel::Failed,
+            _ => AdminOutcomeLabel::Ok,
         };
         self.requests.of(method, code).increment();
     }
 }
 
-// === impl AdminMethod ===
+// === impl AdminOperationKind ===
 
-impl AdminMethod {
+impl AdminOperationKind {
     pub(crate) fn of(request: &Request) -> Self {
         match request {
             Request::AddUser(_) => Self::AddUser,

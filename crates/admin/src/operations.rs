@@ -10,7 +10,7 @@ use rookery_telemetry::{MetricLabel, MetricRegistry};
 
 use crate::access::AdminCaller;
 use crate::cluster::{self, ClusterControl};
-use crate::metrics::{AdminMethod, AdminMetrics};
+use crate::metrics::{AdminMetrics, AdminOperationKind};
 use crate::request::{MAX_USERS_PER_BATCH, NewUser, Request, Response};
 use crate::rooms::{self, RoomControl};
 use crate::settings::SettingsComparer;
@@ -89,7 +89,7 @@ impl AdminOperations {
 
     /// Checks the caller's role and executes the request. Changes are logged with the caller's name.
     pub async fn perform(&self, actor: &AdminCaller, request: Request) -> Response {
-        let (method, subject) = (AdminMethod::of(&request), request.subject());
+        let (method, subject) = (AdminOperationKind::of(&request), request.subject());
         let response = if actor.role < method.role() {
             let (needed, has) = (method.role(), actor.role);
             let reason = format!(

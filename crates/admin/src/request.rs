@@ -92,8 +92,8 @@ pub enum Request {
         /// Only streams with this domain; if absent, all.
         domain: Option<String>,
     },
-    /// Closes this node's streams with a remote server once their queues are sent, and allows a new attempt if it
-    /// was unreachable. Responds with `closed`.
+    /// Closes this node's streams with a remote server once their queues are sent. If that server was unreachable,
+    /// the next stanza tries to connect again at once. Responds with `closed`.
     CloseStreams {
         /// The remote server's domain.
         domain: String,

@@ -41,12 +41,12 @@ pub struct AccountManager {
     iterations: u32,
     parallel_hash_jobs: usize,
     clients: Option<ClientRegistry>,
-    lists: AccountCleanupTargets,
+    lists: AccountReferenceLocations,
 }
 
 /// Where to look for references to a removed account, such as the affiliation lists of rooms.
 #[derive(Clone, Debug, Default)]
-pub struct AccountCleanupTargets {
+pub struct AccountReferenceLocations {
     /// The normalised domains whose records may refer to a removed account, such as the domain of the rooms.
     pub domains: Vec<String>,
     /// The kinds of store record that may refer to a removed account. The store is searched for
@@ -135,13 +135,13 @@ impl AccountManager {
             iterations: config.iterations,
             parallel_hash_jobs: config.hashers(),
             clients: None,
-            lists: AccountCleanupTargets::default(),
+            lists: AccountReferenceLocations::default(),
         }
     }
 
     /// Sets where to look for references to a removed account, such as the affiliation lists of rooms.
     #[must_use]
-    pub fn with_lists(self, lists: AccountCleanupTargets) -> Self {
+    pub fn with_lists(self, lists: AccountReferenceLocations) -> Self {
         Self { lists, ..self }
     }
 

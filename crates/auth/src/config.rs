@@ -83,16 +83,16 @@ pub struct HostAuthConfig {
     pub strongest_scram: MaxScramMechanism,
 }
 
-/// A mechanism of SCRAM, without regard to channel binding.
+/// The strongest SCRAM mechanism to offer. Each value includes its `-PLUS` variant (channel binding).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum MaxScramMechanism {
-    /// RFC 5802.
+    /// SCRAM with SHA-1 (RFC 5802).
     #[serde(rename = "SCRAM-SHA-1")]
     Sha1,
-    /// RFC 7677.
+    /// SCRAM with SHA-256 (RFC 7677).
     #[serde(rename = "SCRAM-SHA-256")]
     Sha256,
-    /// The one with the longest keys.
+    /// SCRAM with SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     Sha512,
 }
@@ -107,7 +107,7 @@ pub enum AuthConfigError {
     #[error("auth.{0} must be at least 1")]
     Zero(&'static str),
     /// A duration setting is out of range. Holds the setting's name and its minimum, in seconds.
-    #[error("auth.{0} must be from {1} to 315360000")]
+    #[error("auth.{0} must be from {1} to 315360000 (ten years)")]
     Seconds(&'static str, u64),
     /// `auth.fast.rotation_seconds` is not below `lifetime_seconds`, so a FAST token would expire before it is
     /// replaced.
@@ -267,7 +267,7 @@ mod tests {
         let refused = config.validate().unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "auth.clients.forget_seconds must be from 60 to 315360000"
+            "auth.clients.forget_seconds must be from 60 to 315360000 (ten years)"
         );
     }
 }

@@ -38,7 +38,7 @@ mod stored_keys;
 mod tests;
 mod upgrade;
 
-pub use accounts::{AccountCleanupTargets, AccountError, AccountManager, NewAccount};
+pub use accounts::{AccountError, AccountManager, AccountReferenceLocations, NewAccount};
 pub use authenticator::{Authenticator, AuthenticatorDependencies, LoginStepResult};
 pub use clients::{ClientRegistry, KnownClient, RevokeClientAccessResult};
 pub use config::{

@@ -195,13 +195,13 @@ async fn a_partial_restore_leaves_existing_accounts_unchanged() {
 }
 
 /// A message log exporter that simulates a concurrent change or a damaged message during the backup of Romeo's account.
-struct DisturbedExport<'a> {
+struct EventInjectingLogExporter<'a> {
     server: &'a MemoryBackend,
-    event: ExportEvent,
+    event: InjectedExportEvent,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum ExportEvent {
+enum InjectedExportEvent {
     /// Romeo keeps receiving messages.
     Messages,
     /// Romeo's account is deleted, and another user registers the same name.
@@ -211,7 +211,7 @@ enum ExportEvent {
 }
 
 #[async_trait::async_trait]
-impl MessageLogExportStore for DisturbedExport<'_> {
+impl MessageLogExportStore for EventInjectingLogExporter<'_> {
     async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError> {
         self.server.log.last_row_id(account).await
     }
@@ -228,14 +228,14 @@ impl MessageLogExportStore for DisturbedExport<'_> {
             return Ok(part);
         }
         match self.event {
-            ExportEvent::Messages => {
+            InjectedExportEvent::Messages => {
                 let count = after.map_or(0, |after| after.time() - 1_700_000_000_000);
                 for more in 1000..1020 {
                     let purpose = MessageStoragePurpose::Archive;
                     self.server.message(NAMES[1], count + more, purpose).await;
                 }
             }
-            ExportEvent::AccountRecreated => {
+            InjectedExportEvent::AccountRecreated => {
                 let is_first = store.credentials(&romeo).await?.unwrap().salt()[0] == 2;
                 if after.is_some() && is_first {
                     store.delete_account(&romeo).await?;
@@ -246,18 +246,18 @@ impl MessageLogExportStore for DisturbedExport<'_> {
                         .await;
                 }
             }
-            ExportEvent::Damage if after.is_none() => {
+            InjectedExportEvent::Damage if after.is_none() => {
                 part.damaged.push(part.rows.remove(4).row.id);
             }
-            ExportEvent::Damage => {}
+            InjectedExportEvent::Damage => {}
         }
         Ok(part)
     }
 }
 
-async fn read_while(event: ExportEvent) -> (MemoryBackend, BackupSummary, MemoryBackend) {
+async fn read_while(event: InjectedExportEvent) -> (MemoryBackend, BackupSummary, MemoryBackend) {
     let server = server().await;
-    let busy = DisturbedExport {
+    let busy = EventInjectingLogExporter {
         server: &server,
         event,
     };
@@ -279,20 +279,20 @@ async fn read_while(event: ExportEvent) -> (MemoryBackend, BackupSummary, Memory
 
 #[tokio::test]
 async fn a_backup_finishes_while_an_account_keeps_receiving_messages() {
-    let (_, summary, _) = read_while(ExportEvent::Messages).await;
+    let (_, summary, _) = read_while(InjectedExportEvent::Messages).await;
     assert_eq!(summary.total().messages, 3 * MESSAGES);
 }
 
 #[tokio::test]
 async fn an_account_recreated_during_a_backup_inherits_no_messages() {
-    let (server, summary, other) = read_while(ExportEvent::AccountRecreated).await;
+    let (server, summary, other) = read_while(InjectedExportEvent::AccountRecreated).await;
     assert_eq!(summary.total().messages, 2 * MESSAGES + 1);
     assert_eq!(other.all(NAMES[1]).await, server.all(NAMES[1]).await);
 }
 
 #[tokio::test]
 async fn an_unreadable_message_is_counted_as_missing() {
-    let (_, summary, _) = read_while(ExportEvent::Damage).await;
+    let (_, summary, _) = read_while(InjectedExportEvent::Damage).await;
     assert_eq!(summary.missing, 1);
     assert_eq!(summary.total().messages, 3 * MESSAGES - 1);
 }

@@ -20,7 +20,7 @@ const ROMEO: &str = "romeo@a.example";
 const JULIET: &str = "juliet@a.example";
 
 #[derive(Default)]
-struct Uploads<'a> {
+struct MemoryUploadStore<'a> {
     files: Mutex<BTreeMap<(BareJid, String), Vec<u8>>>,
     /// If set, reading a file deletes the owner's account from this store, to simulate a deletion during a backup.
     deletes_from: Option<&'a MemoryStore>,
@@ -29,7 +29,7 @@ struct Uploads<'a> {
 }
 
 #[async_trait]
-impl UploadBackupStore for Uploads<'_> {
+impl UploadBackupStore for MemoryUploadStore<'_> {
     async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError> {
         let own = self
             .contents()
@@ -78,7 +78,7 @@ impl UploadBackupStore for Uploads<'_> {
     }
 }
 
-impl Uploads<'_> {
+impl MemoryUploadStore<'_> {
     /// Creates an upload store with three files: an empty and a 2.5 MB file for Romeo, and a small one for Juliet.
     fn filled() -> Self {
         let files = [
@@ -110,7 +110,10 @@ async fn server() -> MemoryBackend {
     server
 }
 
-async fn back_up(server: &MemoryBackend, uploads: &Uploads<'_>) -> Result<Vec<u8>, BackupError> {
+async fn back_up(
+    server: &MemoryBackend,
+    uploads: &MemoryUploadStore<'_>,
+) -> Result<Vec<u8>, BackupError> {
     let source = BackupSource {
         files: Some(uploads),
         ..server.source()
@@ -135,11 +138,11 @@ async fn restored(
 
 #[tokio::test]
 async fn uploads_are_restored_with_their_accounts() {
-    let uploads = Uploads::filled();
+    let uploads = MemoryUploadStore::filled();
     let bytes = back_up(&server().await, &uploads).await.unwrap();
     assert!(bytes.starts_with(b"rookery backup 2\n"));
     assert_eq!(verified(&bytes).unwrap().total().files, 3);
-    let (all, one) = (Uploads::default(), Uploads::default());
+    let (all, one) = (MemoryUploadStore::default(), MemoryUploadStore::default());
     assert_eq!(
         restored(&bytes, Some(&all), &RestoreScope::All).await.files,
         3
@@ -157,12 +160,12 @@ async fn uploads_are_restored_with_their_accounts() {
 #[tokio::test]
 async fn uploads_of_an_account_deleted_during_the_backup_are_not_restored() {
     let server = server().await;
-    let uploads = Uploads {
+    let uploads = MemoryUploadStore {
         deletes_from: Some(&server.store),
-        ..Uploads::filled()
+        ..MemoryUploadStore::filled()
     };
     let bytes = back_up(&server, &uploads).await.unwrap();
-    let target = Uploads::default();
+    let target = MemoryUploadStore::default();
     assert_eq!(
         restored(&bytes, Some(&target), &RestoreScope::All)
             .await
@@ -174,9 +177,9 @@ async fn uploads_of_an_account_deleted_during_the_backup_are_not_restored() {
 
 #[tokio::test]
 async fn an_upload_that_ends_early_fails_the_backup() {
-    let uploads = Uploads {
+    let uploads = MemoryUploadStore {
         lost: 1,
-        ..Uploads::filled()
+        ..MemoryUploadStore::filled()
     };
     let failed = back_up(&server().await, &uploads).await;
     assert!(matches!(failed, Err(BackupError::Store(_))));

@@ -135,7 +135,7 @@ pub struct BenchOptions {
     #[arg(long, global = true, default_value = "benchmark")]
     #[serde(skip)]
     pub password: String,
-    /// Contacts per account: half before it and half after it in the ring of accounts
+    /// Contacts per account; they are the accounts with the next lower and higher numbers
     #[arg(long, global = true, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1000))]
     pub contacts: u32,
     /// Seconds to measure
@@ -144,7 +144,7 @@ pub struct BenchOptions {
     /// Seconds of warm-up before measuring
     #[arg(long, global = true, default_value_t = 2, value_parser = clap::value_parser!(u64).range(0..=3600))]
     pub warm_up: u64,
-    /// Seconds of rest before memory is measured, and after which missing stanzas count as lost
+    /// Seconds to wait after the load; then memory is measured, and missing stanzas count as lost
     #[arg(long, global = true, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub settle: u64,
     /// Logins in progress at any time

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use rookery_lifecycle::proxy::{self, ProxiedConnection, ProxyProtocolConfig};
+use rookery_lifecycle::proxy::{self, ProxyHeaderOutcome, ProxyProtocolConfig};
 use rookery_lifecycle::{
     DrainSignal, ListenError, ListenerOptions, ReloadableSettings, TaskScope, TaskSpawnError,
     handle_accept,
@@ -123,7 +123,7 @@ impl ClientAcceptLoop {
     /// Admits a proxied connection, or rejects it if no valid PROXY header arrived.
     fn admit_proxied(
         &self,
-        ProxiedConnection { proxy, outcome }: ProxiedConnection,
+        ProxyHeaderOutcome { proxy, outcome }: ProxyHeaderOutcome,
         turn: ConcurrentLoginSlot,
     ) {
         match outcome {

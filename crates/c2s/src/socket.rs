@@ -16,11 +16,11 @@ const READ_AHEAD_BYTES: usize = 4096;
 #[derive(Debug)]
 pub(crate) enum ClientSocket {
     Tcp(TcpStream),
-    Pipe(Box<InMemoryHttpClientSocket>),
+    Pipe(Box<WebStreamSocket>),
 }
 
 #[derive(Debug)]
-pub(crate) struct InMemoryHttpClientSocket {
+pub(crate) struct WebStreamSocket {
     /// Bytes that were read early, to test whether the pipe has input, and are not yet consumed.
     read_ahead: Vec<u8>,
     /// This connection's end of the in-memory pipe to the HTTP listener.
@@ -31,7 +31,7 @@ pub(crate) struct InMemoryHttpClientSocket {
 #[derive(Debug)]
 pub(crate) enum SocketWithoutEventLoop {
     Tcp(std::net::TcpStream),
-    Pipe(Box<InMemoryHttpClientSocket>),
+    Pipe(Box<WebStreamSocket>),
 }
 
 // === impl ClientSocket ===
@@ -121,7 +121,7 @@ impl SocketWithoutEventLoop {
 impl From<DuplexStream> for SocketWithoutEventLoop {
     fn from(stream: DuplexStream) -> Self {
         let seen = Vec::new();
-        Self::Pipe(Box::new(InMemoryHttpClientSocket {
+        Self::Pipe(Box::new(WebStreamSocket {
             read_ahead: seen,
             stream,
         }))

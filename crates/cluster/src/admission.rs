@@ -18,7 +18,7 @@ use crate::member::ProposeError;
 use crate::node::{ClusterNodeSettings, VERSIONS};
 use crate::peers::PeerChannels;
 use crate::reform;
-use crate::retry::StartupRetry;
+use crate::retry::StartupStepBackoff;
 
 /// Key in the shared store whose value is the id of the cluster that owns the store.
 pub(crate) const CLUSTER_CLAIM_KEY: &str = "cluster";
@@ -130,7 +130,7 @@ async fn create_identity(
     settings: &ClusterNodeSettings,
     others: &PeerDiscovery,
 ) -> Result<NodeIdentity, ClusterError> {
-    let mut retry = StartupRetry::new(&settings.wait, "a peer that belongs to a cluster");
+    let mut retry = StartupStepBackoff::new(&settings.wait, "a peer that belongs to a cluster");
     loop {
         let heard =
             reform::without_replaced_clusters(&*settings.claims, others.query_peers(0).await).await;
@@ -210,7 +210,7 @@ async fn claim(
 ) -> Result<String, ClusterError> {
     let (claims, own) = (&settings.claims, &identity.cluster);
     let may_claim = settings.replaces.is_some() || (identity.founder && identity.member == 0);
-    let mut retry = StartupRetry::new(&settings.wait, "the store to name its cluster");
+    let mut retry = StartupStepBackoff::new(&settings.wait, "the store to name its cluster");
     loop {
         let claimed = async {
             if let Some(lost) = &settings.replaces {
@@ -247,7 +247,7 @@ async fn request_admission(
     let command = Bytes::from(command.encode());
     let caller = identity.caller(&settings.address);
     let peers = PeerChannels::new(caller, others.resolver().clone(), &settings.registry);
-    let mut retry = StartupRetry::new(
+    let mut retry = StartupStepBackoff::new(
         &settings.wait,
         "admission to the cluster that the store names",
     );

@@ -47,14 +47,14 @@ pub enum LeaderTransferError {
 
 /// Whether new Raft proposals are paused, so that the next leader can catch up during a leadership transfer.
 #[derive(Debug, Default)]
-pub(crate) struct RaftProposalPause(AtomicBool);
+pub(crate) struct ProposalPauseFlag(AtomicBool);
 
 /// Guard that pauses proposals until it is dropped.
-struct ProposalPauseGuard<'a>(&'a RaftProposalPause);
+struct ProposalPauseGuard<'a>(&'a ProposalPauseFlag);
 
-// === impl RaftProposalPause ===
+// === impl ProposalPauseFlag ===
 
-impl RaftProposalPause {
+impl ProposalPauseFlag {
     pub(crate) fn is_paused(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }

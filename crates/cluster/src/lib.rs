@@ -51,7 +51,7 @@ pub use identity::{ClusterSecret, NodeIdentityError};
 pub use leader_transfer::LeaderTransferError;
 pub use member::ProposeError;
 pub use node::{ClusterNode, ClusterNodeSettings};
-pub use peer_api::{PeerAckStream, PeerApi};
+pub use peer_api::{PeerAckStream, PeerRpcClient};
 pub use proposals::{ProposalQueue, ReplicatedLog, RouteChangeError};
 pub use raft::machine::AppliedRaftEntry;
 pub use reform::{cluster_in, mark_lost};

@@ -65,7 +65,7 @@ pub(crate) fn serve(
         appends: AppendEntriesLimiter::new(scope.clone()),
         incoming: SnapshotReceiver::new(&settings.directory),
     };
-    let leases = lease::service::LeaseService(Arc::clone(member));
+    let leases = lease::service::NodeLeaseRpcService(Arc::clone(member));
     let cluster = member.identity.cluster.clone();
     let raft = RaftServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let sessions =

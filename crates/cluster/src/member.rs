@@ -25,7 +25,7 @@ use tonic::{Code, Status};
 use crate::forwarding::RoutingTableView;
 use crate::identity::NodeIdentity;
 use crate::last_contact::LastRaftContact;
-use crate::leader_transfer::RaftProposalPause;
+use crate::leader_transfer::ProposalPauseFlag;
 use crate::lease::ClusterLeaseState;
 use crate::metrics::{ClusterMetrics, ProposalResult};
 use crate::peers::PeerChannels;
@@ -58,7 +58,7 @@ pub(crate) struct RaftMember {
     pub(crate) table: Arc<ClusterRoutingTable>,
     pub(crate) metrics: ClusterMetrics,
     pub(crate) clock: Clock,
-    pub(crate) pause: RaftProposalPause,
+    pub(crate) pause: ProposalPauseFlag,
     pub(crate) proposal_slots: Semaphore,
     pub(crate) last_contact: Arc<LastRaftContact>,
     pub(crate) leases: ClusterLeaseState,

@@ -27,7 +27,7 @@ label! {
 
 label! {
     /// Metric label that says which Raft log index a gauge reports.
-    pub(crate) enum RaftLogPosition("pointer") {
+    pub(crate) enum RaftLogIndexLabel("pointer") {
         /// The newest entry on this node.
         Last = "last",
         /// The newest applied entry.
@@ -111,7 +111,7 @@ label! {
 
 label! {
     /// A peer's state, as this node sees it.
-    pub(crate) enum PeerHealth("state") {
+    pub(crate) enum PeerHealthLabel("state") {
         /// The peer responds to status requests.
         Up = "up",
         /// The peer responds, and is about to stop.
@@ -128,7 +128,7 @@ pub(crate) struct ClusterMetrics {
     pub(crate) term: Gauge,
     pub(crate) leader: Gauge,
     pub(crate) leader_changes: Counter,
-    pub(crate) index: GaugeFamily<RaftLogPosition>,
+    pub(crate) index: GaugeFamily<RaftLogIndexLabel>,
     pub(crate) lag: DynamicLabelMetric<Gauge, ()>,
     pub(crate) quorum_age: DurationGauge,
     pub(crate) tolerance: Gauge,
@@ -173,7 +173,7 @@ pub(crate) struct RaftDurationMetrics {
 /// Gauges for each other node: its state, heartbeat age, round-trip time and clock offset.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerHealthMetrics {
-    pub(crate) states: DynamicLabelMetric<Gauge, (PeerHealth,)>,
+    pub(crate) states: DynamicLabelMetric<Gauge, (PeerHealthLabel,)>,
     pub(crate) heartbeat_age: DynamicLabelMetric<DurationGauge, ()>,
     pub(crate) round_trip: DynamicLabelMetric<DurationGauge, ()>,
     pub(crate) clock: DynamicLabelMetric<DurationGauge, ()>,

@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::last_contact::LastRaftContact;
 use crate::member::RaftMember;
 use crate::metrics::{
-    ClusterMetrics, PeerHealth, RaftLogPosition, RaftMemberRole, RaftRole, RoutingEntryKind,
+    ClusterMetrics, PeerHealthLabel, RaftLogIndexLabel, RaftMemberRole, RaftRole, RoutingEntryKind,
 };
 use crate::raft::{NodeAddress, RaftMetrics};
 
@@ -90,12 +90,12 @@ fn update_raft_metrics(now: &RaftMetrics, has_stopped: bool, metrics: &ClusterMe
     let index = |id: Option<crate::raft::LogId>| id.map_or(0, |id| id.index);
     for (pointer, index) in [
         (
-            RaftLogPosition::Last,
+            RaftLogIndexLabel::Last,
             now.last_log_index.unwrap_or_default(),
         ),
-        (RaftLogPosition::Applied, index(now.last_applied)),
-        (RaftLogPosition::Snapshot, index(now.snapshot)),
-        (RaftLogPosition::Purged, index(now.purged)),
+        (RaftLogIndexLabel::Applied, index(now.last_applied)),
+        (RaftLogIndexLabel::Snapshot, index(now.snapshot)),
+        (RaftLogIndexLabel::Purged, index(now.purged)),
     ] {
         set(metrics.index.of(pointer), index);
     }
@@ -177,12 +177,12 @@ async fn poll_peers(member: &RaftMember, metrics: &ClusterMetrics) -> ReachableP
         let status = member.peers.status(id.0, &other.address).await;
         let is_up = status.as_ref().is_some_and(|status| status.member == id.0);
         let state = match other.state {
-            _ if !is_up || other.run.is_none() => PeerHealth::Down,
-            MemberState::Draining => PeerHealth::Draining,
-            MemberState::Joining | MemberState::Serving => PeerHealth::Up,
+            _ if !is_up || other.run.is_none() => PeerHealthLabel::Down,
+            MemberState::Draining => PeerHealthLabel::Draining,
+            MemberState::Joining | MemberState::Serving => PeerHealthLabel::Up,
         };
         let states = metrics.peers.states.of(&other.address);
-        for value in PeerHealth::VALUES {
+        for value in PeerHealthLabel::VALUES {
             states
                 .of(*value)
                 .set(i64::from(value.index() == state.index()));
@@ -241,7 +241,7 @@ fn reset_removed_members(
     let now: BTreeSet<String> = members.chain(group).collect();
     for gone in known.difference(&now) {
         let states = metrics.peers.states.of(gone);
-        for value in PeerHealth::VALUES {
+        for value in PeerHealthLabel::VALUES {
             states.of(*value).set(0);
         }
         metrics.lag.of(gone).get(()).set(0);

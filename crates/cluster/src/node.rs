@@ -27,18 +27,18 @@ use crate::error::ClusterError;
 use crate::forwarding::{ForwardingService, PeerForwarder, PeerQueueLimits};
 use crate::identity::{ClusterSecret, NodeIdentity};
 use crate::last_contact::LastRaftContact;
-use crate::leader_transfer::RaftProposalPause;
+use crate::leader_transfer::ProposalPauseFlag;
 use crate::lease::ClusterLeaseState;
 use crate::member::{MAX_CONCURRENT_PROPOSALS, ProposeError, RaftMember};
 use crate::metrics::ClusterMetrics;
-use crate::peer_api::PeerApi;
+use crate::peer_api::PeerRpcClient;
 use crate::peers::PeerChannels;
 use crate::proposals::ProposalQueue;
 use crate::raft::log::RaftLog;
 use crate::raft::machine::{AppliedRaftEntry, RoutingStateMachine};
 use crate::raft::network::RaftClientFactory;
 use crate::raft::{self, Raft};
-use crate::registration::NodeProcessRegistration;
+use crate::registration::NodeProcessRegistrar;
 use crate::transport::PeerDialer;
 use crate::view::{ClusterRouter, ClusterRouterDependencies, SessionTransferService};
 use crate::{autopilot, listener, monitor, reform};
@@ -219,7 +219,7 @@ impl ClusterNode {
             table,
             metrics: metrics.clone(),
             clock: settings.clock.clone(),
-            pause: RaftProposalPause::default(),
+            pause: ProposalPauseFlag::default(),
             last_contact: unresponsive,
             proposal_slots: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
             leases: ClusterLeaseState::default(),
@@ -229,7 +229,7 @@ impl ClusterNode {
         });
         let (forwarding, sessions) = (forwarding_service.clone(), sessions_service.clone());
         listener::serve(&member, listener, &settings, forwarding, sessions, scope)?;
-        let registration = NodeProcessRegistration {
+        let registration = NodeProcessRegistrar {
             member: &member,
             settings: &settings,
             others: &others,
@@ -316,7 +316,7 @@ impl ClusterNode {
     }
 
     /// An RPC client for the other nodes that identifies the caller as this node process.
-    fn peers(&self) -> Arc<dyn PeerApi> {
+    fn peers(&self) -> Arc<dyn PeerRpcClient> {
         Arc::new(self.member.peers.for_run(self.run_id.0))
     }
 

@@ -16,7 +16,7 @@ use tonic::Status;
 pub type PeerAckStream = BoxStream<'static, Result<Progress, Status>>;
 
 /// Client interface to the other nodes.
-pub trait PeerApi: Send + Sync + fmt::Debug {
+pub trait PeerRpcClient: Send + Sync + fmt::Debug {
     /// Sends peer messages to the node at this address.
     fn forward(
         &self,

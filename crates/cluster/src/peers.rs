@@ -31,7 +31,7 @@ use tonic::{Request, Response, Status};
 use crate::addresses::PeerAddressResolver;
 use crate::identity::ClusterSecret;
 use crate::metrics::ClusterMetrics;
-use crate::peer_api::{PeerAckStream, PeerApi};
+use crate::peer_api::{PeerAckStream, PeerRpcClient};
 use crate::rpc_metrics::{PeerRpcMetrics, RpcMethod};
 
 /// Maximum size of a gRPC message. A Raft request of 64 entries with 256 resource binds each takes a few MiB.
@@ -232,7 +232,7 @@ impl PeerChannels {
     }
 }
 
-impl PeerApi for PeerChannels {
+impl PeerRpcClient for PeerChannels {
     /// Streams message batches to the node at `address`. Uses a connection of its own, so that Raft RPCs never wait
     /// behind forwarded stanzas.
     fn forward(

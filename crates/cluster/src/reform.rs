@@ -20,7 +20,7 @@ use crate::directory::{PeerDiscovery, PeerStatuses};
 use crate::error::ClusterError;
 use crate::identity::{NodeIdentity, NodeIdentityError, io_error};
 use crate::node::ClusterNodeSettings;
-use crate::retry::StartupRetry;
+use crate::retry::StartupStepBackoff;
 
 /// Name of the marker file. It holds the id of the cluster that an operator declared lost.
 const LOST_MARKER_FILE: &str = "given-up";
@@ -165,7 +165,7 @@ pub(crate) async fn leave_if_replaced(
 /// Records in the store that a cluster was replaced, and releases the store for a new cluster to own.
 async fn record_replacement(settings: &ClusterNodeSettings, cluster: &str) {
     let claims = &settings.claims;
-    let mut retry = StartupRetry::new(
+    let mut retry = StartupStepBackoff::new(
         &settings.wait,
         "the store to record that the cluster is being replaced",
     );

@@ -21,7 +21,7 @@ use crate::error::ClusterError;
 use crate::member::RaftMember;
 use crate::node::{ClusterNodeSettings, VERSIONS};
 use crate::raft::NodeAddress;
-use crate::retry::StartupRetry;
+use crate::retry::StartupStepBackoff;
 use crate::{lease, reform};
 
 /// If a starting node's Raft proposal is not committed within this time, the node asks its peers
@@ -38,15 +38,15 @@ struct RegisteredNodeProcess {
 }
 
 /// The steps that register this node process with the cluster at start-up.
-pub(crate) struct NodeProcessRegistration<'a> {
+pub(crate) struct NodeProcessRegistrar<'a> {
     pub(crate) member: &'a Arc<RaftMember>,
     pub(crate) settings: &'a ClusterNodeSettings,
     pub(crate) others: &'a PeerDiscovery,
 }
 
-// === impl NodeProcessRegistration ===
+// === impl NodeProcessRegistrar ===
 
-impl NodeProcessRegistration<'_> {
+impl NodeProcessRegistrar<'_> {
     /// Registers this node process, and returns its id and its lease.
     ///
     /// The wait for a quorum has no limit, since a restart would not help. Once a quorum has registered the node,
@@ -153,7 +153,7 @@ impl NodeProcessRegistration<'_> {
         let member = self.member;
         let command = Bytes::from(command.encode());
         let cluster = &member.identity.cluster;
-        let mut retry = StartupRetry::new(
+        let mut retry = StartupStepBackoff::new(
             &self.settings.wait,
             "a quorum of the voters to elect a leader",
         );
@@ -223,7 +223,7 @@ impl NodeProcessRegistration<'_> {
         // Disable elections while catching up. This node cannot win one with an incomplete Raft
         // log, and starting one would depose the leader.
         member.raft.runtime_config().elect(false);
-        let mut retry = StartupRetry::new(
+        let mut retry = StartupStepBackoff::new(
             &self.settings.wait,
             "the leader to replicate its log to this node",
         );

@@ -12,15 +12,15 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Backoff state of one start-up step. The node's [`StartStopProgressReporter`] shows the step and why its last attempt failed.
 #[derive(Debug)]
-pub(crate) struct StartupRetry {
+pub(crate) struct StartupStepBackoff {
     status: StartStopProgressReporter,
     since: Instant,
     pause: Duration,
 }
 
-// === impl StartupRetry ===
+// === impl StartupStepBackoff ===
 
-impl StartupRetry {
+impl StartupStepBackoff {
     /// Begins a start-up step. `target` is the text that follows "waiting for" in the node's status.
     pub(crate) fn new(status: &StartStopProgressReporter, target: &'static str) -> Self {
         status.begin(target);
@@ -53,7 +53,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn backoff_is_bounded_and_the_status_has_the_last_reason() {
         let status = StartStopProgressReporter::default();
-        let mut retry = StartupRetry::new(&status, "the store");
+        let mut retry = StartupStepBackoff::new(&status, "the store");
         let mut last = Duration::ZERO;
         for attempt in 0..100 {
             let before = Instant::now();

@@ -33,7 +33,7 @@ label! {
 
 label! {
     /// The result of an RPC.
-    pub(crate) enum RpcResult("code") {
+    pub(crate) enum RpcResultLabel("code") {
         /// The RPC succeeded.
         Ok = "ok",
         /// The peer was unreachable.
@@ -48,7 +48,7 @@ label! {
 /// Metric handles for outgoing RPCs.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerRpcMetrics {
-    answers: CounterFamily2<RpcMethod, RpcResult>,
+    answers: CounterFamily2<RpcMethod, RpcResultLabel>,
     durations: HistogramFamily<RpcMethod>,
     failures: DynamicLabelMetric<Counter, ()>,
 }
@@ -92,10 +92,10 @@ impl PeerRpcMetrics {
         let answer = call.await;
         done();
         let code = match answer.as_ref().map_err(Status::code) {
-            Ok(_) => RpcResult::Ok,
-            Err(Code::Unavailable) => RpcResult::Unavailable,
-            Err(Code::DeadlineExceeded | Code::Cancelled) => RpcResult::Timeout,
-            Err(_) => RpcResult::Refused,
+            Ok(_) => RpcResultLabel::Ok,
+            Err(Code::Unavailable) => RpcResultLabel::Unavailable,
+            Err(Code::DeadlineExceeded | Code::Cancelled) => RpcResultLabel::Timeout,
+            Err(_) => RpcResultLabel::Refused,
         };
         self.answers.of(rpc, code).increment();
         if answer.is_err() {

@@ -23,7 +23,7 @@ use crate::stream::ComponentSecretLookup;
 
 /// The configuration of one component.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ComponentCredentials {
+pub struct ComponentDefinition {
     /// The component's domain, normalised.
     pub name: String,
     /// The secret with which the component authenticates.
@@ -66,7 +66,7 @@ struct ComponentOutbox {
 impl ComponentRegistry {
     /// Creates the registry, with no component connected.
     pub fn new(
-        credentials: impl IntoIterator<Item = ComponentCredentials>,
+        credentials: impl IntoIterator<Item = ComponentDefinition>,
         limits: &ComponentListenerConfig,
         registry: &MetricRegistry,
     ) -> Self {
@@ -74,7 +74,7 @@ impl ComponentRegistry {
             stanzas: limits.queue_stanzas,
             bytes: limits.queue_bytes,
         };
-        let component = |credentials: ComponentCredentials| {
+        let component = |credentials: ComponentDefinition| {
             let link = Mutex::new(ComponentOutbox {
                 queue: ComponentQueue::new(room),
                 is_replaced: false,
@@ -105,12 +105,12 @@ impl ComponentRegistry {
     /// Components that are not listed keep their secret, and unknown names are ignored.
     pub fn change_secrets(
         &self,
-        credentials: impl IntoIterator<Item = ComponentCredentials>,
+        credentials: impl IntoIterator<Item = ComponentDefinition>,
     ) -> usize {
         let changed =
             credentials
                 .into_iter()
-                .filter(|ComponentCredentials { name, secret, .. }| {
+                .filter(|ComponentDefinition { name, secret, .. }| {
                     let component = self.inner.by_name.get(name);
                     component.is_some_and(|component| {
                         let mut known = component.secret.lock();

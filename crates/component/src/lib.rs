@@ -30,7 +30,7 @@ use actix::ArbiterHandle;
 use rookery_delivery::{ComponentRouteRegistrar, ServiceStanzaSink, StanzaAndByteCount};
 use rookery_lifecycle::{Clock, DrainTrigger, Lease, ReloadableSettings, TaskScope};
 
-pub use components::{ComponentCredentials, ComponentRegistry};
+pub use components::{ComponentDefinition, ComponentRegistry};
 pub use config::{
     ComponentConfig, ComponentConfigError, ComponentListenerConfig, ComponentRosterAccess,
 };

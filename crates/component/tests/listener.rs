@@ -16,7 +16,7 @@ use actix::Arbiter;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use rookery_component::{
-    ComponentCredentials, ComponentListenerConfig, ComponentListenerDependencies,
+    ComponentDefinition, ComponentListenerConfig, ComponentListenerDependencies,
     ComponentListenerHandle, ComponentRegistry, ComponentSecret, listen,
 };
 use rookery_delivery::{
@@ -37,30 +37,30 @@ const SECRET: &str = "correct horse";
 
 /// A call that the listener made to the mock `ServiceStanzaSink`.
 #[derive(Debug)]
-enum Event {
+enum StanzaSinkCall {
     Submitted(Vec<Stanza>, FlowControlPermit),
     Written(StanzaType),
     Returned(Vec<ServiceStanza>),
 }
 
 #[derive(Debug)]
-struct FakeHomes(SyncSender<Event>);
+struct FakeStanzaSink(SyncSender<StanzaSinkCall>);
 
-impl FakeHomes {
-    fn record(&self, event: Event) {
+impl FakeStanzaSink {
+    fn record(&self, event: StanzaSinkCall) {
         // The test may have finished already.
         drop(self.0.send(event));
     }
 }
 
-impl ServiceStanzaSink for FakeHomes {
+impl ServiceStanzaSink for FakeStanzaSink {
     fn not_owner(&self, batch: Vec<ServiceStanza>) {
         assert!(batch.is_empty(), "a component has no home that could move");
     }
 
     fn submit(&self, batch: Vec<(Stanza, Option<StanzaDedupId>)>, permit: FlowControlPermit) {
         let stanzas = batch.into_iter().map(|(stanza, _)| stanza);
-        self.record(Event::Submitted(stanzas.collect(), permit));
+        self.record(StanzaSinkCall::Submitted(stanzas.collect(), permit));
     }
 
     fn submit_with_backpressure(&self, _: Vec<RoutedStanzas>) -> Option<BoxFuture<'static, ()>> {
@@ -72,7 +72,7 @@ impl ServiceStanzaSink for FakeHomes {
     }
 
     fn written(&self, kind: StanzaType) {
-        self.record(Event::Written(kind));
+        self.record(StanzaSinkCall::Written(kind));
     }
 
     fn returned(
@@ -80,7 +80,7 @@ impl ServiceStanzaSink for FakeHomes {
         batch: Vec<ServiceStanza>,
         _why: UnreachableReason,
     ) -> BoxFuture<'static, ()> {
-        self.record(Event::Returned(batch));
+        self.record(StanzaSinkCall::Returned(batch));
         ready(()).boxed()
     }
 }
@@ -88,7 +88,7 @@ impl ServiceStanzaSink for FakeHomes {
 struct Fixture {
     listening: ComponentListenerHandle,
     components: ComponentRegistry,
-    events: Receiver<Event>,
+    events: Receiver<StanzaSinkCall>,
     registry: MetricRegistry,
 }
 
@@ -101,7 +101,7 @@ fn run(change: impl FnOnce(&mut ComponentListenerConfig), test: impl FnOnce(&Fix
     };
     change(&mut config);
     let registry = MetricRegistry::new();
-    let credentials = ComponentCredentials {
+    let credentials = ComponentDefinition {
         name: NAME.to_owned(),
         secret: ComponentSecret::new(SECRET),
         greeting: Vec::new(),
@@ -116,7 +116,7 @@ fn run(change: impl FnOnce(&mut ComponentListenerConfig), test: impl FnOnce(&Fix
         clock: Clock::system(),
         components: components.clone(),
         lease: Lease::unlimited(),
-        inlet: Arc::new(FakeHomes(sender)),
+        inlet: Arc::new(FakeStanzaSink(sender)),
         scope: TaskScope::new("test", runtime.handle().clone(), 100),
         stream: rookery_stream::ClientStreamConfig {
             close_timeout_seconds: 1,
@@ -187,7 +187,7 @@ impl Fixture {
         delivered.map_err(|untaken| untaken.why)
     }
 
-    fn next(&self) -> Event {
+    fn next(&self) -> StanzaSinkCall {
         self.events.recv_timeout(WAIT_TIMEOUT).expect("an event")
     }
 
@@ -252,7 +252,7 @@ fn a_component_sends_and_receives_by_xep0114_s3() {
             peer.send(&format!(
                 "<presence from='a@{NAME}' to='romeo@example.com'/>"
             ));
-            let Event::Submitted(batch, permit) = fixture.next() else {
+            let StanzaSinkCall::Submitted(batch, permit) = fixture.next() else {
                 panic!("a batch")
             };
             assert_eq!(batch.len(), 1);
@@ -261,7 +261,7 @@ fn a_component_sends_and_receives_by_xep0114_s3() {
             assert!(peer.until("/>").contains("id='2'"));
             assert!(matches!(
                 fixture.next(),
-                Event::Written(StanzaType::Message(_))
+                StanzaSinkCall::Written(StanzaType::Message(_))
             ));
             fixture.metric("rookery_component_connected{component=\"irc.example.com\"} 1");
             fixture.metric(
@@ -295,7 +295,7 @@ fn changed_secret_applies_to_new_connections_only() {
         |_| {},
         |fixture| {
             let mut before = fixture.connect();
-            let secret = |text: &str| ComponentCredentials {
+            let secret = |text: &str| ComponentDefinition {
                 name: NAME.to_owned(),
                 secret: ComponentSecret::new(text),
                 greeting: Vec::new(),
@@ -315,7 +315,7 @@ fn changed_secret_applies_to_new_connections_only() {
             let (mut new, id) = fixture.greet();
             new.send(&handshake(&id, "battery staple"));
             new.until("<handshake/>");
-            let other = ComponentCredentials {
+            let other = ComponentDefinition {
                 name: "nobody.example.com".to_owned(),
                 secret: ComponentSecret::new("battery staple"),
                 greeting: Vec::new(),
@@ -350,7 +350,7 @@ fn malformed_from_rejects_only_that_stanza_xep0114_s3() {
                     assert!(reply.contains(&part), "{part} is not in {reply}");
                 }
             }
-            let Event::Submitted(stanzas, _) = fixture.next() else {
+            let StanzaSinkCall::Submitted(stanzas, _) = fixture.next() else {
                 panic!("a batch")
             };
             assert_eq!(stanzas.len(), 1);
@@ -403,9 +403,11 @@ fn slow_component_fills_its_queue_and_unsent_stanzas_are_returned() {
             let mut written = 0;
             loop {
                 match fixture.next() {
-                    Event::Written(_) => written += 1,
-                    Event::Returned(batch) => break assert_eq!(written + batch.len(), taken),
-                    Event::Submitted(..) => {}
+                    StanzaSinkCall::Written(_) => written += 1,
+                    StanzaSinkCall::Returned(batch) => {
+                        break assert_eq!(written + batch.len(), taken);
+                    }
+                    StanzaSinkCall::Submitted(..) => {}
                 }
             }
             assert_eq!(fixture.deliver(0), Err(UnreachableReason::NotConnected));
@@ -421,16 +423,16 @@ fn in_flight_limit_pauses_reading_from_the_component() {
             let mut peer = fixture.connect();
             let presence = format!("<presence from='a@{NAME}' to='romeo@example.com'/>");
             peer.send(&presence);
-            let Event::Submitted(_, permit) = fixture.next() else {
+            let StanzaSinkCall::Submitted(_, permit) = fixture.next() else {
                 panic!("a batch")
             };
             peer.send(&presence);
             // While reading from the component is paused, stanzas to it are still written.
             fixture.deliver(1).unwrap();
             peer.until("/>");
-            assert!(matches!(fixture.next(), Event::Written(_)));
+            assert!(matches!(fixture.next(), StanzaSinkCall::Written(_)));
             drop(permit);
-            assert!(matches!(fixture.next(), Event::Submitted(..)));
+            assert!(matches!(fixture.next(), StanzaSinkCall::Submitted(..)));
         },
     );
 }
@@ -496,7 +498,7 @@ fn nothing_listens_without_components() {
         clock: Clock::system(),
         components: ComponentRegistry::new([], &config, &MetricRegistry::new()),
         lease: Lease::unlimited(),
-        inlet: Arc::new(FakeHomes(sync_channel(1).0)),
+        inlet: Arc::new(FakeStanzaSink(sync_channel(1).0)),
         scope: TaskScope::new("test", runtime.handle().clone(), 1),
         stream: rookery_stream::ClientStreamConfig::default(),
     };

@@ -39,7 +39,7 @@ pub struct RookeryConfig {
     pub log: rookery_telemetry::LogConfig,
     /// The export of traces.
     pub tracing: rookery_telemetry::TracingConfig,
-    /// The number of threads.
+    /// Thread settings.
     pub runtime: RuntimeConfig,
     /// The timeouts of a graceful shutdown.
     pub shutdown: ShutdownConfig,
@@ -138,13 +138,13 @@ pub struct ListenersConfig {
     pub c2s_tls: rookery_c2s::DirectTlsListenerConfig,
     /// The listener for external components.
     pub component: rookery_component::ComponentListenerConfig,
-    /// HTTP for clients.
+    /// The HTTP listener for clients: WebSocket, BOSH and uploads.
     pub http: rookery_web::HttpListenerConfig,
     /// The file transfer proxy.
     pub relay: rookery_relay::RelayConfig,
     /// The historical Proxy Accept Socket Service.
     pub pass: rookery_relay::ProxyAcceptSocketConfig,
-    /// HTTP for operators.
+    /// The HTTP listener for operators: metrics, health checks and the admin API.
     pub ops: rookery_web::OpsListenerConfig,
 }
 
@@ -173,7 +173,7 @@ pub enum StoreKind {
     Redis,
 }
 
-/// `[runtime]`: the threads.
+/// `[runtime]`: how many threads the server uses.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RuntimeConfig {

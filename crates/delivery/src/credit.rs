@@ -38,7 +38,7 @@ pub struct StanzaAndByteCount {
 /// stop counting and may be acknowledged to the sender.
 #[derive(Clone, Debug)]
 pub struct FlowControlPermit {
-    held: Arc<CreditGuard>,
+    held: Arc<InFlightStanzasGuard>,
     /// Observers to notify when the last clone of this permit is dropped.
     observers: Option<Arc<PermitDropActionList>>,
 }
@@ -84,7 +84,7 @@ struct StanzaCompletionGuard {
 }
 
 #[derive(Debug)]
-struct CreditGuard {
+struct InFlightStanzasGuard {
     credit: Arc<SenderCredit>,
     load: StanzaAndByteCount,
     since: Instant,
@@ -118,7 +118,7 @@ impl SenderCredit {
         self.stanzas.fetch_add(load.stanzas, Ordering::AcqRel);
         self.bytes.fetch_add(load.bytes, Ordering::AcqRel);
         FlowControlPermit {
-            held: Arc::new(CreditGuard {
+            held: Arc::new(InFlightStanzasGuard {
                 credit: Arc::clone(self),
                 load,
                 since,
@@ -310,7 +310,7 @@ impl Drop for StanzaCompletionGuard {
     }
 }
 
-impl Drop for CreditGuard {
+impl Drop for InFlightStanzasGuard {
     fn drop(&mut self) {
         let (credit, load) = (&self.credit, self.load);
         let stanzas = credit.stanzas.fetch_sub(load.stanzas, Ordering::AcqRel);

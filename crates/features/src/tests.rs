@@ -45,9 +45,9 @@ fn standards(specs: &[FeatureSpec]) -> impl Iterator<Item = &'static SupportedSt
 }
 
 /// Handles the same requests as [`ping::PingFeature`].
-struct DuplicatePing;
+struct DuplicatePingFeature;
 
-impl Feature for DuplicatePing {
+impl Feature for DuplicatePingFeature {
     fn spec(&self) -> FeatureSpec {
         FeatureSpec {
             name: "twin",
@@ -109,7 +109,7 @@ fn every_announced_account_feature_is_implemented() {
 fn two_handlers_for_the_same_request_are_refused() {
     let mut registry = FeatureRegistry::new();
     registry.install(Box::new(ping::PingFeature));
-    registry.install(Box::new(DuplicatePing));
+    registry.install(Box::new(DuplicatePingFeature));
     let taken = FeatureConflictError::IqHandler {
         namespace: "urn:xmpp:ping",
         name: "ping",

@@ -35,13 +35,13 @@ const MIB: usize = 1 << 20;
 
 /// The S3 operations that a service has received, and those that it refuses.
 #[derive(Clone, Default)]
-struct S3Operations {
+struct RecordedS3Operations {
     received: Arc<Mutex<Vec<String>>>,
     refused: Arc<Mutex<Vec<&'static str>>>,
 }
 
 #[async_trait::async_trait]
-impl S3Access for S3Operations {
+impl S3Access for RecordedS3Operations {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> s3s::S3Result<()> {
         let name = request.s3_op().name();
         self.received.lock().push(name.to_owned());
@@ -57,7 +57,7 @@ impl S3Access for S3Operations {
 }
 
 /// Starts an S3 service with one bucket, `chat`.
-async fn service(folder: &Path, operations: &S3Operations) -> SocketAddr {
+async fn service(folder: &Path, operations: &RecordedS3Operations) -> SocketAddr {
     std::fs::create_dir(folder.join("chat")).unwrap();
     let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder).unwrap());
     builder.set_auth(SimpleAuth::from_single("key", "secret"));
@@ -217,7 +217,10 @@ async fn upload(files: &UploadManager) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_backend_stores_serves_and_deletes_files() {
-    let (folder, operations) = (tempfile::tempdir().unwrap(), S3Operations::default());
+    let (folder, operations) = (
+        tempfile::tempdir().unwrap(),
+        RecordedS3Operations::default(),
+    );
     let config = with_bucket(service(folder.path(), &operations).await);
     check_backend(&files(&config, folder.path())).await;
     let aborted = "AbortMultipartUpload".to_owned();
@@ -226,7 +229,10 @@ async fn s3_backend_stores_serves_and_deletes_files() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_bucket_does_not_make_a_range_unsatisfiable_rfc9110_s14_1_2() {
-    let (folder, operations) = (tempfile::tempdir().unwrap(), S3Operations::default());
+    let (folder, operations) = (
+        tempfile::tempdir().unwrap(),
+        RecordedS3Operations::default(),
+    );
     let config = with_bucket(service(folder.path(), &operations).await);
     let files = files(&config, folder.path());
     let token = upload(&files).await;
@@ -249,7 +255,10 @@ async fn a_failing_bucket_does_not_make_a_range_unsatisfiable_rfc9110_s14_1_2() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_of_an_account_deleted_during_an_outage_are_removed_after_a_restart() {
-    let (folder, operations) = (tempfile::tempdir().unwrap(), S3Operations::default());
+    let (folder, operations) = (
+        tempfile::tempdir().unwrap(),
+        RecordedS3Operations::default(),
+    );
     let config = with_bucket(service(folder.path(), &operations).await);
     let before = files(&config, folder.path());
     let token = upload(&before).await;

@@ -24,7 +24,7 @@ pub use scheduler::{
     ActorInputBatch, ActorInputOutcome, FinishedStoreJob, SchedulerAction, StoreJobScheduler,
 };
 pub use service_homes::{
-    ServiceActorDeps, ServiceActors, ServiceCloseProgress, ServiceIdleState, ServiceOutput,
-    ServiceStateMachine, StoreFuture, StoredServiceState,
+    ServiceActorDeps, ServiceActors, ServiceCloseProgress, ServiceOutput, ServiceStateMachine,
+    ServiceUsageState, StoreFuture, StoredServiceState,
 };
 pub use service_router::{ServiceRouter, ServiceRouterCallbacks, ServiceRouterDeps};

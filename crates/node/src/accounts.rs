@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_admin::{AdminOperations, SessionControl};
-use rookery_auth::{AccountCleanupTargets, Authenticator, AuthenticatorDependencies};
+use rookery_auth::{AccountReferenceLocations, Authenticator, AuthenticatorDependencies};
 use rookery_extension::{ContactAddressKind, HostContactAddresses, VirtualHost, VirtualHosts};
 use rookery_files::UploadManager;
 use rookery_lifecycle::{Clock, TaskScope};
@@ -81,11 +81,11 @@ impl AccountDependencies<'_> {
 
     /// Lists the domains and record kinds that may refer to an account, such as room affiliations
     /// and pubsub or PEP nodes. Deleting an account removes its references from these records.
-    fn account_lists(&self) -> AccountCleanupTargets {
+    fn account_lists(&self) -> AccountReferenceLocations {
         let hosts = self.host_names();
         let rooms = service_names::rooms(self.config, &hosts);
         let pubsub = service_names::pubsub(self.config, &hosts);
-        AccountCleanupTargets {
+        AccountReferenceLocations {
             domains: rooms.into_iter().chain(pubsub).chain(hosts).collect(),
             kinds: MucService::LISTS
                 .iter()

@@ -42,7 +42,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// This node's cluster membership.
 #[derive(Clone, Debug)]
-pub(crate) struct ClusterMembership {
+pub(crate) struct JoinedCluster {
     /// This node's Raft member.
     pub(crate) node: Arc<ClusterNode>,
     /// This node's view of which node hosts each account, room and session.
@@ -74,9 +74,9 @@ async fn start(
     }
 }
 
-// === impl ClusterMembership ===
+// === impl JoinedCluster ===
 
-impl ClusterMembership {
+impl JoinedCluster {
     /// Joins the configured cluster, if any. Returns once the cluster has registered this process. Other nodes assign
     /// it no work before [`serve`](Self::serve).
     pub(crate) async fn join(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rookery_component::{
-    ComponentCredentials, ComponentRegistry, ComponentRosterAccess, ComponentSecret,
+    ComponentDefinition, ComponentRegistry, ComponentRosterAccess, ComponentSecret,
 };
 use rookery_delivery::DomainService;
 use rookery_extension::{ComponentPrivileges, VirtualHosts};
@@ -25,7 +25,7 @@ pub(crate) fn load(
     let limits = &config.listener.component;
     let components = credentials(config)?
         .into_iter()
-        .map(|component| ComponentCredentials {
+        .map(|component| ComponentDefinition {
             greeting: privilege_messages(&component.name, hosts),
             ..component
         });
@@ -98,10 +98,10 @@ fn name(component: &ComponentConfig) -> Option<String> {
     Some(jid.domain().to_owned())
 }
 
-fn credentials(config: &RookeryConfig) -> Result<Vec<ComponentCredentials>, NodeError> {
+fn credentials(config: &RookeryConfig) -> Result<Vec<ComponentDefinition>, NodeError> {
     let named = |(index, component)| {
         let name = name(component)?;
-        Some(secret(index, component).map(|secret| ComponentCredentials {
+        Some(secret(index, component).map(|secret| ComponentDefinition {
             name,
             secret,
             greeting: Vec::new(),
@@ -159,7 +159,7 @@ mod tests {
     fn a_secret_stands_in_a_file_with_whatever_an_editor_puts_around_it() {
         for saved in ["correct horse\n", "\u{feff}correct horse\r\n"] {
             let (config, _file) = with_file(saved);
-            let right = ComponentCredentials {
+            let right = ComponentDefinition {
                 name: "irc.example.org".to_owned(),
                 secret: ComponentSecret::new("correct horse"),
                 greeting: Vec::new(),

@@ -7,7 +7,7 @@ use rookery_telemetry::{CounterFamily, DurationGauge, GaugeFamily, MetricRegistr
 
 label! {
     /// Metric label that distinguishes a draining node's initial session count from its current one.
-    pub(crate) enum DrainPhase("phase") {
+    pub(crate) enum DrainSessionCountLabel("phase") {
         /// Sessions on the node when the drain began, including those that were still binding a resource.
         Initial = "initial",
         /// Sessions that are still on the node now.
@@ -30,7 +30,7 @@ label! {
 /// The drain metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct DrainMetrics {
-    sessions: GaugeFamily<DrainPhase>,
+    sessions: GaugeFamily<DrainSessionCountLabel>,
     outcomes: CounterFamily<DrainedSessionOutcome>,
     deadline: DurationGauge,
 }
@@ -65,8 +65,12 @@ impl DrainMetrics {
     /// Records the start of a drain, with its session count and deadline.
     pub(crate) fn begin(&self, sessions: usize, within: Duration, clock: &Clock) {
         let sessions = i64::try_from(sessions).unwrap_or(i64::MAX);
-        self.sessions.of(DrainPhase::Initial).add(sessions);
-        self.sessions.of(DrainPhase::Remaining).set(sessions);
+        self.sessions
+            .of(DrainSessionCountLabel::Initial)
+            .add(sessions);
+        self.sessions
+            .of(DrainSessionCountLabel::Remaining)
+            .set(sessions);
         let now = Duration::from_millis(clock.unix_millis());
         self.deadline.set(now + within);
     }
@@ -74,26 +78,26 @@ impl DrainMetrics {
     /// Records a session that moved to another node.
     pub(crate) fn record_moved(&self) {
         self.outcomes.of(DrainedSessionOutcome::Moved).increment();
-        self.sessions.of(DrainPhase::Remaining).add(-1);
+        self.sessions.of(DrainSessionCountLabel::Remaining).add(-1);
     }
 
     /// Records the sessions saved for the restart.
     pub(crate) fn record_saved(&self, sessions: usize) {
         let sessions = u64::try_from(sessions).unwrap_or(u64::MAX);
         self.outcomes.of(DrainedSessionOutcome::Saved).add(sessions);
-        self.sessions.of(DrainPhase::Remaining).set(0);
+        self.sessions.of(DrainSessionCountLabel::Remaining).set(0);
     }
 
     /// Resets the gauge of the drain's initial session count, when the drain is cancelled and the node serves again.
     pub(crate) fn record_undrained(&self) {
-        self.sessions.of(DrainPhase::Initial).set(0);
+        self.sessions.of(DrainSessionCountLabel::Initial).set(0);
     }
 
     /// Records the end of the drain, with the number of sessions closed.
     pub(crate) fn end(&self, closed: usize) {
         let closed = u64::try_from(closed).unwrap_or(u64::MAX);
         self.outcomes.of(DrainedSessionOutcome::Closed).add(closed);
-        self.sessions.of(DrainPhase::Remaining).set(0);
+        self.sessions.of(DrainSessionCountLabel::Remaining).set(0);
         self.deadline.set(Duration::ZERO);
     }
 }

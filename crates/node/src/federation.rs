@@ -11,7 +11,7 @@ use rookery_stanza::BareJid;
 use rookery_telemetry::MetricRegistry;
 use rookery_tls::{CertificateStore, S2sTls};
 
-use crate::cluster::ClusterMembership;
+use crate::cluster::JoinedCluster;
 use crate::context::NodeContext;
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
@@ -23,7 +23,7 @@ pub(crate) fn open(
     context: &NodeContext,
     certificates: &Arc<CertificateStore>,
     router: &AccountRouter,
-    cluster: Option<&ClusterMembership>,
+    cluster: Option<&JoinedCluster>,
 ) -> Result<(), NodeError> {
     let config = &context.config.federation;
     if !config.is_enabled() {
@@ -39,7 +39,7 @@ pub(crate) fn open(
             stream: context.config.stream.clone(),
         },
         inlet: Arc::new(router.clone()),
-        nodes: cluster.map(ClusterMembership::nodes),
+        nodes: cluster.map(JoinedCluster::nodes),
         clock: context.clock.clone(),
         scope: context.scopes.federation.clone(),
     };

@@ -115,7 +115,7 @@ fn update_cluster_gates(node: &ClusterNode, follows: bool, health: &NodeHealth) 
         health.fail("the other nodes declared this node dead");
     }
     if node.has_stopped() {
-        health.fail("this node's Raft log has stopped");
+        health.fail("Raft is no longer running on this node");
     }
 }
 

@@ -7,10 +7,10 @@ use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_delivery::{RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture, StoredServiceState,
+    ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture, StoredServiceState,
 };
 use rookery_pubsub::{
-    EmptyOwnerRoster, NODES, NodeCreationPolicy, OWNER, PUBSUB, ParsedPubsubOwnerRequest,
+    EmptyPepOwnerRoster, NODES, NodeCreationPolicy, OWNER, PUBSUB, ParsedPubsubOwnerRequest,
     ParsedPubsubRequest, PubsubAction, PubsubChangeResult, PubsubItemQuery, PubsubLimits,
     PubsubNodeChange, PubsubNodeMap, PubsubNotification, PubsubRequestProcessor, PubsubRequester,
     PubsubServiceKind,
@@ -161,7 +161,7 @@ impl LoadedPubsubDomain {
             address: self.handle.entity(),
             profile: PubsubServiceKind::Shared,
             nodes: &self.nodes,
-            contacts: &EmptyOwnerRoster,
+            contacts: &EmptyPepOwnerRoster,
             limits: &PubsubLimits {
                 items: config.max_items,
                 item_bytes: config.max_item_bytes,
@@ -338,11 +338,11 @@ impl ServiceStateMachine for LoadedPubsubDomain {
         None
     }
 
-    fn usage(&self) -> ServiceIdleState {
+    fn usage(&self) -> ServiceUsageState {
         if self.is_stored {
-            ServiceIdleState::InUse
+            ServiceUsageState::InUse
         } else {
-            ServiceIdleState::Missing
+            ServiceUsageState::Missing
         }
     }
 }

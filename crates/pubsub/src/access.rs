@@ -8,7 +8,7 @@ use crate::error::specific;
 use crate::node::PubsubNode;
 
 /// The roster of the account that owns a set of PEP nodes.
-pub trait OwnerRoster: Sync {
+pub trait PepOwnerRoster: Sync {
     /// Whether the JID is subscribed to the account's presence.
     fn sees_presence(&self, jid: &Jid) -> bool;
 
@@ -22,7 +22,7 @@ pub trait OwnerRoster: Sync {
 
 /// The empty roster of a standalone pubsub service.
 #[derive(Clone, Copy, Debug)]
-pub struct EmptyOwnerRoster;
+pub struct EmptyPepOwnerRoster;
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug)]
@@ -35,9 +35,9 @@ pub struct PubsubRequester<'a> {
     pub may_create: bool,
 }
 
-// === impl EmptyOwnerRoster ===
+// === impl EmptyPepOwnerRoster ===
 
-impl OwnerRoster for EmptyOwnerRoster {
+impl PepOwnerRoster for EmptyPepOwnerRoster {
     fn sees_presence(&self, _: &Jid) -> bool {
         false
     }
@@ -97,7 +97,7 @@ impl PubsubNode {
     pub(crate) fn check_read_access(
         &self,
         requester: &PubsubRequester<'_>,
-        contacts: &dyn OwnerRoster,
+        contacts: &dyn PepOwnerRoster,
         subscribing: bool,
     ) -> Result<(), StanzaError> {
         match requester.affiliation(self) {
@@ -129,7 +129,7 @@ impl PubsubNode {
     }
 
     /// Whether the access model admits a JID that has no affiliation.
-    fn is_open_to(&self, jid: &Jid, contacts: &dyn OwnerRoster) -> bool {
+    fn is_open_to(&self, jid: &Jid, contacts: &dyn PepOwnerRoster) -> bool {
         match self.configuration.access() {
             AccessModel::Open => true,
             AccessModel::Presence => contacts.sees_presence(jid),
@@ -144,7 +144,7 @@ impl PubsubNode {
 
     /// Whether the JID may receive notifications from this node. Access is checked again for each
     /// notification, because a subscriber may have lost it since subscribing.
-    pub(crate) fn may_notify(&self, jid: &Jid, contacts: &dyn OwnerRoster) -> bool {
+    pub(crate) fn may_notify(&self, jid: &Jid, contacts: &dyn PepOwnerRoster) -> bool {
         match self.affiliation(jid) {
             Some(
                 PubsubAffiliation::Owner | PubsubAffiliation::Publisher | PubsubAffiliation::Member,

@@ -25,7 +25,7 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-pub use access::{EmptyOwnerRoster, OwnerRoster, PubsubRequester};
+pub use access::{EmptyPepOwnerRoster, PepOwnerRoster, PubsubRequester};
 pub use affiliation::PubsubAffiliation;
 pub use config::{NodeCreationPolicy, PubsubConfig, PubsubConfigError, PubsubLimits};
 pub use configuration::{AccessModel, PubsubNodeConfig, PubsubServiceKind, SendLastItemPolicy};

@@ -19,5 +19,5 @@ mod transfer;
 
 pub use config::RelayConfig;
 pub use pass::{ProxyAcceptSocketConfig, ProxyAcceptSocketDeps, ProxyAcceptSocketService};
-pub use relay::{Socks5Relay, StreamActivationError};
+pub use relay::{Socks5ActivationError, Socks5Relay};
 pub use service::Socks5ProxyXmppService;

@@ -56,7 +56,7 @@ struct Socks5RelayState {
 
 /// A stream cannot be activated, because its two clients are not both connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StreamActivationError;
+pub struct Socks5ActivationError;
 
 // === impl Socks5Relay ===
 
@@ -188,20 +188,20 @@ impl Socks5Relay {
     ///
     /// # Errors
     /// The two clients are not both connected, or the node is stopping.
-    pub fn activate(&self, stream: &str) -> Result<(), StreamActivationError> {
+    pub fn activate(&self, stream: &str) -> Result<(), Socks5ActivationError> {
         let sockets = {
             let mut waiting = self.shared.waiting.lock();
             let both = waiting.get(stream).filter(|sockets| sockets.len() == 2);
-            both.ok_or(StreamActivationError)?;
+            both.ok_or(Socks5ActivationError)?;
             waiting.remove(stream).unwrap_or_default()
         };
-        let both: [TcpStream; 2] = sockets.try_into().map_err(|_| StreamActivationError)?;
+        let both: [TcpStream; 2] = sockets.try_into().map_err(|_| Socks5ActivationError)?;
         let relay = self.clone();
         let task = async move { relay.copy(both, Duration::MAX).await };
         self.shared
             .tasks
             .spawn("stream", task)
-            .map_err(|_| StreamActivationError)
+            .map_err(|_| Socks5ActivationError)
     }
 
     /// Copies bytes in both directions between two connections, within the relay's rate limit.

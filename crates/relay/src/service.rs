@@ -15,7 +15,7 @@ use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
 use crate::discovery::ProxyDiscoIdentity;
-use crate::relay::{Socks5Relay, StreamActivationError};
+use crate::relay::{Socks5ActivationError, Socks5Relay};
 
 const NAMESPACE: &str = "http://jabber.org/protocol/bytestreams";
 
@@ -109,7 +109,7 @@ impl Socks5ProxyServiceState {
         let hash = Sha1::digest(format!("{sid}{from}{target}"));
         match self.relay.activate(&HEXLOWER.encode(&hash)) {
             Ok(()) => Ok(None),
-            Err(StreamActivationError) => Err(Condition::ItemNotFound.into()),
+            Err(Socks5ActivationError) => Err(Condition::ItemNotFound.into()),
         }
     }
 }

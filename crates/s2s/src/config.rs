@@ -25,7 +25,7 @@ pub struct FederationConfig {
     /// Listen addresses for s2s connections with direct TLS (XEP-0368), such as `0.0.0.0:5270` and `[::]:5270`.
     /// Other servers find them through `_xmpps-server._tcp` SRV records.
     pub tls_address: Vec<SocketAddr>,
-    /// The proxies in front of `address` and `tls_address`.
+    /// PROXY protocol settings for load balancers in front of `address` and `tls_address`.
     pub proxy_protocol: ProxyProtocolConfig,
     /// Whether a server without a valid certificate for its domain may authenticate by dialback (XEP-0220), which
     /// is only as secure as DNS. TLS is required either way.

@@ -18,7 +18,7 @@ use crate::context::S2sConnector;
 use crate::dialback::DialbackVerdict;
 use crate::metrics::S2sConnectOutcome;
 use crate::opening::{
-    NegotiationEffect, OutboundNegotiation, OutboundNegotiationError, OutboundStreamPurpose,
+    OutboundNegotiation, OutboundNegotiationEffect, OutboundNegotiationError, OutboundStreamPurpose,
 };
 use crate::pair::DomainPair;
 use crate::read_buffer::AdaptiveReadBuffer;
@@ -339,26 +339,26 @@ async fn connect_to_first(
 async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
     opening: &mut OutboundNegotiation,
-    mut effects: Vec<NegotiationEffect>,
+    mut effects: Vec<OutboundNegotiationEffect>,
 ) -> Result<OutboundNegotiationStep, S2sConnectError> {
     let mut reading = AdaptiveReadBuffer::default();
     loop {
         for effect in effects.drain(..) {
             match effect {
-                NegotiationEffect::Send(bytes) => socket.write_all(&bytes).await?,
-                NegotiationEffect::StartTls => return Ok(OutboundNegotiationStep::Tls),
-                NegotiationEffect::Ready => {
+                OutboundNegotiationEffect::Send(bytes) => socket.write_all(&bytes).await?,
+                OutboundNegotiationEffect::StartTls => return Ok(OutboundNegotiationStep::Tls),
+                OutboundNegotiationEffect::Ready => {
                     socket.flush().await?;
                     return Ok(OutboundNegotiationStep::Ready);
                 }
-                NegotiationEffect::Verdict(verdict) => {
+                OutboundNegotiationEffect::Verdict(verdict) => {
                     return Ok(OutboundNegotiationStep::Verdict(verdict));
                 }
-                NegotiationEffect::Failed(refusal) => {
+                OutboundNegotiationEffect::Failed(refusal) => {
                     drop(socket.flush().await);
                     return Err(refusal.into());
                 }
-                NegotiationEffect::End => {
+                OutboundNegotiationEffect::End => {
                     return Err(io::Error::from(io::ErrorKind::ConnectionReset).into());
                 }
             }

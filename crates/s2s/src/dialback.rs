@@ -16,7 +16,7 @@ pub(crate) const FEATURE: &str = "urn:xmpp:features:dialback";
 
 /// Generates and verifies dialback keys.
 #[derive(Clone)]
-pub(crate) struct DialbackKeys(String);
+pub(crate) struct DialbackKeyGenerator(String);
 
 /// The result of verifying a dialback key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,9 +46,9 @@ pub(crate) struct DialbackAddresses<'a> {
     pub(crate) id: Option<&'a str>,
 }
 
-// === impl DialbackKeys ===
+// === impl DialbackKeyGenerator ===
 
-impl DialbackKeys {
+impl DialbackKeyGenerator {
     pub(crate) fn new(secret: &[u8]) -> Self {
         Self(HEXLOWER.encode(&Sha256::digest(secret)))
     }
@@ -79,7 +79,7 @@ impl DialbackKeys {
     }
 }
 
-impl fmt::Debug for DialbackKeys {
+impl fmt::Debug for DialbackKeyGenerator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Keys")
     }
@@ -132,13 +132,13 @@ mod tests {
 
     #[test]
     fn keys_are_those_of_the_examples_s2_1_1_and_s2_2_2() {
-        let keys = DialbackKeys::new(b"s3cr3tf0rd14lb4ck");
+        let keys = DialbackKeyGenerator::new(b"s3cr3tf0rd14lb4ck");
         let right = "b4835385f37fe2895af6c196b59097b16862406db80559900d96bf6fa7d23df3";
         assert_eq!(
             keys.key("montague.example", "capulet.example", "D60000229F"),
             right
         );
-        let keys = DialbackKeys::new(b"d14lb4ck43v3r");
+        let keys = DialbackKeyGenerator::new(b"d14lb4ck43v3r");
         let right = "225cc5aa6a071133249d25fef42ae516fc7a86c523aa1c6980a7f73e784c972d";
         let judge = |id| keys.verify(right, "capulet.example", "montague.example", id);
         assert_eq!(judge("417GAF25"), DialbackVerdict::Valid);

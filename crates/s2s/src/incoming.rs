@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rookery_lifecycle::proxy::{self, ProxiedConnection};
+use rookery_lifecycle::proxy::{self, ProxyHeaderOutcome};
 use rookery_lifecycle::{TaskSpawnError, handle_accept};
 use rookery_stanza::StreamCondition;
 use tokio::io::AsyncWriteExt;
@@ -39,7 +39,7 @@ pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context:
     loop {
         let outcome = tokio::select! {
             outcome = listener.accept() => outcome,
-            Some(ProxiedConnection { proxy, outcome }) = pending.next() => {
+            Some(ProxyHeaderOutcome { proxy, outcome }) = pending.next() => {
                 match outcome {
                     Ok((socket, peer)) => admit(&context, socket, peer, is_direct),
                     Err(error) => {

@@ -13,7 +13,9 @@ use crate::dialback::{self, DialbackAddresses, DialbackVerdict};
 use crate::header::{self, PeerStreamHeader};
 use crate::pair::DomainPair;
 use crate::policy::FederationPolicy;
-use crate::stream::{CertificateDomainCheckFn, NegotiatedStream, S2sStream, addresses, verdict};
+use crate::stream::{
+    CertificateDomainCheckFn, NegotiatedOutboundStream, S2sStream, addresses, verdict,
+};
 
 /// The purpose of an outbound stream.
 #[derive(Clone, Debug)]
@@ -26,7 +28,7 @@ pub(crate) enum OutboundStreamPurpose {
 
 /// An action that the outbound negotiation asks the I/O layer to perform.
 #[derive(Debug)]
-pub(crate) enum NegotiationEffect {
+pub(crate) enum OutboundNegotiationEffect {
     Send(Vec<u8>),
     StartTls,
     /// The negotiation has finished, so stanzas may be sent.
@@ -145,7 +147,7 @@ impl OutboundNegotiation {
 
     /// The established stream, if negotiation has finished. `proof` checks the peer's certificate against a domain.
     pub(crate) fn finish(self, proof: CertificateDomainCheckFn) -> Option<S2sStream> {
-        let opened = NegotiatedStream {
+        let opened = NegotiatedOutboundStream {
             peer_header: self
                 .peer_header
                 .filter(|_| self.state == OutboundNegotiationState::Ready)?,
@@ -163,12 +165,12 @@ impl OutboundNegotiation {
     }
 
     /// Sends the stream header, after connecting and at each stream restart.
-    pub(crate) fn begin(&mut self, effects: &mut Vec<NegotiationEffect>) {
+    pub(crate) fn begin(&mut self, effects: &mut Vec<OutboundNegotiationEffect>) {
         self.framing = StreamFramer::new(&self.config.limits(true));
         self.peer_header = None;
         self.state = OutboundNegotiationState::Header;
         let DomainPair { local, remote } = &self.wire_domains;
-        effects.push(NegotiationEffect::Send(header::write(
+        effects.push(OutboundNegotiationEffect::Send(header::write(
             Some(local),
             Some(remote),
             None,
@@ -177,7 +179,11 @@ impl OutboundNegotiation {
     }
 
     /// Continues after the TLS handshake. `is_proven`: the peer's certificate is valid for its domain.
-    pub(crate) fn secured(&mut self, is_proven: bool, effects: &mut Vec<NegotiationEffect>) {
+    pub(crate) fn secured(
+        &mut self,
+        is_proven: bool,
+        effects: &mut Vec<OutboundNegotiationEffect>,
+    ) {
         self.is_certificate_valid = Some(is_proven);
         if is_proven || self.policy.allows_dialback_for(&self.pair.remote) {
             self.begin(effects);
@@ -186,7 +192,7 @@ impl OutboundNegotiation {
         }
     }
 
-    pub(crate) fn receive(&mut self, bytes: &[u8], effects: &mut Vec<NegotiationEffect>) {
+    pub(crate) fn receive(&mut self, bytes: &[u8], effects: &mut Vec<OutboundNegotiationEffect>) {
         self.framing.push(bytes);
         // Stop once the negotiation ends: any further bytes belong to the established stream.
         while !matches!(
@@ -201,30 +207,34 @@ impl OutboundNegotiation {
             if let Err(error) = done {
                 let mut out = error.to_bytes().to_vec();
                 out.extend_from_slice(b"</stream:stream>");
-                effects.push(NegotiationEffect::Send(out));
+                effects.push(OutboundNegotiationEffect::Send(out));
                 self.fail(OutboundNegotiationError::Stream(error), effects);
             }
-            if let Some(NegotiationEffect::StartTls) = effects.last() {
+            if let Some(OutboundNegotiationEffect::StartTls) = effects.last() {
                 return;
             }
         }
     }
 
-    fn fail(&mut self, refusal: OutboundNegotiationError, effects: &mut Vec<NegotiationEffect>) {
+    fn fail(
+        &mut self,
+        refusal: OutboundNegotiationError,
+        effects: &mut Vec<OutboundNegotiationEffect>,
+    ) {
         self.state = OutboundNegotiationState::Ended;
-        effects.push(NegotiationEffect::Failed(refusal));
+        effects.push(OutboundNegotiationEffect::Failed(refusal));
     }
 
     fn frame(
         &mut self,
         frame: StreamFrame,
-        effects: &mut Vec<NegotiationEffect>,
+        effects: &mut Vec<OutboundNegotiationEffect>,
     ) -> Result<(), StreamError> {
         match frame {
             StreamFrame::Whitespace => Ok(()),
             StreamFrame::End => {
                 self.state = OutboundNegotiationState::Ended;
-                effects.push(NegotiationEffect::End);
+                effects.push(OutboundNegotiationEffect::End);
                 Ok(())
             }
             StreamFrame::Header(bytes) => {
@@ -251,7 +261,7 @@ impl OutboundNegotiation {
     fn element(
         &mut self,
         element: &Element,
-        effects: &mut Vec<NegotiationEffect>,
+        effects: &mut Vec<OutboundNegotiationEffect>,
     ) -> Result<(), StreamError> {
         match (self.state, element.name(), element.namespace()) {
             (_, "error", ns::STREAM) => {
@@ -262,7 +272,7 @@ impl OutboundNegotiation {
                 self.continue_negotiation(Some(element), effects);
             }
             (OutboundNegotiationState::Tls, "proceed", ns::TLS) => {
-                effects.push(NegotiationEffect::StartTls);
+                effects.push(OutboundNegotiationEffect::StartTls);
             }
             (OutboundNegotiationState::Tls, _, ns::TLS) => {
                 self.fail(OutboundNegotiationError::NoTls, effects);
@@ -285,7 +295,7 @@ impl OutboundNegotiation {
     fn continue_negotiation(
         &mut self,
         features: Option<&Element>,
-        effects: &mut Vec<NegotiationEffect>,
+        effects: &mut Vec<OutboundNegotiationEffect>,
     ) {
         let has = |name: &str, namespace: &str| {
             features.is_some_and(|features| features.child(name, namespace).is_some())
@@ -294,7 +304,7 @@ impl OutboundNegotiation {
             if !has("starttls", ns::TLS) {
                 return self.fail(OutboundNegotiationError::NoTls, effects);
             }
-            effects.push(NegotiationEffect::Send(
+            effects.push(OutboundNegotiationEffect::Send(
                 format!("<starttls xmlns='{}'/>", ns::TLS).into(),
             ));
             self.state = OutboundNegotiationState::Tls;
@@ -315,21 +325,23 @@ impl OutboundNegotiation {
             // XEP-0288 §2.2: a bidirectional stream must be requested before authentication.
             let limits = limits(&self.config, true);
             let wish = Element::new("bidi", bidi::NAMESPACE).with_child(limits);
-            effects.push(NegotiationEffect::Send(wish.to_bytes(ns::SERVER).to_vec()));
+            effects.push(OutboundNegotiationEffect::Send(
+                wish.to_bytes(ns::SERVER).to_vec(),
+            ));
             self.is_bidirectional = true;
         }
         if let OutboundStreamPurpose::Verify { id, key } = &self.purpose {
             let question = dialback::write_request("verify", self.addresses(Some(id)), key);
-            effects.push(NegotiationEffect::Send(question));
+            effects.push(OutboundNegotiationEffect::Send(question));
             self.state = OutboundNegotiationState::Dialback;
         } else if self.has_authenticated {
             self.state = OutboundNegotiationState::Ready;
-            effects.push(NegotiationEffect::Ready);
+            effects.push(OutboundNegotiationEffect::Ready);
         } else if features.is_some_and(offers_sasl_external) {
             let named = STANDARD.encode(&self.pair.local);
             let namespace = ns::SASL;
             let auth = format!("<auth xmlns='{namespace}' mechanism='EXTERNAL'>{named}</auth>");
-            effects.push(NegotiationEffect::Send(auth.into()));
+            effects.push(OutboundNegotiationEffect::Send(auth.into()));
             self.state = OutboundNegotiationState::Sasl;
         } else {
             self.send_key(effects);
@@ -345,7 +357,7 @@ impl OutboundNegotiation {
     }
 
     /// Authenticates by sending a dialback key (XEP-0220 §2.1.1).
-    fn send_key(&mut self, effects: &mut Vec<NegotiationEffect>) {
+    fn send_key(&mut self, effects: &mut Vec<OutboundNegotiationEffect>) {
         let id = self.peer_header.as_ref().and_then(|it| it.id.clone());
         let Some(id) = id.filter(|_| self.supports_dialback) else {
             return self.fail(OutboundNegotiationError::NoAuthMethod, effects);
@@ -353,7 +365,7 @@ impl OutboundNegotiation {
         let DomainPair { local, remote } = &self.pair;
         let key = self.policy.keys.key(remote, local, &id);
         let result = dialback::write_request("result", self.addresses(None), &key);
-        effects.push(NegotiationEffect::Send(result));
+        effects.push(OutboundNegotiationEffect::Send(result));
         self.state = OutboundNegotiationState::Dialback;
     }
 
@@ -361,7 +373,7 @@ impl OutboundNegotiation {
     fn handle_dialback_response(
         &mut self,
         answer: &Element,
-        effects: &mut Vec<NegotiationEffect>,
+        effects: &mut Vec<OutboundNegotiationEffect>,
     ) -> Result<(), StreamError> {
         let (from, to) = addresses(answer)?;
         let (name, id) = match &self.purpose {
@@ -378,11 +390,11 @@ impl OutboundNegotiation {
         match (&self.purpose, verdict(answer)) {
             (OutboundStreamPurpose::Verify { .. }, verdict) => {
                 self.state = OutboundNegotiationState::Ended;
-                effects.push(NegotiationEffect::Verdict(verdict));
+                effects.push(OutboundNegotiationEffect::Verdict(verdict));
             }
             (OutboundStreamPurpose::Stanzas { .. }, DialbackVerdict::Valid) => {
                 self.state = OutboundNegotiationState::Ready;
-                effects.push(NegotiationEffect::Ready);
+                effects.push(OutboundNegotiationEffect::Ready);
             }
             (OutboundStreamPurpose::Stanzas { .. }, verdict) => {
                 self.fail(OutboundNegotiationError::AuthRefused(verdict), effects);

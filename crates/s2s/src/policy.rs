@@ -7,7 +7,7 @@ use rookery_stanza::Jid;
 
 use crate::block_list::BlockList;
 use crate::config::FederationConfig;
-use crate::dialback::DialbackKeys;
+use crate::dialback::DialbackKeyGenerator;
 use crate::header;
 use crate::pubsub_block_lists::PubsubBlockLists;
 use crate::suspension::AccountEnumerationLimiter;
@@ -19,7 +19,7 @@ pub(crate) struct FederationPolicy {
     name: String,
     /// The local domains, normalised.
     local: BTreeSet<String>,
-    pub(crate) keys: DialbackKeys,
+    pub(crate) keys: DialbackKeyGenerator,
     rules: ReloadableSettings<ReloadableFederationRules>,
     blocked: ReloadableSettings<BlockList>,
     pub(crate) pubsub_lists: PubsubBlockLists,
@@ -46,7 +46,7 @@ impl FederationPolicy {
         Self {
             name: local.first().cloned().unwrap_or_default(),
             local: local.into_iter().collect(),
-            keys: DialbackKeys::new(secret),
+            keys: DialbackKeyGenerator::new(secret),
             rules: ReloadableSettings::new(ReloadableFederationRules::of(config)),
             blocked: ReloadableSettings::new(BlockList::default()),
             pubsub_lists: PubsubBlockLists::default(),

@@ -16,7 +16,7 @@ use crate::metrics::{S2sConnectOutcome, S2sDirection};
 use crate::outbound::{OutboundStreamOutcome, SendQueuedStanzasRequest};
 use crate::pair::{DomainPair, OutboundQueueKey};
 use crate::received::settled;
-use crate::servers::{FederationService, FederationState, count};
+use crate::servers::{FederationService, FederationSharedState, count};
 
 /// Number of reconnect attempts to a remote server that was reachable recently.
 const RETRIES: u32 = 8;
@@ -234,9 +234,9 @@ impl FederationService {
     }
 }
 
-// === impl FederationState ===
+// === impl FederationSharedState ===
 
-impl FederationState {
+impl FederationSharedState {
     /// Waits up to `RECENTLY_REACHABLE_TTL` for new stanzas after a stream has ended. If none
     /// arrive, removes the queue and returns false.
     ///

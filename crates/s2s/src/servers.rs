@@ -31,10 +31,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The federation service. Cheap to clone.
 #[derive(Clone)]
 pub struct FederationService {
-    shared: Arc<FederationState>,
+    shared: Arc<FederationSharedState>,
 }
 
-pub(crate) struct FederationState {
+pub(crate) struct FederationSharedState {
     pub(crate) context: OnceLock<Arc<S2sContext>>,
     pub(crate) metrics: S2sMetrics,
     pub(crate) settings: ReloadableSettings<FederationConfig>,
@@ -56,7 +56,7 @@ impl FederationService {
     ) -> Self {
         let (drain, signal) = DrainTrigger::new();
         Self {
-            shared: Arc::new(FederationState {
+            shared: Arc::new(FederationSharedState {
                 context: OnceLock::new(),
                 metrics,
                 settings: ReloadableSettings::new(config.clone()),
@@ -68,7 +68,7 @@ impl FederationService {
         }
     }
 
-    pub(crate) fn shared(&self) -> &FederationState {
+    pub(crate) fn shared(&self) -> &FederationSharedState {
         &self.shared
     }
 
@@ -267,9 +267,9 @@ pub(crate) fn count(stanzas: usize) -> i64 {
     i64::try_from(stanzas).unwrap_or(i64::MAX)
 }
 
-// === impl FederationState ===
+// === impl FederationSharedState ===
 
-impl FederationState {
+impl FederationSharedState {
     /// Runs `act` on the outbound queue with this key; `None` if there is no such queue.
     pub(crate) fn with<T>(
         &self,

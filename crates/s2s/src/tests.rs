@@ -23,7 +23,7 @@ struct StreamPair {
     /// The dialback claims that montague.example has to verify.
     claims: Vec<DialbackRequest>,
     /// The outcome of the negotiation, as capulet.example sees it.
-    outcome: Vec<opening::NegotiationEffect>,
+    outcome: Vec<opening::OutboundNegotiationEffect>,
     stanzas: usize,
     /// The last output of the receiving server.
     last_output: String,
@@ -67,15 +67,15 @@ impl StreamPair {
     }
 
     /// Passes bytes between the two sides until both are silent.
-    fn send(&mut self, effects: Vec<opening::NegotiationEffect>, proven: [bool; 2]) {
+    fn send(&mut self, effects: Vec<opening::OutboundNegotiationEffect>, proven: [bool; 2]) {
         for effect in effects {
             match effect {
-                opening::NegotiationEffect::Send(bytes) => {
+                opening::OutboundNegotiationEffect::Send(bytes) => {
                     let mut answers = Vec::new();
                     self.stream.receive(&bytes, &mut answers);
                     self.answer(answers, proven);
                 }
-                opening::NegotiationEffect::StartTls => {
+                opening::OutboundNegotiationEffect::StartTls => {
                     let mut next = Vec::new();
                     self.opening.secured(proven[1], &mut next);
                     self.send(next, proven);
@@ -122,13 +122,16 @@ impl StreamPair {
 
     fn send_text(&mut self, stanza: &str) {
         self.send(
-            vec![opening::NegotiationEffect::Send(stanza.into())],
+            vec![opening::OutboundNegotiationEffect::Send(stanza.into())],
             [false; 2],
         );
     }
 
     fn is_ready(&self) -> bool {
-        matches!(self.outcome[..], [opening::NegotiationEffect::Ready])
+        matches!(
+            self.outcome[..],
+            [opening::OutboundNegotiationEffect::Ready]
+        )
     }
 }
 
@@ -170,7 +173,7 @@ fn invalid_dialback_key_closes_the_stream_xep0220_s2_2_1() {
     let refused = &streams.outcome[0];
     let expected = OutboundNegotiationError::AuthRefused(DialbackVerdict::Invalid).to_string();
     assert!(
-        matches!(refused, opening::NegotiationEffect::Failed(why) if why.to_string() == expected)
+        matches!(refused, opening::OutboundNegotiationEffect::Failed(why) if why.to_string() == expected)
     );
     assert!(streams.last_output.ends_with("</stream:stream>"));
 }
@@ -181,7 +184,7 @@ fn certificate_is_required_when_dialback_is_disabled() {
     assert!(
         matches!(
             &streams.outcome[..],
-            [opening::NegotiationEffect::Failed(_)]
+            [opening::OutboundNegotiationEffect::Failed(_)]
         ),
         "{:?}",
         streams.outcome
@@ -220,7 +223,7 @@ fn authoritative_server_verifies_its_own_dialback_keys_xep0220_s2_2_2() {
         let streams = StreamPair::begin([false, false], true, purpose);
         let outcome = &streams.outcome[..];
         assert!(
-            matches!(outcome, [opening::NegotiationEffect::Verdict(it)] if *it == verdict),
+            matches!(outcome, [opening::OutboundNegotiationEffect::Verdict(it)] if *it == verdict),
             "{outcome:?}"
         );
     }

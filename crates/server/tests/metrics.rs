@@ -139,15 +139,15 @@ async fn an_abandoned_login_is_counted_as_a_timeout() {
 
 /// A metric family parsed from `/metrics`.
 #[derive(Default)]
-struct ExposedFamily {
+struct ScrapedMetricFamily {
     kind: String,
     help: String,
     series: BTreeSet<String>,
 }
 
 /// Parses the text format, and panics on the problems that `promtool check metrics` reports.
-fn checked(text: &str) -> BTreeMap<String, ExposedFamily> {
-    let mut families: BTreeMap<String, ExposedFamily> = BTreeMap::new();
+fn checked(text: &str) -> BTreeMap<String, ScrapedMetricFamily> {
+    let mut families: BTreeMap<String, ScrapedMetricFamily> = BTreeMap::new();
     for line in text.lines() {
         if let Some(help) = line.strip_prefix("# HELP ") {
             let (name, help) = help.split_once(' ').unwrap();
@@ -181,8 +181,8 @@ fn checked(text: &str) -> BTreeMap<String, ExposedFamily> {
     families
 }
 
-fn check(name: &str, family: &ExposedFamily) {
-    let ExposedFamily { kind, help, series } = family;
+fn check(name: &str, family: &ScrapedMetricFamily) {
+    let ScrapedMetricFamily { kind, help, series } = family;
     assert!(!help.is_empty() && !series.is_empty(), "{name} is empty");
     assert_eq!(
         kind == "counter",
@@ -218,7 +218,7 @@ fn check(name: &str, family: &ExposedFamily) {
 }
 
 /// Scrapes a server's metrics, and checks the number of series against the limit.
-async fn exposed(server: &Server) -> BTreeMap<String, ExposedFamily> {
+async fn exposed(server: &Server) -> BTreeMap<String, ScrapedMetricFamily> {
     let (_, text) = server.get("/metrics").await.unwrap();
     let families = checked(&text);
     let series: usize = families.values().map(|family| family.series.len()).sum();

@@ -60,7 +60,7 @@ pub struct SipDomainConfig {
     #[schemars(with = "Vec<String>")]
     pub trusted: Vec<AddressRange>,
     /// How to send messages: as plain `text`, or wrapped in `cpim`. Both are always accepted.
-    pub format: SipMessageFormat,
+    pub format: SipBodyContentType,
     /// Maximum size of a MESSAGE request to this domain, with its headers. Larger messages bounce. Raise it only if
     /// no hop to the SIP users is UDP.
     pub max_message_bytes: usize,
@@ -78,10 +78,10 @@ pub enum SipTransport {
     Tls,
 }
 
-/// The body of a MESSAGE request.
+/// The content type of the MESSAGE requests that the gateway sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum SipMessageFormat {
+pub enum SipBodyContentType {
     /// `text/plain`, which every SIP client accepts.
     Text,
     /// `message/cpim` (RFC 3862).
@@ -173,7 +173,7 @@ impl Default for SipDomainConfig {
             proxy: String::new(),
             transport: SipTransport::Udp,
             trusted: Vec::new(),
-            format: SipMessageFormat::Text,
+            format: SipBodyContentType::Text,
             max_message_bytes: SAFE_MESSAGE_BYTES,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use rookery_delivery::{FullJidBindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    ActorInputOutcome, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
+    ActorInputOutcome, ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture,
     StoredServiceState,
 };
 use rookery_stanza::{PresenceType, StanzaType};
@@ -15,9 +15,10 @@ use tokio::sync::oneshot;
 
 use crate::context::SipGatewayContext;
 use crate::message::{SipRequest, SipResponse};
-use crate::metrics::{RequestDirection, SipRefusalReason};
+use crate::metrics::{SipRefusalReason, SipRequestDirection};
 use crate::presence::{
-    PresenceActions, PresenceGateway, PresenceLimits, RECORD_KIND, SipAndXmppUserPair,
+    PresenceActions, RECORD_KIND, SipAndXmppUserPair, SipPresenceSubscriptions,
+    SipSubscriptionLimits,
 };
 
 /// An input other than a stanza for the actor that manages a SIP domain's presence subscriptions.
@@ -55,7 +56,7 @@ pub(crate) struct SipDomainState {
     context: Arc<SipGatewayContext>,
     writer: FencedStoreWriter,
     is_stored: bool,
-    presence: PresenceGateway,
+    presence: SipPresenceSubscriptions,
     /// This domain's inbound and outbound subscription counts, as last reported to the metrics
     /// gauge.
     counted: [usize; 2],
@@ -89,7 +90,7 @@ impl SipDomainState {
     }
 
     fn update_gauge(&mut self, counts: [usize; 2]) {
-        let directions = [RequestDirection::In, RequestDirection::Out];
+        let directions = [SipRequestDirection::In, SipRequestDirection::Out];
         for ((direction, counted), count) in directions.into_iter().zip(self.counted).zip(counts) {
             let change = count.cast_signed() - counted.cast_signed();
             self.context
@@ -140,7 +141,7 @@ impl ServiceStateMachine for SipDomainState {
         context: Arc<SipGatewayContext>,
         stored: StoredServiceState,
     ) -> StoreFuture<(Self, Vec<SipDomainActorOutput>)> {
-        let limits = PresenceLimits {
+        let limits = SipSubscriptionLimits {
             subscriptions: context.config.max_subscriptions,
             subscriptions_per_user: context.config.max_subscriptions_per_user,
             seconds: context.config.subscription_seconds,
@@ -150,7 +151,7 @@ impl ServiceStateMachine for SipDomainState {
         let sessions_restored = context.router.sessions_restored();
         let is_stored = stored.state.is_some();
         let records = stored.state.unwrap_or_default().data;
-        let presence = PresenceGateway::restore(limits, &records).map(|presence| Self {
+        let presence = SipPresenceSubscriptions::restore(limits, &records).map(|presence| Self {
             context,
             writer: stored.handle,
             is_stored,
@@ -288,8 +289,8 @@ impl ServiceStateMachine for SipDomainState {
         None
     }
 
-    fn usage(&self) -> ServiceIdleState {
-        ServiceIdleState::InUse
+    fn usage(&self) -> ServiceUsageState {
+        ServiceUsageState::InUse
     }
 }
 

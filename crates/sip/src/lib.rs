@@ -25,5 +25,5 @@ mod service;
 mod status;
 mod transport;
 
-pub use config::{SipConfig, SipDomainConfig, SipMessageFormat, SipTransport};
+pub use config::{SipBodyContentType, SipConfig, SipDomainConfig, SipTransport};
 pub use service::{SipGateway, SipGatewayDependencies};

@@ -6,7 +6,7 @@ use crate::message::SipMethod;
 
 label! {
     /// Metric label: whether the gateway received or sent a SIP request.
-    pub(crate) enum RequestDirection("direction") {
+    pub(crate) enum SipRequestDirection("direction") {
         /// From a SIP user.
         In = "in",
         /// To a SIP user.
@@ -16,7 +16,7 @@ label! {
 
 label! {
     /// Metric label: the status code class of a SIP request's final response.
-    pub(crate) enum ResponseClass("status") {
+    pub(crate) enum SipResponseClass("status") {
         /// The SIP request succeeded.
         Success = "2xx",
         /// The SIP request was redirected to another address.
@@ -53,13 +53,13 @@ label! {
 
 #[derive(Clone, Debug)]
 pub(crate) struct SipMetrics {
-    requests: CounterFamily3<RequestDirection, SipMethod, ResponseClass>,
+    requests: CounterFamily3<SipRequestDirection, SipMethod, SipResponseClass>,
     refused: CounterFamily<SipRefusalReason>,
-    pub(crate) subscriptions: GaugeFamily<RequestDirection>,
+    pub(crate) subscriptions: GaugeFamily<SipRequestDirection>,
     pub(crate) queued_messages: Gauge,
 }
 
-impl ResponseClass {
+impl SipResponseClass {
     pub(crate) fn of(status: u32) -> Self {
         match status {
             ..300 => Self::Success,
@@ -95,9 +95,9 @@ impl SipMetrics {
 
     pub(crate) fn count_request(
         &self,
-        direction: RequestDirection,
+        direction: SipRequestDirection,
         method: SipMethod,
-        class: ResponseClass,
+        class: SipResponseClass,
     ) {
         self.requests.of(direction, method, class).increment();
     }

@@ -8,7 +8,7 @@ use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaDedupId, ns};
 use rookery_xml::Element;
 use sha2::{Digest, Sha256};
 
-use crate::config::SipMessageFormat;
+use crate::config::SipBodyContentType;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id, to_token};
 
 /// The content types that a MESSAGE request may have.
@@ -42,7 +42,7 @@ pub(crate) fn has_unmappable_content(message: &Stanza) -> bool {
 /// Converts a message stanza to a SIP MESSAGE request (RFC 7572 §4).
 pub(crate) fn to_request(
     message: &Stanza,
-    format: SipMessageFormat,
+    format: SipBodyContentType,
 ) -> Result<SipRequest, SipMappingError> {
     let (Some(from), Some(to)) = (&message.from, &message.to) else {
         return Err(SipMappingError::Address);
@@ -58,10 +58,10 @@ pub(crate) fn to_request(
         (Some(secured), _) => secured,
         // Use `sip:` addresses in the CPIM body: the SIP client linphone refuses the `im:`
         // addresses that RFC 3922 specifies.
-        (None, SipMessageFormat::Cpim) => {
+        (None, SipBodyContentType::Cpim) => {
             CpimObject::from_message(message, UriScheme::Sip)?.to_entity()
         }
-        (None, SipMessageFormat::Text) => {
+        (None, SipBodyContentType::Text) => {
             MimeEntity::plain_text(body.as_ref().map_or("", |it| &it.text))
         }
     };
@@ -103,9 +103,9 @@ fn call_id(thread: Option<&str>) -> String {
 
 /// If `response` refuses a message's body format `sent`, returns the format to retry with.
 pub(crate) fn fallback_format(
-    sent: SipMessageFormat,
+    sent: SipBodyContentType,
     response: &SipResponse,
-) -> Option<SipMessageFormat> {
+) -> Option<SipBodyContentType> {
     let accepts_cpim = || {
         response
             .list("Accept")
@@ -113,8 +113,8 @@ pub(crate) fn fallback_format(
             .any(|it| HeaderValue::parse(it).is(CPIM))
     };
     match (sent, response.status) {
-        (SipMessageFormat::Cpim, 415 | 488) => Some(SipMessageFormat::Text),
-        (SipMessageFormat::Text, 415) if accepts_cpim() => Some(SipMessageFormat::Cpim),
+        (SipBodyContentType::Cpim, 415 | 488) => Some(SipBodyContentType::Text),
+        (SipBodyContentType::Text, 415) if accepts_cpim() => Some(SipBodyContentType::Cpim),
         _ => None,
     }
 }

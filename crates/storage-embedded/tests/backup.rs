@@ -28,16 +28,16 @@ use tempfile::TempDir;
 const START: u64 = 1_700_000_000_000;
 
 /// A store and its log, with a backup reader on their files.
-struct StoreWithReader {
+struct StoreWithBackupSource {
     store: Arc<EmbeddedStore>,
     log: Arc<EmbeddedMessageLog>,
     files: EmbeddedBackupSource,
     folder: TempDir,
 }
 
-// === impl StoreWithReader ===
+// === impl StoreWithBackupSource ===
 
-impl StoreWithReader {
+impl StoreWithBackupSource {
     fn open(config: &MessageLogConfig) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (store, log) = open(folder.path(), config);
@@ -80,7 +80,9 @@ fn read(folder: &Path) -> Result<EmbeddedBackupSource, BackupSourceError> {
     EmbeddedBackupSource::open(&folder.join("store"), folder)
 }
 
-rookery_storage_suite::backup_suite!(async || StoreWithReader::open(&MessageLogConfig::default()));
+rookery_storage_suite::backup_suite!(async || StoreWithBackupSource::open(
+    &MessageLogConfig::default()
+));
 
 fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
@@ -145,7 +147,7 @@ fn constant_compaction() -> MessageLogConfig {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn export_reads_all_rows_during_appends_retention_and_compaction() {
-    let fixture = StoreWithReader::open(&constant_compaction());
+    let fixture = StoreWithBackupSource::open(&constant_compaction());
     let mut ids = Vec::new();
     for round in 0..30 {
         for some in 0..3 {
@@ -178,7 +180,7 @@ async fn export_reads_all_rows_during_appends_retention_and_compaction() {
 #[tokio::test]
 async fn export_reads_all_rows_acknowledged_before_a_crash() {
     // With the default settings the index lags by several seconds, so the backup must find unindexed messages.
-    let fixture = StoreWithReader::open(&MessageLogConfig::default());
+    let fixture = StoreWithBackupSource::open(&MessageLogConfig::default());
     let mut ids = fill(&fixture.log, 0..50).await;
     let crashed = tempfile::tempdir().unwrap();
     for entry in fs::read_dir(fixture.folder.path()).unwrap() {
@@ -201,7 +203,7 @@ async fn export_reads_all_rows_acknowledged_before_a_crash() {
 
 #[tokio::test]
 async fn export_reports_damage_before_acknowledged_messages() {
-    let fixture = StoreWithReader::open(&MessageLogConfig::default());
+    let fixture = StoreWithBackupSource::open(&MessageLogConfig::default());
     for mark in 0..5 {
         fill(&fixture.log, mark..mark + 1).await;
     }

@@ -50,7 +50,7 @@ enum LogOperation {
 
 /// The embedded message log and the in-memory log that it is compared with. Message ids are partly random, so `rows`
 /// holds the pair of ids that each message got in the two logs.
-struct LogAndModel {
+struct EmbeddedAndMemoryLogs {
     log: Arc<EmbeddedMessageLog>,
     model: MemoryMessageLog,
     rows: Vec<(StoredMessageId, StoredMessageId)>,
@@ -136,7 +136,7 @@ fn all_comparable(
     rows.iter().map(comparable).collect()
 }
 
-impl LogAndModel {
+impl EmbeddedAndMemoryLogs {
     /// Creates both logs. If `is_indexed_at_once`, the embedded log indexes changes immediately in the background;
     /// otherwise it waits for `LogOperation::Index`.
     fn new(is_indexed_at_once: bool) -> (Self, tempfile::TempDir) {
@@ -391,7 +391,7 @@ proptest! {
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let (mut both, _folder) = LogAndModel::new(is_indexed_at_once);
+            let (mut both, _folder) = EmbeddedAndMemoryLogs::new(is_indexed_at_once);
             for step in steps {
                 both.take(step).await;
             }

@@ -41,8 +41,8 @@ pub struct RedisConfig {
     pub durability: RedisDurability,
     /// Number of replicas that must have a write before it is acknowledged. Ignored with `reply`.
     pub replicas: u32,
-    /// Timeout for replication, and again for the disk sync, in milliseconds. After a timeout the write is not
-    /// acknowledged and is retried.
+    /// How long a write waits for the replicas, in milliseconds. The wait for the disk sync has the same limit. After
+    /// a timeout the write is not acknowledged and is retried.
     pub wait_ms: NonZeroU32,
     /// Connect timeout, in milliseconds.
     pub connect_timeout_ms: NonZeroU32,

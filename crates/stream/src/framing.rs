@@ -21,7 +21,7 @@ pub enum StreamFrame {
 
 /// The next item of an XML stream: a frame, or an element that was skipped for exceeding a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FrameOrSkipped {
+pub enum FrameOrSkippedElement {
     /// A frame within the limits.
     Frame(StreamFrame),
     /// A first-level element that exceeded a limit and was discarded.
@@ -98,7 +98,7 @@ impl StreamFramer {
     ///
     /// # Errors
     /// Fails if the XML is invalid, or the element is too long even to skip.
-    pub fn next_or_skip(&mut self) -> Result<Option<FrameOrSkipped>, XmlError> {
+    pub fn next_or_skip(&mut self) -> Result<Option<FrameOrSkippedElement>, XmlError> {
         if let Some(skipping) = self.skipping.take() {
             return self.skip(skipping);
         }
@@ -107,7 +107,7 @@ impl StreamFramer {
             return Ok(None);
         }
         match self.scanner.scan(&self.buffer) {
-            Ok(frame) => Ok(frame.map(|frame| FrameOrSkipped::Frame(self.take(frame)))),
+            Ok(frame) => Ok(frame.map(|frame| FrameOrSkippedElement::Frame(self.take(frame)))),
             Err(cause) if cause.is_over_limit() => {
                 self.scanner.abandon_frame();
                 let head = self.buffer.get(..self.limits().max_stanza_bytes);
@@ -125,7 +125,7 @@ impl StreamFramer {
     fn skip(
         &mut self,
         mut skipping: Box<SkippedElement>,
-    ) -> Result<Option<FrameOrSkipped>, XmlError> {
+    ) -> Result<Option<FrameOrSkippedElement>, XmlError> {
         let end = skipping.skipper.skip(&self.buffer);
         let end = end.map_err(|error| self.fail(error))?;
         let consumed = end.unwrap_or(self.buffer.len());
@@ -139,7 +139,7 @@ impl StreamFramer {
             return Ok(None);
         }
         let SkippedElement { head, cause, .. } = *skipping;
-        Ok(Some(FrameOrSkipped::Skipped { head, cause }))
+        Ok(Some(FrameOrSkippedElement::Skipped { head, cause }))
     }
 
     fn fail(&mut self, error: XmlError) -> XmlError {

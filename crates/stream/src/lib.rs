@@ -37,7 +37,7 @@ pub use effect::{
 };
 pub use failure::stream_error;
 pub use features::{limits, write_features};
-pub use framing::{FrameOrSkipped, StreamFrame, StreamFramer};
+pub use framing::{FrameOrSkippedElement, StreamFrame, StreamFramer};
 pub use input::{GrantedFastToken, Sasl2SuccessDetails, SaslReply, StreamInput};
 pub use limit::StreamLimitKind;
 pub use negotiation::{StreamNegotiation, StreamTlsMode};

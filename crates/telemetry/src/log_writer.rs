@@ -143,9 +143,9 @@ mod tests {
     const FORGED: &str = "bye\n2026-01-01T00:00:00Z  INFO forged\u{9b}2J\u{202e}\u{2028}";
 
     #[derive(Clone, Default)]
-    struct Buffer(Arc<Mutex<Vec<u8>>>);
+    struct CapturedLogOutput(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Buffer {
+    impl Write for CapturedLogOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().write(bytes)
         }
@@ -156,7 +156,7 @@ mod tests {
     }
 
     fn capture(format: LogFormat, log: impl FnOnce(&LogRateLimit)) -> String {
-        let (buffer, limit) = (Buffer::default(), LogRateLimit::default());
+        let (buffer, limit) = (CapturedLogOutput::default(), LogRateLimit::default());
         let destination = buffer.clone();
         let writer = RateLimitedLogWriter {
             destination: move || destination.clone(),

@@ -321,7 +321,7 @@ mod tests {
 
     crate::label! {
         /// Why a connection was closed.
-        enum Reason("reason") {
+        enum CloseReasonTestLabel("reason") {
             /// The client closed it.
             Client = "client",
             /// It timed out.
@@ -331,7 +331,7 @@ mod tests {
 
     crate::label! {
         /// The outcome of an operation.
-        enum Outcome("outcome") {
+        enum OutcomeTestLabel("outcome") {
             /// Success.
             Ok = "ok",
         }
@@ -350,8 +350,9 @@ mod tests {
     #[test]
     fn every_series_exists_at_zero_from_the_start() {
         let registry = MetricRegistry::new();
-        let closed = registry.counters::<Reason>("connections_closed_total", "Who ended it?");
-        closed.of(Reason::Client).increment();
+        let closed =
+            registry.counters::<CloseReasonTestLabel>("connections_closed_total", "Who ended it?");
+        closed.of(CloseReasonTestLabel::Client).increment();
         let text = registry.render();
         assert!(
             text.contains("rookery_connections_closed_total{reason=\"client\"} 1"),
@@ -366,14 +367,28 @@ mod tests {
     #[test]
     fn each_triple_of_label_values_has_its_own_counter_and_gauge() {
         let registry = MetricRegistry::new();
-        let family =
-            registry.counters3::<Reason, Outcome, NearOrFarTestLabel>("triples_total", "Triples?");
+        let family = registry
+            .counters3::<CloseReasonTestLabel, OutcomeTestLabel, NearOrFarTestLabel>(
+                "triples_total",
+                "Triples?",
+            );
         family
-            .of(Reason::Timeout, Outcome::Ok, NearOrFarTestLabel::Near)
+            .of(
+                CloseReasonTestLabel::Timeout,
+                OutcomeTestLabel::Ok,
+                NearOrFarTestLabel::Near,
+            )
             .add(3);
-        let gauges = registry.gauges3::<Reason, Outcome, NearOrFarTestLabel>("triples", "Triples?");
+        let gauges = registry
+            .gauges3::<CloseReasonTestLabel, OutcomeTestLabel, NearOrFarTestLabel>(
+                "triples", "Triples?",
+            );
         gauges
-            .of(Reason::Client, Outcome::Ok, NearOrFarTestLabel::Far)
+            .of(
+                CloseReasonTestLabel::Client,
+                OutcomeTestLabel::Ok,
+                NearOrFarTestLabel::Far,
+            )
             .set(2);
         let text = registry.render();
         for (labels, count) in [
@@ -390,7 +405,7 @@ mod tests {
     #[test]
     fn the_reference_lists_labels_and_values() {
         let registry = MetricRegistry::new();
-        registry.counters2::<Reason, Outcome>("pairs_total", "Pairs?");
+        registry.counters2::<CloseReasonTestLabel, OutcomeTestLabel>("pairs_total", "Pairs?");
         let [pairs] = &registry.descriptions()[..] else {
             panic!("one family")
         };

@@ -14,8 +14,8 @@ pub struct TracingConfig {
     pub enabled: bool,
     /// Where the collector listens: `http://host:4317`, or `https://` with a certificate that the system trusts.
     pub endpoint: String,
-    /// Sampling rate: one in this many logins, and one in this many batches of stanzas read from a
-    /// connection, is traced. 100 is a ratio of 0.01, and 1 traces all.
+    /// Sampling rate: 100 traces one in 100, and 1 traces all. It applies to logins, and to the
+    /// batches of stanzas that are read from connections.
     pub one_in: u64,
     /// A file with extra headers for the collector, such as a token. One `name: value` per line.
     pub headers_file: Option<PathBuf>,

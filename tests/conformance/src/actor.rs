@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::error::StepError;
 use crate::expectation::{self, STREAM};
-use crate::scene::ActorRole;
+use crate::scene::ActorInitialState;
 
 /// How long an actor waits for an expected event.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,7 +18,7 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A named participant in a scene.
 #[derive(Debug)]
 pub(crate) struct Actor {
-    pub(crate) role: ActorRole,
+    pub(crate) role: ActorInitialState,
     client: Option<Client>,
     inbox: VecDeque<ActorEvent>,
     /// Whether the next send opens a new stream.
@@ -39,8 +39,11 @@ pub(crate) enum ActorEvent {
 // === impl Actor ===
 
 impl Actor {
-    pub(crate) fn new(role: ActorRole, client: Option<Client>) -> Self {
-        let fresh = matches!(role, ActorRole::Connection { .. } | ActorRole::Certified(_));
+    pub(crate) fn new(role: ActorInitialState, client: Option<Client>) -> Self {
+        let fresh = matches!(
+            role,
+            ActorInitialState::Connection { .. } | ActorInitialState::Certified(_)
+        );
         Self {
             role,
             client,
@@ -122,22 +125,22 @@ impl Actor {
     /// Reads until `is_awaited` returns `Done` or the connection closes. Other events are queued or dropped.
     pub(crate) async fn read_until(
         &mut self,
-        mut is_awaited: impl FnMut(&Element) -> Disposition,
+        mut is_awaited: impl FnMut(&Element) -> UnawaitedElementHandling,
     ) -> Result<(), StepError> {
         loop {
             let event = self.read_event().await?;
             let disposition = match &event {
                 ActorEvent::Element(element, _) => is_awaited(element),
-                ActorEvent::StreamEnd => Disposition::Keep,
+                ActorEvent::StreamEnd => UnawaitedElementHandling::Keep,
                 ActorEvent::Closed => {
                     self.inbox.push_back(event);
                     return Ok(());
                 }
             };
             match disposition {
-                Disposition::Done => return Ok(()),
-                Disposition::Drop => {}
-                Disposition::Keep => self.inbox.push_back(event),
+                UnawaitedElementHandling::Done => return Ok(()),
+                UnawaitedElementHandling::Drop => {}
+                UnawaitedElementHandling::Keep => self.inbox.push_back(event),
             }
         }
     }
@@ -150,7 +153,7 @@ impl Actor {
 
 /// How to handle an element that arrives while an actor waits for another one.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Disposition {
+pub(crate) enum UnawaitedElementHandling {
     /// Queue it for a later step.
     Keep,
     /// Discard it.

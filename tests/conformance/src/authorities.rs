@@ -5,22 +5,22 @@ use std::io;
 use rookery_testkit::{CertificateAndKey, TestCertificateAuthority};
 use tempfile::NamedTempFile;
 
-use crate::scene::CertificateKind;
+use crate::scene::CertificateValidity;
 
 /// Placeholder in a scene's configuration for the path of the trusted CA file.
 const PLACEHOLDER: &str = "{authority}";
 
 /// One CA that the server trusts, and one that it does not.
 #[derive(Debug)]
-pub(crate) struct ClientAuthorities {
+pub(crate) struct ClientCertificateAuthorities {
     known: TestCertificateAuthority,
     unknown: TestCertificateAuthority,
     file: NamedTempFile,
 }
 
-// === impl ClientAuthorities ===
+// === impl ClientCertificateAuthorities ===
 
-impl ClientAuthorities {
+impl ClientCertificateAuthorities {
     /// Creates the CAs if the configuration contains the placeholder.
     pub(crate) fn if_needed(configuration: &str) -> io::Result<Option<Self>> {
         if !configuration.contains(PLACEHOLDER) {
@@ -44,13 +44,13 @@ impl ClientAuthorities {
     /// Issues a client certificate for these JIDs.
     pub(crate) fn issue(
         &self,
-        validity: CertificateKind,
+        validity: CertificateValidity,
         addresses: &[String],
     ) -> io::Result<CertificateAndKey> {
         let (authority, valid) = match validity {
-            CertificateKind::Good => (&self.known, true),
-            CertificateKind::Forged => (&self.unknown, true),
-            CertificateKind::Expired => (&self.known, false),
+            CertificateValidity::Good => (&self.known, true),
+            CertificateValidity::Forged => (&self.unknown, true),
+            CertificateValidity::Expired => (&self.known, false),
         };
         authority
             .issue_to(addresses, valid)

@@ -16,6 +16,8 @@ mod template;
 
 pub use error::{SceneFailure, StepError};
 pub use runner::{Endpoint, MissingStanza, SceneRunner};
-pub use scene::{Action, ActorRole, Certificate, CertificateKind, MatchMode, Scene, Step};
+pub use scene::{
+    Action, ActorInitialState, Certificate, CertificateValidity, MatchMode, Scene, Step,
+};
 pub use script::ScriptError;
 pub use suite::{SceneResult, SceneSuite};

@@ -30,7 +30,7 @@ pub struct Step {
 
 /// The initial state of an actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ActorRole {
+pub enum ActorInitialState {
     /// An account without a connection.
     Account {
         /// Localpart of the account.
@@ -56,14 +56,14 @@ pub enum ActorRole {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// Whether the certificate is valid, forged or expired.
-    pub validity: CertificateKind,
+    pub validity: CertificateValidity,
     /// Localparts of the JIDs in the certificate.
     pub owners: Vec<String>,
 }
 
 /// The validity of a client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CertificateKind {
+pub enum CertificateValidity {
     /// Issued by the CA that the server trusts.
     Good,
     /// Issued by an untrusted CA.
@@ -89,7 +89,7 @@ pub enum MatchMode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// `is juliet@localhost/balcony`: declares the actor, and logs in if the JID has a resource.
-    Appear(ActorRole),
+    Appear(ActorInitialState),
     /// `sends:` these bytes.
     Send(String),
     /// `receives:` these elements, and nothing before or between them.

@@ -1,7 +1,9 @@
 //! Scene parser. Each line is a step, and the XML to send or receive is indented below it.
 
 use crate::expectation;
-use crate::scene::{Action, ActorRole, Certificate, CertificateKind, MatchMode, Scene, Step};
+use crate::scene::{
+    Action, ActorInitialState, Certificate, CertificateValidity, MatchMode, Scene, Step,
+};
 use crate::template;
 
 /// A syntax error in a script.
@@ -58,8 +60,9 @@ impl Scene {
             return Ok(());
         }
         let (actor, action) = read_step(&paragraph.head, paragraph.body)?;
-        if let Action::Appear(ActorRole::Account { local } | ActorRole::Client { local, .. }) =
-            &action
+        if let Action::Appear(
+            ActorInitialState::Account { local } | ActorInitialState::Client { local, .. },
+        ) = &action
             && !self.accounts.contains(local)
         {
             self.accounts.push(local.clone());
@@ -205,8 +208,8 @@ fn read_line(rest: &str) -> Result<Action, String> {
         "'s stream ends" => Action::StreamEnds,
         "'s connection ends" => Action::ConnectionEnds,
         "'s handshake fails" => Action::HandshakeFails,
-        "is a connection" => Action::Appear(ActorRole::Connection { tls: false }),
-        "is a tls connection" => Action::Appear(ActorRole::Connection { tls: true }),
+        "is a connection" => Action::Appear(ActorInitialState::Connection { tls: false }),
+        "is a tls connection" => Action::Appear(ActorInitialState::Connection { tls: true }),
         _ => return read_line_with_name(rest),
     };
     Ok(action)
@@ -217,7 +220,7 @@ fn read_line_with_name(rest: &str) -> Result<Action, String> {
     let no_step = || format!("{rest:?} is not a step");
     if let Some(certificate) = rest.strip_prefix("is a tls connection with ") {
         let certificate = read_certificate(certificate).ok_or_else(no_step)?;
-        return Ok(Action::Appear(ActorRole::Certified(certificate)));
+        return Ok(Action::Appear(ActorInitialState::Certified(certificate)));
     }
     if let Some(jid) = rest.strip_prefix("is ") {
         return read_role(jid).map(Action::Appear);
@@ -244,9 +247,9 @@ fn read_line_with_name(rest: &str) -> Result<Action, String> {
 fn read_certificate(text: &str) -> Option<Certificate> {
     let (validity, owners) = text.split_once(" certificate of ")?;
     let validity = match validity {
-        "a" => CertificateKind::Good,
-        "a forged" => CertificateKind::Forged,
-        "an expired" => CertificateKind::Expired,
+        "a" => CertificateValidity::Good,
+        "a forged" => CertificateValidity::Forged,
+        "an expired" => CertificateValidity::Expired,
         _ => return None,
     };
     let owners = owners.split(" and ").map(str::to_owned).collect();
@@ -254,17 +257,17 @@ fn read_certificate(text: &str) -> Option<Certificate> {
 }
 
 /// Parses an actor's JID, such as `juliet@localhost` or `juliet@localhost/balcony`.
-fn read_role(jid: &str) -> Result<ActorRole, String> {
+fn read_role(jid: &str) -> Result<ActorInitialState, String> {
     let Some((local, rest)) = jid.split_once("@localhost") else {
         return Err(format!("{jid:?} is not an address at localhost"));
     };
     let local = local.to_owned();
     match rest.strip_prefix('/') {
-        Some(resource) => Ok(ActorRole::Client {
+        Some(resource) => Ok(ActorInitialState::Client {
             local,
             resource: resource.to_owned(),
         }),
-        None if rest.is_empty() => Ok(ActorRole::Account { local }),
+        None if rest.is_empty() => Ok(ActorInitialState::Account { local }),
         None => Err(format!("{jid:?} is not an address at localhost")),
     }
 }
@@ -312,7 +315,7 @@ guest's handshake fails
             action,
         };
         let forged = Certificate {
-            validity: CertificateKind::Forged,
+            validity: CertificateValidity::Forged,
             owners: vec!["juliet".to_owned(), "romeo".to_owned()],
         };
         assert_eq!(scene.steps[2].line, 9);
@@ -331,7 +334,11 @@ guest's handshake fails
                     Action::StreamEndsWith("not-well-formed".to_owned())
                 ),
                 step(20, "juliet", Action::Befriend("romeo".to_owned())),
-                step(21, "guest", Action::Appear(ActorRole::Certified(forged))),
+                step(
+                    21,
+                    "guest",
+                    Action::Appear(ActorInitialState::Certified(forged))
+                ),
                 step(22, "guest", Action::HandshakeFails),
             ]
         );

@@ -8,7 +8,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream;
 use rookery_testkit::{Server, ServerOptions};
 
-use crate::authorities::ClientAuthorities;
+use crate::authorities::ClientCertificateAuthorities;
 use crate::error::SceneFailure;
 use crate::runner::{Endpoint, SceneRunner};
 use crate::scene::Scene;
@@ -127,7 +127,7 @@ async fn run_group(
         })
         .chain(["stagehand".to_owned()])
         .collect();
-    let authorities = ClientAuthorities::if_needed(extra)?;
+    let authorities = ClientCertificateAuthorities::if_needed(extra)?;
     let extra = match &authorities {
         Some(authorities) => authorities.configure(extra),
         None => extra.clone(),

@@ -16,7 +16,7 @@ pub(crate) type Variables = BTreeMap<String, String>;
 /// Each account of a script gets a suffix that no other scene has: `juliet@localhost` is
 /// `juliet-s7@localhost`.
 #[derive(Clone, Debug)]
-pub(crate) struct AccountNames {
+pub(crate) struct AccountNameMap {
     pub(crate) accounts: Vec<String>,
     pub(crate) suffix: String,
 }
@@ -30,9 +30,9 @@ enum TemplatePart<'a> {
     Call(&'a str, &'a str),
 }
 
-// === impl AccountNames ===
+// === impl AccountNameMap ===
 
-impl AccountNames {
+impl AccountNameMap {
     /// The localpart of an account on the server.
     pub(crate) fn local(&self, local: &str) -> String {
         format!("{local}{}", self.suffix)
@@ -89,7 +89,7 @@ fn ends_with(text: &str, name: &str) -> bool {
 
 /// Checks that all placeholders in a text are valid.
 pub(crate) fn check(text: &str) -> Result<(), String> {
-    let names = AccountNames {
+    let names = AccountNameMap {
         accounts: Vec::new(),
         suffix: String::new(),
     };
@@ -105,7 +105,7 @@ pub(crate) fn check(text: &str) -> Result<(), String> {
 /// Expands a template into the bytes to send.
 pub(crate) fn expand(
     text: &str,
-    names: &AccountNames,
+    names: &AccountNameMap,
     variables: &Variables,
 ) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
@@ -127,7 +127,7 @@ pub(crate) fn expand(
 }
 
 /// Expands a template into a pattern. Variables are left in place.
-pub(crate) fn expected(text: &str, names: &AccountNames) -> Result<String, String> {
+pub(crate) fn expected(text: &str, names: &AccountNameMap) -> Result<String, String> {
     let mut expected = String::new();
     for piece in pieces(text) {
         match piece {
@@ -176,7 +176,7 @@ fn next_braces(text: &str) -> Option<(&str, &str, &str)> {
 fn call(
     name: &str,
     argument: &str,
-    names: &AccountNames,
+    names: &AccountNameMap,
     variables: Option<&Variables>,
 ) -> Result<Vec<u8>, String> {
     let problem = || format!("{{{name} {argument}}} is not understood");
@@ -227,8 +227,8 @@ fn hmac(key: &str) -> Hmac<Sha256> {
 mod tests {
     use super::*;
 
-    fn names() -> AccountNames {
-        AccountNames {
+    fn names() -> AccountNameMap {
+        AccountNameMap {
             accounts: vec!["juliet".to_owned(), "romeo".to_owned()],
             suffix: "-s1".to_owned(),
         }

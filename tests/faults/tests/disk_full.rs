@@ -29,15 +29,15 @@ const FILLER_BYTES: usize = 4 << 20;
 const MESSAGE_BYTES: usize = 12_000;
 
 /// A server on a small disk.
-struct SmallDisk {
+struct SmallDiskServer {
     server: Server,
     authority: TestCertificateAuthority,
     _folder: tempfile::TempDir,
 }
 
-// === impl SmallDisk ===
+// === impl SmallDiskServer ===
 
-impl SmallDisk {
+impl SmallDiskServer {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let authority = TestCertificateAuthority::new("Ours").unwrap();
@@ -140,7 +140,7 @@ async fn add_contact(client: &mut Client, number: u64) -> bool {
 
 #[tokio::test]
 async fn a_full_disk_fails_only_writes_and_the_server_recovers() {
-    let disk = SmallDisk::start().await;
+    let disk = SmallDiskServer::start().await;
     fs::write(disk.filler(), vec![1; FILLER_BYTES]).unwrap();
     let mut romeo = disk.available("romeo").await;
     let mut juliet = disk.available("juliet").await;

@@ -43,12 +43,12 @@ fn version_2(client: [u8; 4]) -> Vec<u8> {
 }
 
 /// A TCP proxy to the server that runs until it is dropped.
-struct Balancer {
+struct ProxyHeaderBalancer {
     address: SocketAddr,
     _tasks: JoinSet<()>,
 }
 
-impl Balancer {
+impl ProxyHeaderBalancer {
     /// Starts a proxy that prepends this header to each connection.
     async fn start(server: SocketAddr, header: Vec<u8>) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
@@ -80,8 +80,8 @@ async fn log_in(server: &Server, through: SocketAddr, password: &str) -> bool {
 #[tokio::test]
 async fn the_log_shows_client_addresses_from_proxy_headers() {
     let mut server = server().await;
-    let starttls = Balancer::start(server.c2s, version_1([192, 0, 2, 1])).await;
-    let direct = Balancer::start(server.c2s_tls, version_2([192, 0, 2, 2])).await;
+    let starttls = ProxyHeaderBalancer::start(server.c2s, version_1([192, 0, 2, 1])).await;
+    let direct = ProxyHeaderBalancer::start(server.c2s_tls, version_2([192, 0, 2, 2])).await;
     assert!(log_in(&server, starttls.address, Server::PASSWORD).await);
     server.c2s_tls = direct.address;
     log_in_direct(&server, "juliet").await.unwrap();
@@ -94,8 +94,8 @@ async fn the_log_shows_client_addresses_from_proxy_headers() {
 #[tokio::test]
 async fn failed_logins_lock_out_only_that_client_behind_a_load_balancer() {
     let server = server().await;
-    let bad = Balancer::start(server.c2s, version_2([192, 0, 2, 1])).await;
-    let good = Balancer::start(server.c2s, version_1([192, 0, 2, 2])).await;
+    let bad = ProxyHeaderBalancer::start(server.c2s, version_2([192, 0, 2, 1])).await;
+    let good = ProxyHeaderBalancer::start(server.c2s, version_1([192, 0, 2, 2])).await;
     for _ in 0..2 {
         assert!(!log_in(&server, bad.address, "guess").await);
     }

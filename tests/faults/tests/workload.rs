@@ -25,13 +25,13 @@ const BURST: usize = 5;
 pub(crate) struct ConfirmedLog {
     /// The last sequence number given to a message, contact or account.
     last: Cell<u64>,
-    done: RefCell<Vec<WriterLog>>,
+    done: RefCell<Vec<ClientConfirmedWrites>>,
     accounts: RefCell<Vec<String>>,
 }
 
 /// The confirmed writes of one client.
 #[derive(Clone, Debug, Default)]
-struct WriterLog {
+struct ClientConfirmedWrites {
     /// Numbers of the contacts that the server confirmed adding to the client's roster.
     contacts: BTreeSet<u64>,
     /// Numbers of the client's messages that the server confirmed storing for their offline recipient.
@@ -39,7 +39,7 @@ struct WriterLog {
 }
 
 /// Counts down confirmed writes, and signals when it is time to kill the server.
-struct Countdown {
+struct ConfirmationCountdown {
     left: Cell<usize>,
     reached: Notify,
 }
@@ -78,8 +78,10 @@ impl ConfirmedLog {
     }
 
     async fn work_until_killed(&self, server: &Server, steps: usize) {
-        self.done.borrow_mut().resize(WRITERS, WriterLog::default());
-        let countdown = Countdown {
+        self.done
+            .borrow_mut()
+            .resize(WRITERS, ClientConfirmedWrites::default());
+        let countdown = ConfirmationCountdown {
             left: Cell::new(steps),
             reached: Notify::new(),
         };
@@ -118,7 +120,7 @@ impl ConfirmedLog {
         &self,
         mut client: Client,
         index: usize,
-        countdown: &Countdown,
+        countdown: &ConfirmationCountdown,
     ) -> Result<(), ClientError> {
         let friend = format!("{}@localhost", friend(index));
         loop {
@@ -189,9 +191,9 @@ impl ConfirmedLog {
     }
 }
 
-// === impl Countdown ===
+// === impl ConfirmationCountdown ===
 
-impl Countdown {
+impl ConfirmationCountdown {
     fn step(&self) {
         let left = self.left.get();
         if left == 1 {

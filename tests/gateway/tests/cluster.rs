@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use rookery_testkit::{Client, Cluster, free_address};
 
-use crate::proxy::{Proxy, ROMEO, SipText};
+use crate::proxy::{ROMEO, ScriptedSipProxy, SipText};
 use crate::xmpp::{become_contacts, juliet, show_device, stanza_with};
 
 /// Starts three nodes, and returns their SIP addresses.
-async fn start(proxy: &Proxy) -> (Cluster, Vec<SocketAddr>) {
+async fn start(proxy: &ScriptedSipProxy) -> (Cluster, Vec<SocketAddr>) {
     let mut cluster = Cluster::start(0, proxy.options("", "")).await.unwrap();
     let addresses: Vec<_> = (0..3).map(|_| free_address().unwrap()).collect();
     for address in &addresses {
@@ -37,7 +37,7 @@ async fn until_fault_tolerant(cluster: &Cluster) {
 }
 
 /// Checks chat, errors and Juliet's presence through the node at `proxy.gateway`.
-async fn check(client: &mut Client, proxy: &mut Proxy, mark: &str) {
+async fn check(client: &mut Client, proxy: &mut ScriptedSipProxy, mark: &str) {
     assert_eq!(
         proxy.ask(&SipText::message("juliet", mark)).await.status(),
         200
@@ -58,7 +58,7 @@ async fn check(client: &mut Client, proxy: &mut Proxy, mark: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_accepts_requests_and_subscriptions_outlive_their_node() {
-    let mut proxy = Proxy::start().await;
+    let mut proxy = ScriptedSipProxy::start().await;
     let (mut cluster, addresses) = start(&proxy).await;
     proxy.gateway = addresses[0];
     // Create a subscription, so that the metrics show which node hosts the gateway's SIP domain.
@@ -99,7 +99,7 @@ async fn every_node_accepts_requests_and_subscriptions_outlive_their_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drained_node_fails_the_health_check_and_still_answers_requests() {
-    let mut proxy = Proxy::start().await;
+    let mut proxy = ScriptedSipProxy::start().await;
     let (cluster, addresses) = start(&proxy).await;
     let mut client = juliet(&cluster.nodes[0]).await;
     proxy.gateway = addresses[2];

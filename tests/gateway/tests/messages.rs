@@ -2,11 +2,11 @@
 
 use rookery_testkit::{Client, Server};
 
-use crate::proxy::{Proxy, ROMEO, SipText};
+use crate::proxy::{ROMEO, ScriptedSipProxy, SipText};
 use crate::xmpp::{juliet, set, stanza_with};
 
-async fn start(sip: &str, domain: &str) -> (Server, Proxy, Client) {
-    let proxy = Proxy::start().await;
+async fn start(sip: &str, domain: &str) -> (Server, ScriptedSipProxy, Client) {
+    let proxy = ScriptedSipProxy::start().await;
     let server = Server::start(proxy.options(sip, domain)).await.unwrap();
     let client = juliet(&server).await;
     (server, proxy, client)
@@ -315,7 +315,7 @@ async fn no_log_level_shows_message_bodies() {
 
 #[tokio::test]
 async fn user_names_are_escaped_once_in_both_directions() {
-    let mut proxy = Proxy::start().await;
+    let mut proxy = ScriptedSipProxy::start().await;
     let mut options = proxy.options("", "");
     options.accounts.push("müller".to_owned());
     let server = Server::start(options).await.unwrap();

@@ -2,13 +2,13 @@
 
 use rookery_testkit::{Client, Server};
 
-use crate::proxy::{Proxy, ROMEO, SipText};
+use crate::proxy::{ROMEO, ScriptedSipProxy, SipText};
 use crate::xmpp::{become_contacts, juliet, set, show_device};
 
 const SUBSCRIPTIONS: &str = "rookery_sip_subscriptions";
 
-async fn start(sip: &str) -> (Server, Proxy, Client, SipText) {
-    let mut proxy = Proxy::start().await;
+async fn start(sip: &str) -> (Server, ScriptedSipProxy, Client, SipText) {
+    let mut proxy = ScriptedSipProxy::start().await;
     let server = Server::start(proxy.options(sip, "")).await.unwrap();
     let mut client = juliet(&server).await;
     let notify = become_contacts(&mut client, &mut proxy).await;
@@ -63,7 +63,7 @@ async fn contacts_see_each_other_until_the_roster_item_is_removed() {
 
 #[tokio::test]
 async fn a_subscription_is_refreshed_only_while_the_user_is_logged_in() {
-    let mut proxy = Proxy::start().await;
+    let mut proxy = ScriptedSipProxy::start().await;
     let server = Server::start(proxy.options("subscription_seconds = 2", ""))
         .await
         .unwrap();

@@ -17,7 +17,7 @@ pub(crate) const ROMEO: &str = "romeo@sip.example";
 #[derive(Clone, Debug)]
 pub(crate) struct SipText(pub(crate) String);
 
-pub(crate) struct Proxy {
+pub(crate) struct ScriptedSipProxy {
     socket: UdpSocket,
     /// The gateway's address.
     pub(crate) gateway: SocketAddr,
@@ -108,7 +108,7 @@ impl SipText {
     }
 }
 
-impl Proxy {
+impl ScriptedSipProxy {
     pub(crate) async fn start() -> Self {
         Self {
             socket: UdpSocket::bind("127.0.0.1:0").await.unwrap(),

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use crate::proxy::{Proxy, ROMEO, SipText, TIMEOUT};
+use crate::proxy::{ROMEO, ScriptedSipProxy, SipText, TIMEOUT};
 use crate::xmpp::{juliet, stanza_with};
 
 /// Reads one message. `None` if the connection closes first.
@@ -27,7 +27,7 @@ async fn read(stream: &mut TcpStream) -> Option<SipText> {
 
 #[tokio::test]
 async fn requests_that_the_gateway_does_not_serve_are_refused() {
-    let mut proxy = Proxy::start().await;
+    let mut proxy = ScriptedSipProxy::start().await;
     let other = "[[sip.domain]]\nname = 'other.example'\nproxy = '127.0.0.2:5060'";
     let server = Server::start(proxy.options("", other)).await.unwrap();
     let mut client = juliet(&server).await;
@@ -80,7 +80,7 @@ async fn requests_that_the_gateway_does_not_serve_are_refused() {
 
 #[tokio::test]
 async fn untrusted_addresses_get_no_answer() {
-    let mut proxy = Proxy::start().await;
+    let mut proxy = ScriptedSipProxy::start().await;
     let server = Server::start(proxy.options("", "")).await.unwrap();
     let mut client = juliet(&server).await;
     let stranger = UdpSocket::bind("127.0.0.2:0").await.unwrap();
@@ -113,7 +113,7 @@ async fn untrusted_addresses_get_no_answer() {
 
 #[tokio::test]
 async fn requests_beyond_the_rate_get_503_but_retransmissions_do_not() {
-    let mut proxy = Proxy::start().await;
+    let mut proxy = ScriptedSipProxy::start().await;
     let _server = Server::start(proxy.options("requests_per_second = 1", ""))
         .await
         .unwrap();

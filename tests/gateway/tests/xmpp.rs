@@ -2,7 +2,7 @@
 
 use rookery_testkit::{Client, Server};
 
-use crate::proxy::{Proxy, ROMEO, SipText};
+use crate::proxy::{ROMEO, ScriptedSipProxy, SipText};
 
 /// Logs in as Juliet, and becomes available.
 pub(crate) async fn juliet(server: &Server) -> Client {
@@ -43,7 +43,7 @@ pub(crate) async fn set(client: &mut Client, payload: &str) {
 }
 
 /// Makes Juliet and Romeo subscribe to each other. Returns the NOTIFY that shows her as online.
-pub(crate) async fn become_contacts(juliet: &mut Client, proxy: &mut Proxy) -> SipText {
+pub(crate) async fn become_contacts(juliet: &mut Client, proxy: &mut ScriptedSipProxy) -> SipText {
     juliet
         .send(format!("<presence to='{ROMEO}' type='subscribe'/>"))
         .await
@@ -59,7 +59,7 @@ pub(crate) async fn become_contacts(juliet: &mut Client, proxy: &mut Proxy) -> S
 }
 
 /// Accepts the next SUBSCRIBE, and waits until Juliet sees Romeo's `device`.
-pub(crate) async fn show_device(juliet: &mut Client, proxy: &mut Proxy, device: &str) {
+pub(crate) async fn show_device(juliet: &mut Client, proxy: &mut ScriptedSipProxy, device: &str) {
     let subscribe = proxy.accept("SUBSCRIBE").await;
     assert_eq!(proxy.ask(&subscribe.notify(device)).await.status(), 200);
     stanza_with(juliet, &["<presence", &format!("{ROMEO}/{device}")]).await;

@@ -9,7 +9,7 @@ use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType, ns};
 use rookery_xml::Element;
 
 use crate::checker::StreamId;
-use crate::connection::{ToClient, ToServer, management};
+use crate::connection::{ClientToServerItem, ServerToClientItem, management};
 use crate::context::RunContext;
 use crate::hazard::Hazard;
 use crate::mutant::Mutant;
@@ -81,7 +81,7 @@ impl Client {
     }
 
     /// Joins the rooms and subscribes to the pubsub node, if the setup has them.
-    fn join_services(&mut self, to_server: &mut VecDeque<ToServer>) {
+    fn join_services(&mut self, to_server: &mut VecDeque<ClientToServerItem>) {
         let setup = self.context.setup;
         for room in rooms().iter().filter(|_| setup.has_rooms) {
             self.send(stanzas::join(room, &self.jid), to_server);
@@ -95,17 +95,17 @@ impl Client {
     }
 
     /// Sends a stanza.
-    pub(crate) fn send(&mut self, stanza: Stanza, to_server: &mut VecDeque<ToServer>) {
+    pub(crate) fn send(&mut self, stanza: Stanza, to_server: &mut VecDeque<ClientToServerItem>) {
         if let Some(stream) = &mut self.stream
             && self.uses_sm
         {
             stream.sent.push_back(stanza.clone());
         }
-        to_server.push_back(ToServer::Stanza(stanza));
+        to_server.push_back(ClientToServerItem::Stanza(stanza));
     }
 
     /// Acknowledges received stanzas. Returns whether any were unacknowledged.
-    pub(crate) fn acknowledge(&mut self, to_server: &mut VecDeque<ToServer>) -> bool {
+    pub(crate) fn acknowledge(&mut self, to_server: &mut VecDeque<ClientToServerItem>) -> bool {
         let stream = self.stream.as_mut().filter(|stream| stream.is_enabled);
         let has_unreported = stream.is_some_and(|stream| stream.reported != stream.handled);
         if has_unreported {
@@ -114,23 +114,23 @@ impl Client {
         has_unreported
     }
 
-    fn send_ack(&mut self, to_server: &mut VecDeque<ToServer>) {
+    fn send_ack(&mut self, to_server: &mut VecDeque<ClientToServerItem>) {
         if let Some(stream) = &mut self.stream {
             stream.reported = stream.handled;
             let answer = management("a").with_attribute("h", stream.handled.to_string());
-            to_server.push_back(ToServer::Nonza(answer));
+            to_server.push_back(ClientToServerItem::Nonza(answer));
         }
     }
 
     /// Returns the first request on a new connection: resume or bind.
-    pub(crate) fn open(&mut self) -> ToServer {
+    pub(crate) fn open(&mut self) -> ClientToServerItem {
         let stream = self.stream.as_ref();
         let resumable =
             stream.and_then(|stream| Some((stream.resumption.clone()?, stream.handled)));
         self.is_resuming = resumable.is_some();
         match resumable {
-            Some((id, handled)) => ToServer::Resume(id, handled),
-            None => ToServer::Bind,
+            Some((id, handled)) => ClientToServerItem::Resume(id, handled),
+            None => ClientToServerItem::Bind,
         }
     }
 
@@ -155,16 +155,16 @@ impl Client {
     /// Handles one item from the server. Returns false if the connection has closed.
     pub(crate) fn read(
         &mut self,
-        what: ToClient,
+        what: ServerToClientItem,
         on: Option<StreamId>,
-        to_server: &mut VecDeque<ToServer>,
+        to_server: &mut VecDeque<ClientToServerItem>,
     ) -> bool {
         match what {
-            ToClient::Bound => {
+            ServerToClientItem::Bound => {
                 self.stream = on.map(ClientStream::new);
                 if self.uses_sm {
                     let enable = management("enable").with_attribute("resume", "true");
-                    to_server.push_back(ToServer::Nonza(enable));
+                    to_server.push_back(ClientToServerItem::Nonza(enable));
                 }
                 let presence = self.presence();
                 self.send(presence, to_server);
@@ -172,7 +172,7 @@ impl Client {
                     self.join_services(to_server);
                 }
             }
-            ToClient::Stanza(delivery, _) => {
+            ServerToClientItem::Stanza(delivery, _) => {
                 self.receive(&delivery.stanza, to_server);
                 if let Some(stream) = &mut self.stream
                     && delivery.recovery.row().is_some()
@@ -180,20 +180,20 @@ impl Client {
                     stream.last = Some(delivery);
                 }
             }
-            ToClient::Nonza(bytes) => self.nonza(&bytes, to_server),
-            ToClient::Resumed(handled) => self.on_resumed(handled, to_server),
-            ToClient::NotResumed(failed) => {
+            ServerToClientItem::Nonza(bytes) => self.nonza(&bytes, to_server),
+            ServerToClientItem::Resumed(handled) => self.on_resumed(handled, to_server),
+            ServerToClientItem::NotResumed(failed) => {
                 if let Some(handled) = failed.handled {
                     self.on_ack(handled);
                 }
                 self.on_stream_end();
-                to_server.push_back(ToServer::Bind);
+                to_server.push_back(ClientToServerItem::Bind);
             }
-            ToClient::End => {
+            ServerToClientItem::End => {
                 self.on_stream_end();
                 return false;
             }
-            ToClient::Lost => {
+            ServerToClientItem::Lost => {
                 self.on_connection_lost();
                 return false;
             }
@@ -201,7 +201,7 @@ impl Client {
         true
     }
 
-    fn nonza(&mut self, bytes: &[u8], to_server: &mut VecDeque<ToServer>) {
+    fn nonza(&mut self, bytes: &[u8], to_server: &mut VecDeque<ClientToServerItem>) {
         let element = Element::parse_str(str::from_utf8(bytes).unwrap()).unwrap();
         match element.name() {
             "enabled" => {
@@ -217,7 +217,7 @@ impl Client {
     }
 
     /// Handles `<resumed/>`: resends the stanzas that the server has not handled.
-    fn on_resumed(&mut self, handled: u32, to_server: &mut VecDeque<ToServer>) {
+    fn on_resumed(&mut self, handled: u32, to_server: &mut VecDeque<ClientToServerItem>) {
         self.is_resuming = false;
         self.on_ack(handled);
         let Some(stream) = &self.stream else {
@@ -226,7 +226,7 @@ impl Client {
         if !stream.sent.is_empty() {
             self.context.record(Hazard::ClientSentAgain);
         }
-        to_server.extend(stream.sent.iter().cloned().map(ToServer::Stanza));
+        to_server.extend(stream.sent.iter().cloned().map(ClientToServerItem::Stanza));
         if self.context.has(Mutant::ResendAcknowledged)
             && let Some(last) = stream.last.clone()
         {
@@ -254,7 +254,7 @@ impl Client {
         }
     }
 
-    fn receive(&mut self, stanza: &Stanza, to_server: &mut VecDeque<ToServer>) {
+    fn receive(&mut self, stanza: &Stanza, to_server: &mut VecDeque<ClientToServerItem>) {
         let Some(stream) = &mut self.stream else {
             return;
         };

@@ -32,7 +32,7 @@ use crate::mutant::Mutant;
 
 /// An item that a client writes.
 #[derive(Debug)]
-pub(crate) enum ToServer {
+pub(crate) enum ClientToServerItem {
     Bind,
     Resume(ResumptionId, u32),
     Stanza(Stanza),
@@ -44,7 +44,7 @@ pub(crate) enum ToServer {
 
 /// An item that a client reads.
 #[derive(Debug)]
-pub(crate) enum ToClient {
+pub(crate) enum ServerToClientItem {
     /// The resource is bound.
     Bound,
     /// A stanza, and whether the session keeps it until the client acknowledges it.
@@ -69,10 +69,10 @@ pub(crate) struct Connection {
     pub(crate) node: usize,
     /// The stream on this connection, if any.
     pub(crate) stream: Option<StreamId>,
-    pub(crate) to_server: VecDeque<ToServer>,
-    pub(crate) to_client: VecDeque<ToClient>,
+    pub(crate) to_server: VecDeque<ClientToServerItem>,
+    pub(crate) to_client: VecDeque<ServerToClientItem>,
     /// Output held back until the client has been sent its resource.
-    held: Vec<ToClient>,
+    held: Vec<ServerToClientItem>,
     session: Option<ConnectedSession>,
     is_bound: bool,
     /// The flow control counter that shows whether the server is still processing the client's latest batch of stanzas.
@@ -145,15 +145,15 @@ impl Connection {
     }
 
     /// Forwards the client's input to the session. Input after the end of the stream is dropped.
-    pub(crate) fn forward(&mut self, written: Vec<ToServer>) {
+    pub(crate) fn forward(&mut self, written: Vec<ClientToServerItem>) {
         if self.is_closed {
             return;
         }
         let (mut stanzas, mut asides) = (Vec::new(), Vec::new());
         for one in written {
             match one {
-                ToServer::Stanza(stanza) => stanzas.push(stanza),
-                ToServer::Nonza(element) => asides.push(IndexedNonzaOrRejectedStanza {
+                ClientToServerItem::Stanza(stanza) => stanzas.push(stanza),
+                ClientToServerItem::Nonza(element) => asides.push(IndexedNonzaOrRejectedStanza {
                     stanzas_before: stanzas.len(),
                     input: NonzaOrRejectedStanza::Nonza(element),
                 }),
@@ -207,11 +207,11 @@ impl Connection {
         let (stanzas, rest) = std::mem::take(&mut self.to_client)
             .into_iter()
             .chain(self.held.drain(..))
-            .partition::<Vec<_>, _>(|one| matches!(one, ToClient::Stanza(..)));
+            .partition::<Vec<_>, _>(|one| matches!(one, ServerToClientItem::Stanza(..)));
         // Keep the session's other output, such as acknowledgements, for the client to read.
         self.to_client = rest.into();
         let undelivered = stanzas.into_iter().filter_map(|one| match one {
-            ToClient::Stanza(delivery, false) => Some(delivery),
+            ServerToClientItem::Stanza(delivery, false) => Some(delivery),
             _ => None,
         });
         let is_finished = is_finished || !self.is_bound;
@@ -231,7 +231,7 @@ impl Connection {
         }
     }
 
-    fn send(&mut self, what: impl Iterator<Item = ToClient>) {
+    fn send(&mut self, what: impl Iterator<Item = ServerToClientItem>) {
         if self.is_bound {
             self.to_client.extend(what);
         } else {
@@ -240,7 +240,7 @@ impl Connection {
     }
 
     /// Sends the bind or resume result, followed by the output that was held back.
-    fn release(&mut self, first: ToClient) {
+    fn release(&mut self, first: ServerToClientItem) {
         self.is_bound = true;
         self.to_client.push_back(first);
         self.to_client.extend(self.held.drain(..));
@@ -250,7 +250,8 @@ impl Connection {
     fn ask(&mut self, session: &Addr<SessionActor>, takeover: SessionTakeoverRequest) {
         if session.try_send(takeover).is_err() {
             let failed = SmFailure::new(Condition::ItemNotFound);
-            self.to_client.push_back(ToClient::NotResumed(failed));
+            self.to_client
+                .push_back(ServerToClientItem::NotResumed(failed));
         }
     }
 
@@ -272,15 +273,16 @@ impl Connection {
                 let too_few = u32::from(self.context.has(Mutant::CountTooFew));
                 let handled = handled.unwrap().saturating_sub(too_few);
                 self.resumed = Some(Instant::now());
-                self.release(ToClient::Resumed(handled));
+                self.release(ServerToClientItem::Resumed(handled));
             }
             Err(ResumeRefusal::Failed(failed)) => {
                 if has_waited && failed.handled.is_some() {
                     self.context.record(Hazard::ExpiredDuringResume);
                 }
-                self.to_client.push_back(ToClient::NotResumed(failed));
+                self.to_client
+                    .push_back(ServerToClientItem::NotResumed(failed));
             }
-            Err(_) => self.to_client.push_back(ToClient::End),
+            Err(_) => self.to_client.push_back(ServerToClientItem::End),
         }
     }
 }
@@ -329,7 +331,9 @@ pub(crate) fn find_session(connection: &Rc<RefCell<Connection>>, request: SmResu
             if failed.handled.is_some() {
                 guard.context.record(Hazard::ResumeAfterExpiry);
             }
-            guard.to_client.push_back(ToClient::NotResumed(failed));
+            guard
+                .to_client
+                .push_back(ServerToClientItem::NotResumed(failed));
         }
     }
 }
@@ -362,10 +366,12 @@ impl Handler<SessionToConnectionMessage> for SimulatedSocket {
         let mut guard = self.0.borrow_mut();
         let connection = &mut *guard;
         match message {
-            SessionToConnectionMessage::Bound(Ok(_)) => connection.release(ToClient::Bound),
+            SessionToConnectionMessage::Bound(Ok(_)) => {
+                connection.release(ServerToClientItem::Bound)
+            }
             SessionToConnectionMessage::Bound(Err(_)) => {
                 connection.session = None;
-                connection.to_client.push_back(ToClient::End);
+                connection.to_client.push_back(ServerToClientItem::End);
             }
             SessionToConnectionMessage::Resumed(Err(ResumeRefusal::Moved(request))) => {
                 drop(guard);
@@ -376,7 +382,11 @@ impl Handler<SessionToConnectionMessage> for SimulatedSocket {
                 connection.give_back(batch, true);
             }
             SessionToConnectionMessage::Deliver(batch) => {
-                connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, false)));
+                connection.send(
+                    batch
+                        .into_iter()
+                        .map(|one| ServerToClientItem::Stanza(one, false)),
+                );
             }
             SessionToConnectionMessage::DeliverRetained(_)
             | SessionToConnectionMessage::Reply(_)
@@ -391,23 +401,27 @@ impl Handler<SessionToConnectionMessage> for SimulatedSocket {
                         batch.reverse();
                     }
                 }
-                connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, true)));
+                connection.send(
+                    batch
+                        .into_iter()
+                        .map(|one| ServerToClientItem::Stanza(one, true)),
+                );
             }
             SessionToConnectionMessage::Reply(bytes) => {
-                connection.send([ToClient::Nonza(bytes)].into_iter());
+                connection.send([ServerToClientItem::Nonza(bytes)].into_iter());
             }
             SessionToConnectionMessage::Close(SessionCloseReason::Moved) => {
                 connection.detach_session(false);
-                connection.to_client.push_back(ToClient::Lost);
+                connection.to_client.push_back(ServerToClientItem::Lost);
             }
             SessionToConnectionMessage::Close(_) | SessionToConnectionMessage::Fail(_) => {
                 connection.detach_session(false);
-                connection.to_client.push_back(ToClient::End);
+                connection.to_client.push_back(ServerToClientItem::End);
             }
             SessionToConnectionMessage::Abandon => {
                 connection.context.record(Hazard::SilentClient);
                 connection.detach_session(false);
-                connection.to_client = [ToClient::Lost].into();
+                connection.to_client = [ServerToClientItem::Lost].into();
             }
         }
     }

@@ -14,13 +14,13 @@ use crate::checker::Checker;
 use crate::hazard::{Hazard, HazardCounts};
 use crate::mutant::Mutant;
 use crate::random::Random;
-use crate::setup::Setup;
+use crate::setup::SimulationSetup;
 
 /// Shared state of one run.
 #[derive(Debug)]
 pub(crate) struct RunContext {
     seed: u64,
-    pub(crate) setup: Setup,
+    pub(crate) setup: SimulationSetup,
     mutant: Option<Mutant>,
     /// Whether the store and the log currently fail at random.
     is_failing: AtomicBool,
@@ -34,7 +34,7 @@ pub(crate) struct RunContext {
 // === impl RunContext ===
 
 impl RunContext {
-    pub(crate) fn new(seed: u64, setup: Setup, mutant: Option<Mutant>) -> Arc<Self> {
+    pub(crate) fn new(seed: u64, setup: SimulationSetup, mutant: Option<Mutant>) -> Arc<Self> {
         Arc::new(Self {
             seed,
             setup,

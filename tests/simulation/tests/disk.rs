@@ -23,12 +23,12 @@ struct DiskState {
     journal: Vec<JournalEntry>,
     /// Number of journal entries that survive a power loss. That is all of them, unless a deliberate bug is injected.
     durable: usize,
-    rows: BTreeMap<(BareJid, StoredMessageId), RowInfo>,
+    rows: BTreeMap<(BareJid, StoredMessageId), StoredMessageInfo>,
 }
 
 /// What the checker needs to know about a message in the message log.
 #[derive(Clone, Debug)]
-pub(crate) struct RowInfo {
+pub(crate) struct StoredMessageInfo {
     /// The sequence number that the simulation gave the message.
     pub(crate) number: u64,
     pub(crate) is_owed: bool,
@@ -118,7 +118,7 @@ impl Disk {
     }
 
     /// Returns the stored messages of all accounts, each account's in the order in which they were stored.
-    pub(crate) fn rows(&self) -> Vec<(BareJid, StoredMessageId, RowInfo)> {
+    pub(crate) fn rows(&self) -> Vec<(BareJid, StoredMessageId, StoredMessageInfo)> {
         let state = self.0.lock();
         let rows = state.rows.iter();
         rows.map(|((account, row), info)| (account.clone(), *row, info.clone()))
@@ -147,7 +147,7 @@ impl DiskState {
                     let number = inspect::number_in(&row.message.payload);
                     if let (AppendOutcome::Stored(id), Some(number)) = (answer, number) {
                         let is_owed = row.message.purpose.is_owed();
-                        let info = RowInfo {
+                        let info = StoredMessageInfo {
                             number,
                             is_owed,
                             is_only_archived: !is_owed,

@@ -45,7 +45,7 @@ use tokio::time::Instant;
 use crate::context::RunContext;
 use crate::hazard::{HazardCounts, MIN_OCCURRENCES};
 use crate::mutant::Mutant;
-use crate::setup::Setup;
+use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;
 
 /// Default number of generated runs.
@@ -73,7 +73,7 @@ struct RunOutcome {
 fn run_seed(seed: u64, mutant: Option<Mutant>, is_verbose: bool) -> RunOutcome {
     run(
         seed,
-        Setup::of(seed),
+        SimulationSetup::of(seed),
         mutant,
         is_verbose,
         Simulator::generate,
@@ -83,7 +83,7 @@ fn run_seed(seed: u64, mutant: Option<Mutant>, is_verbose: bool) -> RunOutcome {
 /// Executes a script and the final checks on this thread. The clock advances only when all tasks are idle.
 fn run(
     seed: u64,
-    setup: Setup,
+    setup: SimulationSetup,
     mutant: Option<Mutant>,
     is_verbose: bool,
     script: impl AsyncFnOnce(&mut Simulator),

@@ -2,7 +2,7 @@
 
 /// The topology of a run, and the kinds of fault that it injects.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Setup {
+pub(crate) struct SimulationSetup {
     pub(crate) nodes: usize,
     /// Whether the server's queues are made so short that they overflow and reject stanzas.
     pub(crate) has_short_queues: bool,
@@ -17,7 +17,7 @@ pub(crate) struct Setup {
     pub(crate) has_slow_dns: bool,
 }
 
-impl Setup {
+impl SimulationSetup {
     /// Derives the setup of a randomly generated simulation from its seed.
     pub(crate) fn of(seed: u64) -> Self {
         let is_graceful = seed % 11 < 2;

@@ -50,7 +50,7 @@ pub struct Cluster {
     pub term: u64,
     /// The highest Raft log index on any node.
     pub last_entry: u64,
-    /// The closed readiness gates of the reporting node.
+    /// The readiness checks that fail on the reporting node.
     #[serde(default)]
     pub shut: Vec<String>,
     /// The nodes, the oldest first.
@@ -66,7 +66,7 @@ pub struct Node {
     pub address: String,
     /// The node's lifecycle state.
     pub state: State,
-    /// The closed readiness gates that keep the node from serving.
+    /// The failing readiness checks that keep the node from serving.
     #[serde(default)]
     pub shut: Vec<String>,
     /// Whether the node is a Raft voter; the other nodes are learners.

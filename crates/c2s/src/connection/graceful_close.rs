@@ -28,7 +28,7 @@ const MAX_READS_PER_POLL: usize = 4;
 
 /// The stage that the orderly shutdown of a client's socket has reached, with the deadline of that stage.
 #[derive(Debug, Default)]
-pub(super) enum GracefulClose {
+pub(super) enum GracefulCloseStage {
     /// The close has not started.
     #[default]
     None,
@@ -40,9 +40,9 @@ pub(super) enum GracefulClose {
     Ended(Instant),
 }
 
-// === impl GracefulClose ===
+// === impl GracefulCloseStage ===
 
-impl GracefulClose {
+impl GracefulCloseStage {
     /// Advances the graceful close. Returns `Ready` when the socket can be dropped.
     pub(super) fn poll(
         &mut self,

@@ -19,7 +19,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::actor::ClientConnectionActor;
 use super::binding::AttachedSession;
-use super::graceful_close::GracefulClose;
+use super::graceful_close::GracefulCloseStage;
 use super::{C2sConnection, ConnectionActorContext, ConnectionPhase};
 use crate::handshakes::HandshakeStepCpuCost;
 use crate::metrics::ConnectionCloseReason;
@@ -34,7 +34,7 @@ const BACKPRESSURE_BYTES: usize = 256 * 1024;
 /// The I/O loop of one client connection. The future completes when the connection closes or changes threads.
 pub(super) struct ClientSocketIoLoop {
     timer: Option<Pin<Box<Sleep>>>,
-    graceful_close: GracefulClose,
+    graceful_close: GracefulCloseStage,
     /// Completes when the node starts draining, so that a connection without a session can close.
     /// `None` once a resource is bound: from then on, the session is told to close instead.
     drain_started: Option<BoxFuture<'static, ()>>,
@@ -102,7 +102,7 @@ impl ClientSocketIoLoop {
         Self {
             lease_lost: lease.lost().map(FutureExt::boxed),
             timer: None,
-            graceful_close: GracefulClose::default(),
+            graceful_close: GracefulCloseStage::default(),
             drain_started: Some(async move { drain.draining().await }.boxed()),
         }
     }

@@ -60,7 +60,7 @@ pub(crate) enum Event {
     Connected(ClientState),
 }
 
-struct FakeHomes {
+struct FakeAccountActors {
     events: SyncSender<Event>,
     hold: AtomicBool,
     held: Mutex<Vec<FlowControlPermit>>,
@@ -77,7 +77,7 @@ pub(crate) struct Fixture {
     listening: RunningClientListeners,
     registry: MetricRegistry,
     events: Receiver<Event>,
-    homes: Arc<FakeHomes>,
+    homes: Arc<FakeAccountActors>,
     /// The arbiter that runs the sessions.
     arbiter: ArbiterHandle,
     drain: DrainTrigger,
@@ -89,22 +89,22 @@ pub(crate) struct Client {
     seen: Vec<u8>,
 }
 
-// === impl FakeHomes ===
+// === impl FakeAccountActors ===
 
-impl std::fmt::Debug for FakeHomes {
+impl std::fmt::Debug for FakeAccountActors {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("FakeHomes")
+        f.write_str("FakeAccountActors")
     }
 }
 
-impl FakeHomes {
+impl FakeAccountActors {
     fn record(&self, event: Event) {
         // Ignore a failed send: the test may have finished and dropped the receiver.
         drop(self.events.send(event));
     }
 }
 
-impl AccountActors for FakeHomes {
+impl AccountActors for FakeAccountActors {
     fn arbiter(&self, _: &BareJid) -> usize {
         1
     }
@@ -201,7 +201,7 @@ impl Fixture {
         };
         change(&mut config);
         let (sender, events) = sync_channel(100_000);
-        let homes = Arc::new(FakeHomes {
+        let homes = Arc::new(FakeAccountActors {
             events: sender,
             hold: AtomicBool::new(false),
             held: Mutex::default(),
@@ -378,7 +378,7 @@ impl Fixture {
 
 async fn services(
     path: &std::path::Path,
-    homes: Arc<FakeHomes>,
+    homes: Arc<FakeAccountActors>,
     drain: rookery_lifecycle::DrainSignal,
     registry: MetricRegistry,
 ) -> C2sDependencies {

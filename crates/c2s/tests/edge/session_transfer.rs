@@ -46,7 +46,7 @@ struct Home {
 
 /// The fake cluster as seen by the node with this index.
 #[derive(Debug)]
-struct NodeView(Arc<FakeCluster>, usize);
+struct FakeSessionTransfer(Arc<FakeCluster>, usize);
 
 struct TwoNodes {
     nodes: [Fixture; 2],
@@ -85,7 +85,7 @@ impl FakeCluster {
     }
 }
 
-impl SessionTransfer for NodeView {
+impl SessionTransfer for FakeSessionTransfer {
     fn fetch(
         &self,
         account: &BareJid,
@@ -132,7 +132,7 @@ impl TwoNodes {
     fn start() -> Self {
         let cluster = Arc::new(FakeCluster::default());
         let nodes = [0, 1].map(|own| {
-            let view = NodeView(Arc::clone(&cluster), own);
+            let view = FakeSessionTransfer(Arc::clone(&cluster), own);
             Fixture::start_in_cluster(Some(Arc::new(view)), |_| {})
         });
         cluster

@@ -62,7 +62,7 @@ enum PasswordWhitespacePolicy {
 }
 
 /// The state of an import.
-struct AccountImport {
+struct AccountImportState {
     target: AdminRequestTarget,
     progress: ImportProgress,
     created: usize,
@@ -72,7 +72,7 @@ struct AccountImport {
 }
 
 /// An account to create.
-struct ImportEntry {
+struct AccountToImport {
     line: usize,
     account: BareJid,
     user: NewUser,
@@ -91,7 +91,7 @@ pub(crate) fn execute(config: &RookeryConfig, command: &ImportCommand) -> Result
         },
     };
     let lines = list::read(&text, &options);
-    let mut import = AccountImport {
+    let mut import = AccountImportState {
         target: AdminRequestTarget::open(config)?,
         progress: ImportProgress::new(lines.len()),
         created: 0,
@@ -104,7 +104,7 @@ pub(crate) fn execute(config: &RookeryConfig, command: &ImportCommand) -> Result
         let entry = said.map_err(|fault| fault.to_string()).and_then(|said| {
             let account = address(&said.jid, &hosts)?;
             match lines_of.insert(account.clone(), line) {
-                None => Ok(ImportEntry {
+                None => Ok(AccountToImport {
                     line,
                     account,
                     user: NewUser {
@@ -183,19 +183,20 @@ fn read(file: &Path, encoding: Option<&'static Encoding>) -> Result<String, CliE
     })
 }
 
-// === impl AccountImport ===
+// === impl AccountImportState ===
 
-impl AccountImport {
+impl AccountImportState {
     fn refuse(&mut self, line: usize, reason: &str) {
         self.refused += 1;
         self.progress.clear();
         output::print_error(&format!("line {line}: {reason}"));
     }
 
-    fn create_accounts(&mut self, entries: Vec<ImportEntry>) -> Result<(), CliError> {
+    fn create_accounts(&mut self, entries: Vec<AccountToImport>) -> Result<(), CliError> {
         let mut entries = entries.into_iter();
         loop {
-            let mut batch: Vec<ImportEntry> = entries.by_ref().take(MAX_USERS_PER_BATCH).collect();
+            let mut batch: Vec<AccountToImport> =
+                entries.by_ref().take(MAX_USERS_PER_BATCH).collect();
             if batch.is_empty() {
                 return Ok(());
             }
@@ -211,7 +212,7 @@ impl AccountImport {
     }
 
     /// Filters a batch down to the entries whose accounts do not exist yet.
-    fn missing(&mut self, batch: Vec<ImportEntry>) -> Result<Vec<ImportEntry>, CliError> {
+    fn missing(&mut self, batch: Vec<AccountToImport>) -> Result<Vec<AccountToImport>, CliError> {
         let mut missing = Vec::new();
         for entry in batch {
             let jid = entry.account.to_string();
@@ -224,7 +225,7 @@ impl AccountImport {
         Ok(missing)
     }
 
-    fn create_batch(&mut self, batch: Vec<ImportEntry>) -> Result<(), CliError> {
+    fn create_batch(&mut self, batch: Vec<AccountToImport>) -> Result<(), CliError> {
         let (lines, users): (Vec<_>, Vec<_>) = batch
             .into_iter()
             .map(|entry| ((entry.line, entry.account), entry.user))

@@ -41,7 +41,7 @@ use rookery_wire::forwarding::Batch;
 use tokio::sync::SetOnce;
 use tonic::Status;
 
-use crate::peer_api::{PeerAckStream, PeerApi};
+use crate::peer_api::{PeerAckStream, PeerRpcClient};
 pub(crate) use metrics::ForwardingMetrics;
 use peer_queue::PeerQueue;
 pub(crate) use receiving::ForwardingService;
@@ -81,7 +81,7 @@ pub struct PeerForwarder {
 struct PeerForwarderState {
     limits: PeerQueueLimits,
     table: Arc<dyn RoutingTableView>,
-    peers: Arc<dyn PeerApi>,
+    peers: Arc<dyn PeerRpcClient>,
     /// This node's process id in the cluster, which changes with every restart.
     run: NodeProcessId,
     metrics: ForwardingMetrics,
@@ -114,7 +114,7 @@ impl PeerForwarder {
         settings: PeerQueueLimits,
         table: Arc<dyn RoutingTableView>,
         run: NodeProcessId,
-        peers: Arc<dyn PeerApi>,
+        peers: Arc<dyn PeerRpcClient>,
         registry: &MetricRegistry,
         scope: &TaskScope,
     ) -> Self {

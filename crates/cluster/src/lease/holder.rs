@@ -20,7 +20,7 @@ use crate::rpc_metrics::RpcMethod;
 
 /// Another node that this node asks to renew its lease (its time-limited permission to serve clients).
 #[derive(Clone, Copy, Debug)]
-struct LeasePeer {
+struct LeaseRenewalPeer {
     /// The peer's member id.
     id: u64,
     run: NodeProcessId,
@@ -83,7 +83,7 @@ pub(crate) async fn run(
                     let Some(run) = other.run.map(|run| run.run_id) else { continue };
                     if run != own && asked.insert(run) {
                         answers.last_answered.entry(run).or_insert_with(boot_time);
-                        let peer = LeasePeer { id: id.0, run };
+                        let peer = LeaseRenewalPeer { id: id.0, run };
                         under_way.push(request_renewal(&member, &peers, peer, Arc::clone(&other.address)));
                     }
                 }
@@ -134,9 +134,9 @@ fn log_lease_change(member: &RaftMember, lease: &Lease, held: bool) -> bool {
 async fn request_renewal(
     member: &RaftMember,
     peers: &PeerChannels,
-    peer: LeasePeer,
+    peer: LeaseRenewalPeer,
     address: Arc<str>,
-) -> (LeasePeer, Duration, LeaseRenewalReply) {
+) -> (LeaseRenewalPeer, Duration, LeaseRenewalReply) {
     let unreachable = member.leases.unreachable.lock().clone();
     let mut request = Request::new(RenewRequest {
         unreachable: unreachable.iter().map(|run| run.0).collect(),
@@ -183,7 +183,7 @@ impl LeaseRenewalReplies {
         self.last.retain(|run, _| members.is_alive(*run));
     }
 
-    fn record(&mut self, peer: LeasePeer, sent: Duration, reply: LeaseRenewalReply) {
+    fn record(&mut self, peer: LeaseRenewalPeer, sent: Duration, reply: LeaseRenewalReply) {
         self.last.insert(peer.run, reply);
         if reply != LeaseRenewalReply::Missing {
             self.last_answered.insert(peer.run, sent);
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn unreachability_is_tracked_per_run_not_per_node() {
         let (at, run) = (Duration::from_secs, NodeProcessId);
-        let peer = |run| LeasePeer { id: 2, run };
+        let peer = |run| LeaseRenewalPeer { id: 2, run };
         let mut answers = LeaseRenewalReplies::default();
         answers.record(peer(run(5)), at(10), LeaseRenewalReply::NoVote);
         assert_eq!(answers.unreachable(at(15)), BTreeSet::new());

@@ -18,11 +18,11 @@ use crate::member::RaftMember;
 /// The gRPC service that renews other nodes' leases (their time-limited permission to serve clients), and tells the
 /// leader whether this node considers a peer dead.
 #[derive(Debug)]
-pub(crate) struct LeaseService(pub(crate) Arc<RaftMember>);
+pub(crate) struct NodeLeaseRpcService(pub(crate) Arc<RaftMember>);
 
-// === impl LeaseService ===
+// === impl NodeLeaseRpcService ===
 
-impl LeaseService {
+impl NodeLeaseRpcService {
     /// Rejects an RPC that is addressed to another member id, such as a former member at this node's address.
     fn check_target<T>(&self, request: &Request<T>) -> Result<(), Status> {
         Ok(RpcIdentityInterceptor::check_target(
@@ -33,7 +33,7 @@ impl LeaseService {
 }
 
 #[tonic::async_trait]
-impl Leases for LeaseService {
+impl Leases for NodeLeaseRpcService {
     async fn renew(
         &self,
         request: Request<RenewRequest>,

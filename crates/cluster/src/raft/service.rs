@@ -139,7 +139,7 @@ impl DirectoryService for RaftRpcService {
     ) -> Result<Response<wire::StatusResponse>, Status> {
         let about = request.into_inner().about;
         let status = self.member.status(about);
-        let stopped = || Status::unavailable("the Raft log of this node has stopped");
+        let stopped = || Status::unavailable("Raft is not running on this node");
         Ok(Response::new(status.ok_or_else(stopped)?))
     }
 

@@ -36,7 +36,7 @@ use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
 use crate::forwarding::PeerForwarder;
-use crate::peer_api::PeerApi;
+use crate::peer_api::PeerRpcClient;
 use crate::proposals::ProposalQueue;
 use crate::raft::machine::AppliedRaftEntry;
 
@@ -63,7 +63,7 @@ pub struct ClusterRouterDependencies {
     /// The queue for changes to the table.
     pub proposals: ProposalQueue,
     /// The client for RPCs to other nodes.
-    pub peers: Arc<dyn PeerApi>,
+    pub peers: Arc<dyn PeerRpcClient>,
     /// The service for session RPCs from other nodes.
     pub sessions_service: SessionTransferService,
 }
@@ -77,7 +77,7 @@ pub struct ClusterRouter {
     table: Arc<ClusterRoutingTable>,
     forwarder: PeerForwarder,
     proposals: ProposalQueue,
-    peers: Arc<dyn PeerApi>,
+    peers: Arc<dyn PeerRpcClient>,
     sessions_service: SessionTransferService,
     pending_binds: PendingBinds,
     /// Publishes whether the routing table lists this node as joining, serving or draining.

@@ -9,10 +9,10 @@ use rookery_storage::ClusterBootstrapStore;
 use rookery_storage::memory::MemoryStore;
 use tempfile::TempDir;
 
-use crate::running::{GroupNode, NodeBuilder, new, start, wait_for_voters};
+use crate::running::{ClusterTestNode, NodeBuilder, new, start, wait_for_voters};
 
 /// Starts nodes concurrently. They share one store, list each other as peers, and may all bootstrap a cluster.
-async fn together(directories: Vec<TempDir>, store: &Arc<MemoryStore>) -> Vec<GroupNode> {
+async fn together(directories: Vec<TempDir>, store: &Arc<MemoryStore>) -> Vec<ClusterTestNode> {
     let plans = join_all(
         directories
             .into_iter()
@@ -59,7 +59,7 @@ async fn nodes_that_start_together_bootstrap_one_cluster() {
         running
             .until("all addresses are updated", |table| {
                 let members = table.members();
-                let is_there = |running: &GroupNode| {
+                let is_there = |running: &ClusterTestNode| {
                     let member = members.get(running.node.id());
                     member.is_some_and(|member| *member.address == *running.address)
                 };

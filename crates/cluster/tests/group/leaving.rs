@@ -3,10 +3,10 @@
 use rookery_cluster::ClusterError;
 use rookery_routing::{RouteChangeOutcome, RoutingCommand};
 
-use crate::running::{GroupNode, new, start, wait_for_voters};
+use crate::running::{ClusterTestNode, new, start, wait_for_voters};
 
 /// Leaves the cluster, then stops.
-async fn leave(running: GroupNode) -> tempfile::TempDir {
+async fn leave(running: ClusterTestNode) -> tempfile::TempDir {
     running.node.leave().await.unwrap();
     running.stop().await
 }

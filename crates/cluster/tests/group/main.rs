@@ -26,7 +26,7 @@ use rookery_routing::{
 
 use tempfile::TempDir;
 
-use running::{GroupNode, bind, has, new, start, wait_for_voters};
+use running::{ClusterTestNode, bind, has, new, start, wait_for_voters};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_share_a_table_and_survive_a_leader_crash() {
@@ -131,7 +131,7 @@ fn remove(directory: &TempDir, ending: &str) {
 
 /// Makes member `id` the leader. Retries, because on a busy machine another node may be elected
 /// first.
-async fn have_lead(asked: &GroupNode, id: MemberId) {
+async fn have_lead(asked: &ClusterTestNode, id: MemberId) {
     let led = || asked.node.until(|node| node.leader().is_some());
     led().await.unwrap();
     while asked.node.transfer_leadership(id).await.is_err() {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rookery_routing::{NodeProcessId, RoutingCommand};
 
-use crate::running::{GroupNode, NodeBuilder, new};
+use crate::running::{ClusterTestNode, NodeBuilder, new};
 
 /// Waits until a metric reaches a value. Metrics are sampled once a second.
-async fn until(running: &GroupNode, series: &str, least: f64) {
+async fn until(running: &ClusterTestNode, series: &str, least: f64) {
     let growing = async {
         while running.metric(series) < least {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -7,7 +7,7 @@ use rookery_routing::RouteChangeOutcome;
 use rookery_testkit::TestCertificateAuthority;
 use rookery_tls::{NodeTls, NodeTlsConfig};
 
-use crate::running::{GroupNode, NodeBuilder};
+use crate::running::{ClusterTestNode, NodeBuilder};
 
 const CLUSTER: &str = "verona.example";
 
@@ -31,7 +31,7 @@ fn tls(authority: &TestCertificateAuthority, directory: &Path) -> Option<NodeTls
 async fn start(
     authority: Option<&TestCertificateAuthority>,
     peers: &[&str],
-) -> Result<GroupNode, ClusterError> {
+) -> Result<ClusterTestNode, ClusterError> {
     let files = tempfile::tempdir().unwrap();
     let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), peers).await;
     plan.settings.tls = authority.and_then(|authority| tls(authority, files.path()));

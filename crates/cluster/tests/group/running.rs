@@ -24,7 +24,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 /// A running node and its directory.
-pub(crate) struct GroupNode {
+pub(crate) struct ClusterTestNode {
     pub(crate) node: ClusterNode,
     pub(crate) proposals: ProposalQueue,
     pub(crate) address: String,
@@ -86,7 +86,7 @@ impl NodeBuilder {
         self.listener = listener;
     }
 
-    pub(crate) async fn start(self) -> Result<GroupNode, ClusterError> {
+    pub(crate) async fn start(self) -> Result<ClusterTestNode, ClusterError> {
         let address = self.settings.address.clone();
         let registry = self.settings.registry.clone();
         let scope = TaskScope::new("node", Handle::current(), 16);
@@ -105,7 +105,7 @@ impl NodeBuilder {
         };
         assert_eq!(node.serve().await, Ok(RoutingCommandResult::Done));
         let proposals = node.proposals(&scope)?;
-        Ok(GroupNode {
+        Ok(ClusterTestNode {
             node,
             proposals,
             address,
@@ -117,15 +117,18 @@ impl NodeBuilder {
 }
 
 /// Starts a node in a directory. Without peers it bootstraps a cluster.
-pub(crate) async fn start(directory: TempDir, peers: &[&str]) -> Result<GroupNode, ClusterError> {
+pub(crate) async fn start(
+    directory: TempDir,
+    peers: &[&str],
+) -> Result<ClusterTestNode, ClusterError> {
     NodeBuilder::new(directory, peers).await.start().await
 }
 
-pub(crate) async fn new(peers: &[&str]) -> GroupNode {
+pub(crate) async fn new(peers: &[&str]) -> ClusterTestNode {
     start(tempfile::tempdir().unwrap(), peers).await.unwrap()
 }
 
-impl GroupNode {
+impl ClusterTestNode {
     /// Stops the node without notifying its peers, and returns its directory.
     pub(crate) async fn stop(self) -> TempDir {
         self.node.stop().await;
@@ -182,7 +185,7 @@ pub(crate) fn has(table: &ClusterRoutingTable, account: &str, session: u64) -> b
 }
 
 /// Waits until each of these nodes sees exactly these nodes as voters.
-pub(crate) async fn wait_for_voters(nodes: &[&GroupNode]) {
+pub(crate) async fn wait_for_voters(nodes: &[&ClusterTestNode]) {
     let all: BTreeSet<_> = nodes.iter().map(|running| running.node.id()).collect();
     for running in nodes {
         let vote = |node: &ClusterNode| node.voters().into_iter().collect::<BTreeSet<_>>() == all;

@@ -18,7 +18,7 @@ use rookery_routing::{
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::Instant;
 
-use crate::running::{GroupNode, NodeBuilder, new, wait_for_voters};
+use crate::running::{ClusterTestNode, NodeBuilder, new, wait_for_voters};
 
 /// Bandwidth of each connection, in bytes per second.
 const BYTES_PER_SECOND: u32 = 10_000;
@@ -60,7 +60,7 @@ impl ClusterEventHandler for DiscardingHandler {
     }
 }
 
-fn forwarder(of: &GroupNode) -> PeerForwarder {
+fn forwarder(of: &ClusterTestNode) -> PeerForwarder {
     let forwarder = of
         .node
         .forwarder(PeerQueueLimits::default(), &of.registry, &of.scope);
@@ -68,7 +68,7 @@ fn forwarder(of: &GroupNode) -> PeerForwarder {
     forwarder
 }
 
-async fn plan(peer: &GroupNode) -> NodeBuilder {
+async fn plan(peer: &ClusterTestNode) -> NodeBuilder {
     NodeBuilder::new(tempfile::tempdir().unwrap(), &[&peer.address]).await
 }
 

@@ -8,10 +8,10 @@ use rookery_routing::{ClusterRoutingTable, NodeProcessId, RouteChangeOutcome, Ro
 use rookery_testkit::FaultyTcpProxy;
 use tokio::time::timeout;
 
-use crate::running::{GroupNode, NodeBuilder, new, wait_for_voters};
+use crate::running::{ClusterTestNode, NodeBuilder, new, wait_for_voters};
 
 /// Prepares a node that will join `peer`. Other nodes cannot reach it until the test unblocks the returned TCP proxy.
-async fn unreachable(peer: &GroupNode) -> (NodeBuilder, FaultyTcpProxy) {
+async fn unreachable(peer: &ClusterTestNode) -> (NodeBuilder, FaultyTcpProxy) {
     let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&peer.address]).await;
     let wire = plan.behind_a_wire().await;
     wire.block(true);
@@ -59,14 +59,14 @@ async fn runs_declared_dead_while_joining_get_no_vote_and_are_replaced_by_new_ru
         tokio::join!(joining, outage)
     });
     let (joined, ()) = both.await.unwrap();
-    let joined: Vec<GroupNode> = joined.into_iter().map(Result::unwrap).collect();
+    let joined: Vec<ClusterTestNode> = joined.into_iter().map(Result::unwrap).collect();
     assert!(
         joined
             .iter()
             .all(|it| it.node.run_id() > NodeProcessId(3) && it.node.lease().holds())
     );
     wait_for_voters(&[&first, &joined[0], &joined[1]]).await;
-    join_all(joined.into_iter().chain([first]).map(GroupNode::stop)).await;
+    join_all(joined.into_iter().chain([first]).map(ClusterTestNode::stop)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

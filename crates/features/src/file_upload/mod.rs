@@ -51,7 +51,7 @@ pub(crate) struct FileUploadFeature {
 }
 
 /// A request for an upload slot ("Requesting a slot").
-pub(crate) struct UploadSlotIq(UploadSlotRequest);
+pub(crate) struct UploadSlotIqRequest(UploadSlotRequest);
 
 // === impl FileUploadFeature ===
 
@@ -102,13 +102,17 @@ fn form(host: &VirtualHost) -> Option<DataForm> {
 }
 
 impl IqHandler for FileUploadFeature {
-    type Request = UploadSlotIq;
+    type Request = UploadSlotIqRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
         account: None,
     };
 
-    fn handle(&self, UploadSlotIq(wish): UploadSlotIq, context: IqContext<'_>) -> IqAnswer {
+    fn handle(
+        &self,
+        UploadSlotIqRequest(wish): UploadSlotIqRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
         let (Some(files), Some(uploads)) = (self.files.clone(), &context.host.uploads) else {
             return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         };
@@ -174,9 +178,9 @@ fn slot_error(refusal: UploadSlotError) -> StanzaError {
     }
 }
 
-// === impl UploadSlotIq ===
+// === impl UploadSlotIqRequest ===
 
-impl IqRequest for UploadSlotIq {
+impl IqRequest for UploadSlotIqRequest {
     const NAME: &'static str = "request";
     const NAMESPACE: &'static str = NAMESPACE;
 

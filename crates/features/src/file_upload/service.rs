@@ -17,7 +17,7 @@ use rookery_stanza::{Condition, IqType, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::AccountDataStore;
 use rookery_xml::Element;
 
-use super::{FEATURES, IDENTITY, NAMESPACE, UploadSlotIq, form, slot};
+use super::{FEATURES, IDENTITY, NAMESPACE, UploadSlotIqRequest, form, slot};
 use crate::disco::info;
 
 /// The upload service. Cheap to clone.
@@ -121,7 +121,7 @@ impl UploadServiceContext {
         let is_get = request.kind == StanzaType::Iq(IqType::Get);
         if let Some(payload) = payload("request", NAMESPACE) {
             let method = if is_get { IqMethod::Get } else { IqMethod::Set };
-            let UploadSlotIq(wish) = UploadSlotIq::parse(method, &payload)?;
+            let UploadSlotIqRequest(wish) = UploadSlotIqRequest::parse(method, &payload)?;
             let host = self.hosts.get(from.domain());
             let uploads = host.and_then(|host| host.uploads.as_ref());
             let url = &uploads.ok_or(Condition::Forbidden)?.url;

@@ -7,7 +7,7 @@
 use futures_util::FutureExt;
 use rookery_extension::{IqAnswer, IqAnswerWithActions, IqContext};
 use rookery_pubsub::{
-    OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction,
+    PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PepOwnerRoster, PubsubAction,
     PubsubNodeChange, PubsubRequestProcessor, PubsubRequester, PubsubServiceKind, all_items,
 };
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
@@ -19,7 +19,7 @@ use crate::bookmarks::{self, LEGACY, NODE};
 use crate::private_storage;
 
 /// The working state for answering one bookmarks IQ: the requester, and a copy of the account's PEP state to update.
-struct BookmarkRequest {
+struct BookmarkRequestState {
     eventing: PepFeature,
     account: BareJid,
     session: Jid,
@@ -32,9 +32,9 @@ struct BookmarkRequest {
 
 /// A roster that contains only the account itself, so that no contact is notified of bookmark
 /// changes.
-struct EmptyBookmarkRoster<'a>(&'a BareJid);
+struct OwnerOnlyRoster<'a>(&'a BareJid);
 
-impl OwnerRoster for EmptyBookmarkRoster<'_> {
+impl PepOwnerRoster for OwnerOnlyRoster<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {
         jid.bare_str() == self.0.as_str()
     }
@@ -70,7 +70,7 @@ impl PepFeature {
         request: ParsedPubsubRequest,
         context: &IqContext<'_>,
     ) -> IqAnswer {
-        let mut state = BookmarkRequest {
+        let mut state = BookmarkRequestState {
             eventing: self.clone(),
             account: context.account.jid.clone(),
             session: context.from.clone(),
@@ -89,9 +89,9 @@ impl PepFeature {
     }
 }
 
-// === impl BookmarkRequest ===
+// === impl BookmarkRequestState ===
 
-impl BookmarkRequest {
+impl BookmarkRequestState {
     async fn answer(
         &mut self,
         request: ParsedPubsubRequest,
@@ -216,7 +216,7 @@ impl BookmarkRequest {
             address: &self.account,
             profile: PubsubServiceKind::Personal,
             nodes: &self.state.nodes,
-            contacts: &EmptyBookmarkRoster(&self.account),
+            contacts: &OwnerOnlyRoster(&self.account),
             limits: &self.eventing.node_limits(),
             now: self.now,
             id_prefix: &random_id(),

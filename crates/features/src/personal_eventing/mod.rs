@@ -24,7 +24,7 @@ use rookery_extension::{
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_pubsub::{
-    OWNER, OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction,
+    OWNER, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PepOwnerRoster, PubsubAction,
     PubsubLimits, PubsubNodeChange, PubsubNodeMap, PubsubNotification, PubsubRequestProcessor,
     PubsubRequester, PubsubServiceKind,
 };
@@ -133,7 +133,7 @@ fn nodes(account: AccountView<'_>) -> PubsubNodeMap {
 
 // === impl RosterContacts ===
 
-impl OwnerRoster for RosterContacts<'_> {
+impl PepOwnerRoster for RosterContacts<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {
         let Self(account) = self;
         let subscription = account.roster.subscription(jid);

@@ -24,9 +24,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{FeaturesConfigError, chat_notifications};
-use notification::{PendingPushNotifications, empty_summary, publish, summary};
+use notification::{UnansweredPushNotifications, empty_summary, publish, summary};
 use rookery_storage::records::QuotaLimitedRecordStore;
-use services::{PushDevice, PushPublishOptions, PushServiceAddress, PushServices};
+use services::{EnabledPushServices, PushDevice, PushPublishOptions, PushServiceAddress};
 
 const NAMESPACE: &str = "urn:xmpp:push:0";
 const PUBLISH_OPTIONS: &str = "http://jabber.org/protocol/pubsub#publish-options";
@@ -187,8 +187,8 @@ impl Feature for PushFeature {
     }
 
     fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
-        registry.account_data::<PushServices>();
-        registry.session_data(PendingPushNotifications::from_record);
+        registry.account_data::<EnabledPushServices>();
+        registry.session_data(UnansweredPushNotifications::from_record);
         registry.iq(self.enable);
         registry.iq(self.disable);
         registry.waiting_message_handler(self.notifier);
@@ -249,7 +249,7 @@ fn change(
     records: &QuotaLimitedRecordStore,
     context: IqContext<'_>,
     writes: Vec<AccountRecordWrite>,
-    services: PushServices,
+    services: EnabledPushServices,
 ) -> IqAnswer {
     let (records, account) = (records.clone(), context.account.jid.clone());
     let fence = context.account.fence;
@@ -271,7 +271,7 @@ fn change(
     IqAnswer::Ordered(outcome.boxed())
 }
 
-fn enabled(kept: &FeatureStateMap) -> PushServices {
+fn enabled(kept: &FeatureStateMap) -> EnabledPushServices {
     kept.get().cloned().unwrap_or_default()
 }
 
@@ -345,8 +345,8 @@ impl PushNotifier {
         account: AccountView<'_>,
         summarize: impl Fn(&PushDevice) -> Option<Element>,
     ) -> Vec<FeatureAction> {
-        let services = account.feature_state.get::<PushServices>();
-        let due: Vec<_> = (services.into_iter().flat_map(PushServices::iter))
+        let services = account.feature_state.get::<EnabledPushServices>();
+        let due: Vec<_> = (services.into_iter().flat_map(EnabledPushServices::iter))
             .filter(|(_, device)| !device.is_online(account))
             .filter_map(|(target, device)| Some((target, &device.options, summarize(device)?)))
             .collect();
@@ -473,6 +473,6 @@ fn is_transient(error: &StanzaError) -> bool {
         )
 }
 
-fn pending(kept: &FeatureStateMap) -> PendingPushNotifications {
+fn pending(kept: &FeatureStateMap) -> UnansweredPushNotifications {
     kept.get().cloned().unwrap_or_default()
 }

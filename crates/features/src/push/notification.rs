@@ -27,13 +27,13 @@ const MAX_FAILING_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Notifications that await a reply, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PendingPushNotifications {
+pub(super) struct UnansweredPushNotifications {
     awaiting_reply: VecDeque<(String, PushServiceAddress)>,
     /// The currently unreachable push services, each with its failure count and the time of its first failure.
     failing: BTreeMap<PushServiceAddress, (u32, u64)>,
 }
 
-// === impl PendingPushNotifications ===
+// === impl UnansweredPushNotifications ===
 
 #[derive(Clone, PartialEq, Message)]
 struct PendingPushProto {
@@ -65,7 +65,7 @@ struct SentPushProto {
     node: String,
 }
 
-impl VersionedRecord for PendingPushNotifications {
+impl VersionedRecord for UnansweredPushNotifications {
     const NAME: &'static str = "push notifications";
     const VERSION: u32 = 1;
 
@@ -106,9 +106,9 @@ impl VersionedRecord for PendingPushNotifications {
     }
 }
 
-impl SessionData for PendingPushNotifications {}
+impl SessionData for UnansweredPushNotifications {}
 
-impl PendingPushNotifications {
+impl UnansweredPushNotifications {
     /// Tracks a sent notification. Returns whether the oldest was dropped to make room.
     pub(super) fn track(&mut self, id: String, target: PushServiceAddress) -> bool {
         let is_full = self.awaiting_reply.len() >= MAX_PENDING;
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_reply_is_accepted_once_and_only_from_the_notified_service() {
-        let mut pending = PendingPushNotifications::default();
+        let mut pending = UnansweredPushNotifications::default();
         assert!(!pending.track("1".to_owned(), target()));
         let stranger = Jid::parse("push.example.org").unwrap();
         assert_eq!(pending.take_answered(&stranger, "1"), None);
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn pending_notifications_are_bounded() {
-        let mut pending = PendingPushNotifications::default();
+        let mut pending = UnansweredPushNotifications::default();
         let given_up = (0..1000)
             .filter(|id| pending.track(id.to_string(), target()))
             .count();
@@ -239,22 +239,22 @@ mod tests {
     #[test]
     fn golden_bytes_are_written_and_read() {
         let golden = b"\x08\x01\x12\x1a\x0a\x18\x0a\x01\x31\x12\x10push.example.net\x1a\x01n";
-        let mut pending = PendingPushNotifications::default();
+        let mut pending = UnansweredPushNotifications::default();
         pending.track("1".to_owned(), target());
         assert_eq!(pending.to_record(), golden);
-        let mut read = PendingPushNotifications::from_record(golden).unwrap();
+        let mut read = UnansweredPushNotifications::from_record(golden).unwrap();
         assert_eq!(read.to_record(), golden);
         assert_eq!(read.take_answered(&target().jid, "1"), Some(target()));
     }
 
     #[test]
     fn an_unreachable_service_is_disabled_after_a_week() {
-        let mut pending = PendingPushNotifications::default();
+        let mut pending = UnansweredPushNotifications::default();
         let missed =
-            |pending: &mut PendingPushNotifications, now| pending.record_failure(&target(), now);
+            |pending: &mut UnansweredPushNotifications, now| pending.record_failure(&target(), now);
         assert!((0..20).all(|_| !missed(&mut pending, 0)));
         let record = pending.to_record();
-        let mut pending = PendingPushNotifications::from_record(&record).unwrap();
+        let mut pending = UnansweredPushNotifications::from_record(&record).unwrap();
         assert!(missed(&mut pending, MAX_FAILING_MS));
         assert!(!missed(&mut pending, 2 * MAX_FAILING_MS), "count restarts");
         pending.reset_failures(&target());

@@ -26,7 +26,7 @@ pub(super) type PushPublishOptions = Option<Element>;
 
 /// The push services that one account has enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct PushServices {
+pub(super) struct EnabledPushServices {
     enabled: BTreeMap<PushServiceAddress, PushDevice>,
 }
 
@@ -82,9 +82,9 @@ impl PushServiceAddress {
     }
 }
 
-// === impl PushServices ===
+// === impl EnabledPushServices ===
 
-impl PushServices {
+impl EnabledPushServices {
     pub(super) fn len(&self) -> usize {
         self.enabled.len()
     }
@@ -122,7 +122,7 @@ impl PushServices {
     }
 }
 
-impl AccountData for PushServices {
+impl AccountData for EnabledPushServices {
     const KIND: &'static str = KIND;
 
     fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
@@ -209,14 +209,14 @@ mod tests {
                 name,
                 value,
             };
-            let read = PushServices::read(&[datum]).unwrap().unwrap();
+            let read = EnabledPushServices::read(&[datum]).unwrap().unwrap();
             assert_eq!(read.iter().next(), Some((&target, &device)));
         }
     }
 
     #[test]
     fn a_lookup_matches_one_node_or_all_nodes_of_a_service_by_s6() {
-        let mut services = PushServices::default();
+        let mut services = EnabledPushServices::default();
         for node in ["a", "b"] {
             services.enable(target(node), device(None));
         }

@@ -27,13 +27,13 @@ const GET: &str = "<query xmlns='jabber:iq:register'/>";
 type IqReply = Result<Option<Element>, StanzaError>;
 
 /// A host that allows new accounts.
-struct RegistrationHost {
+struct RegistrationTestHost {
     registration: RegistrationFeature,
     store: Arc<MemoryStore>,
     host: Arc<VirtualHost>,
 }
 
-impl RegistrationHost {
+impl RegistrationTestHost {
     fn new() -> Self {
         Self::with(&RegistrationConfig::default())
     }
@@ -131,7 +131,7 @@ fn refused(got: IqReply) -> Condition {
 
 #[tokio::test]
 async fn unauthenticated_clients_get_both_legacy_fields_and_a_form_by_s3_1() {
-    let got = RegistrationHost::new()
+    let got = RegistrationTestHost::new()
         .newcomer(IqMethod::Get, GET, 1)
         .await;
     let query = got.unwrap().unwrap();
@@ -146,7 +146,7 @@ async fn unauthenticated_clients_get_both_legacy_fields_and_a_form_by_s3_1() {
 
 #[tokio::test]
 async fn legacy_fields_and_the_form_both_create_an_account_by_s3_1_and_s4() {
-    let fixture = RegistrationHost::new();
+    let fixture = RegistrationTestHost::new();
     assert_eq!(fixture.register("Romeo", "pencil").await, Ok(None));
     let form = submitted(NAMESPACE, "nurse", "pencil");
     assert_eq!(fixture.newcomer(IqMethod::Set, &form, 1).await, Ok(None));
@@ -158,13 +158,15 @@ async fn legacy_fields_and_the_form_both_create_an_account_by_s3_1_and_s4() {
 
 #[tokio::test]
 async fn name_that_is_taken_is_a_conflict_by_s3_1() {
-    let got = RegistrationHost::new().register("Juliet", "pencil").await;
+    let got = RegistrationTestHost::new()
+        .register("Juliet", "pencil")
+        .await;
     assert_eq!(refused(got), Condition::Conflict);
 }
 
 #[tokio::test]
 async fn missing_empty_or_invalid_fields_are_not_acceptable_by_s3_1() {
-    let fixture = RegistrationHost::new();
+    let fixture = RegistrationTestHost::new();
     for (name, password) in [
         ("romeo", ""),
         ("", "pencil"),
@@ -183,7 +185,7 @@ async fn missing_empty_or_invalid_fields_are_not_acceptable_by_s3_1() {
 
 #[tokio::test]
 async fn an_uninvited_client_cannot_probe_for_usernames() {
-    let mut fixture = RegistrationHost::new();
+    let mut fixture = RegistrationTestHost::new();
     fixture.host = Arc::new(VirtualHost {
         invitations: true,
         ..montague()
@@ -196,7 +198,7 @@ async fn an_uninvited_client_cannot_probe_for_usernames() {
 
 #[tokio::test]
 async fn registrations_are_rate_limited_per_ip_address_s3_1_1() {
-    let fixture = RegistrationHost::with(&RegistrationConfig {
+    let fixture = RegistrationTestHost::with(&RegistrationConfig {
         accounts_per_address: 1,
         ..RegistrationConfig::default()
     });
@@ -211,7 +213,7 @@ async fn registrations_are_rate_limited_per_ip_address_s3_1_1() {
 
 #[tokio::test]
 async fn username_attempts_are_rate_limited_per_ip_address_s3_1_1() {
-    let fixture = RegistrationHost::with(&RegistrationConfig {
+    let fixture = RegistrationTestHost::with(&RegistrationConfig {
         accounts_per_address: 1,
         ..RegistrationConfig::default()
     });
@@ -226,7 +228,7 @@ async fn username_attempts_are_rate_limited_per_ip_address_s3_1_1() {
 #[tokio::test]
 async fn remove_before_authentication_is_an_unexpected_request_by_s3_2() {
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
-    let got = RegistrationHost::new()
+    let got = RegistrationTestHost::new()
         .newcomer(IqMethod::Set, remove, 1)
         .await;
     assert_eq!(refused(got), Condition::UnexpectedRequest);
@@ -234,7 +236,7 @@ async fn remove_before_authentication_is_an_unexpected_request_by_s3_2() {
 
 #[tokio::test]
 async fn registration_is_open_only_if_enabled_and_over_tls_by_s11() {
-    let fixture = RegistrationHost::new();
+    let fixture = RegistrationTestHost::new();
     let newcomers = &fixture.registration.signup;
     assert!(newcomers.is_enabled(&fixture.host, true));
     assert!(!newcomers.is_enabled(&fixture.host, false));
@@ -257,7 +259,8 @@ async fn registration_is_open_only_if_enabled_and_over_tls_by_s11() {
 
 #[tokio::test]
 async fn an_authenticated_get_returns_registered_by_s3_1() {
-    let IqAnswerWithActions { answer, .. } = RegistrationHost::new().user(IqMethod::Get, GET).await;
+    let IqAnswerWithActions { answer, .. } =
+        RegistrationTestHost::new().user(IqMethod::Get, GET).await;
     let query = answer.unwrap().unwrap();
     assert!(query.child("registered", NAMESPACE).is_some());
     assert_eq!(query.child("username", NAMESPACE).unwrap().text(), "juliet");
@@ -271,7 +274,7 @@ async fn a_password_change_closes_other_sessions_by_s3_3() {
         submitted("jabber:iq:register:changepassword", "juliet", "new"),
         submitted(NAMESPACE, "juliet", "new"),
     ] {
-        let fixture = RegistrationHost::new();
+        let fixture = RegistrationTestHost::new();
         let before = fixture.credentials().await;
         let IqAnswerWithActions {
             answer,
@@ -291,7 +294,7 @@ async fn a_password_change_closes_other_sessions_by_s3_3() {
 
 #[tokio::test]
 async fn invalid_password_changes_are_refused_by_s3_3() {
-    let fixture = RegistrationHost::new();
+    let fixture = RegistrationTestHost::new();
     let before = fixture.credentials().await;
     for query in [
         fields("juliet", ""),
@@ -313,7 +316,7 @@ async fn invalid_password_changes_are_refused_by_s3_3() {
 
 #[tokio::test]
 async fn removal_replies_then_unsubscribes_contacts_then_ends_all_sessions_by_s3_2() {
-    let fixture = RegistrationHost::new();
+    let fixture = RegistrationTestHost::new();
     let romeo = BareJid::parse("romeo@montague.lit").unwrap();
     let item = RosterItem {
         jid: romeo.clone(),
@@ -366,13 +369,13 @@ async fn removal_replies_then_unsubscribes_contacts_then_ends_all_sessions_by_s3
 async fn remove_with_other_children_is_a_bad_request_by_s3_2() {
     let query = "<query xmlns='jabber:iq:register'><remove/><username>juliet</username></query>";
     let IqAnswerWithActions { answer, .. } =
-        RegistrationHost::new().user(IqMethod::Set, query).await;
+        RegistrationTestHost::new().user(IqMethod::Set, query).await;
     assert_eq!(refused(answer), Condition::BadRequest);
 }
 
 #[tokio::test]
 async fn password_change_and_removal_can_be_disabled_by_s3_2_and_s3_3() {
-    let fixture = RegistrationHost::with(&RegistrationConfig {
+    let fixture = RegistrationTestHost::with(&RegistrationConfig {
         change_password: false,
         remove_account: false,
         ..RegistrationConfig::default()

@@ -34,7 +34,7 @@ impl ActorInputOutcome for StoreAccess {
 
 /// A fake actor that drives the scheduler. Each of its inputs is a kind of store access with a sequence number.
 #[derive(Default)]
-struct FakeShell {
+struct FakeSchedulerActor {
     scheduler: StoreJobScheduler<(StoreAccess, usize), ()>,
     queue: VecDeque<(StoreAccess, usize)>,
     /// The running jobs, each with whether it only appends.
@@ -43,7 +43,7 @@ struct FakeShell {
     performed: Vec<usize>,
 }
 
-impl FakeShell {
+impl FakeSchedulerActor {
     fn open() -> Self {
         let mut shell = Self::default();
         shell.scheduler.is_stale = false;
@@ -115,7 +115,7 @@ proptest! {
     fn effects_keep_input_order_and_only_appends_run_concurrently(
         events in prop::collection::vec((0..6_usize, any::<usize>()), 0..200)
     ) {
-        let (mut shell, mut count) = (FakeShell::open(), 0);
+        let (mut shell, mut count) = (FakeSchedulerActor::open(), 0);
         let accesses = [StoreAccess::Nothing, StoreAccess::Append, StoreAccess::Update, StoreAccess::Read];
         for (event, nth) in events {
             if let Some(access) = accesses.get(event) {
@@ -136,7 +136,7 @@ proptest! {
 
 #[test]
 fn a_new_home_opens_before_its_first_input() {
-    let mut shell = FakeShell::default();
+    let mut shell = FakeSchedulerActor::default();
     assert_eq!(
         shell.arrive(StoreAccess::Nothing, 0),
         Some(SchedulerAction::Open)
@@ -146,7 +146,7 @@ fn a_new_home_opens_before_its_first_input() {
 
 #[test]
 fn a_leaving_home_finishes_its_jobs_and_starts_nothing() {
-    let mut shell = FakeShell::open();
+    let mut shell = FakeSchedulerActor::open();
     shell.arrive(StoreAccess::Append, 0);
     shell.scheduler.is_leaving = true;
     assert_eq!(shell.arrive(StoreAccess::Append, 1), None);
@@ -156,7 +156,7 @@ fn a_leaving_home_finishes_its_jobs_and_starts_nothing() {
 
 #[test]
 fn no_job_starts_while_an_exclusive_job_runs() {
-    let mut scheduler = FakeShell::open().scheduler;
+    let mut scheduler = FakeSchedulerActor::open().scheduler;
     scheduler.start_job(1, vec![(StoreAccess::Append, 0)], false);
     assert!(scheduler.admits_concurrent_inputs());
     scheduler.start_job(2, vec![(StoreAccess::Append, 1)], true);
@@ -166,7 +166,7 @@ fn no_job_starts_while_an_exclusive_job_runs() {
 
 #[test]
 fn a_retry_waits_for_all_running_jobs() {
-    let mut shell = FakeShell::open();
+    let mut shell = FakeSchedulerActor::open();
     shell.arrive(StoreAccess::Append, 0);
     shell.arrive(StoreAccess::Append, 1);
     shell.answer(0);

@@ -13,7 +13,7 @@ use rookery_storage::{FencedStoreWriter, StoreError, WriteFencingToken};
 
 use super::input::{DeliverEvent, DeliverStanza, NodesChanged, ServiceActorInput};
 use super::{
-    ServiceActors, ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine,
+    ServiceActors, ServiceCloseProgress, ServiceOutput, ServiceStateMachine, ServiceUsageState,
     StoredServiceState,
 };
 use crate::{ActorInputBatch, ActorInputOutcome, SchedulerAction, StoreJobScheduler};
@@ -338,7 +338,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
         if self.homes.is_stopping() {
             return self.close(context);
         }
-        if self.usage() == ServiceIdleState::Missing {
+        if self.usage() == ServiceUsageState::Missing {
             (self.entity, self.scheduler.is_stale) = (None, true);
             self.is_done = true;
         }
@@ -382,7 +382,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
     fn check_idle(&mut self, context: &mut Context<Self>) {
         let is_quiet =
             std::mem::replace(&mut self.received_at_check, self.received) == self.received;
-        let is_needed = self.scheduler.is_busy() || self.usage() == ServiceIdleState::InUse;
+        let is_needed = self.scheduler.is_busy() || self.usage() == ServiceUsageState::InUse;
         if is_quiet && !is_needed && self.deferred.is_empty() {
             self.end(context);
         }
@@ -398,10 +398,10 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
         }
     }
 
-    fn usage(&self) -> ServiceIdleState {
+    fn usage(&self) -> ServiceUsageState {
         self.entity
             .as_ref()
-            .map_or(ServiceIdleState::Missing, E::usage)
+            .map_or(ServiceUsageState::Missing, E::usage)
     }
 
     /// Empties the queue, and returns its stanzas.

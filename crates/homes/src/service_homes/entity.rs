@@ -86,7 +86,7 @@ pub trait ServiceStateMachine: Sized + Unpin + 'static {
 
     /// Whether the room or pubsub service is in use, idle or nonexistent. This decides whether its
     /// actor keeps running while it has no queued input.
-    fn usage(&self) -> ServiceIdleState;
+    fn usage(&self) -> ServiceUsageState;
 
     /// Closes the room or pubsub service after it has moved to another node, or when this node
     /// stops. No write is pending. Called until it returns [`ServiceCloseProgress::Done`].
@@ -111,7 +111,7 @@ pub struct StoredServiceState {
 
 /// Whether the actor of a room or pubsub service is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServiceIdleState {
+pub enum ServiceUsageState {
     /// The room or pubsub service is in use, so its actor keeps running.
     InUse,
     /// The room or pubsub service is unused. Its actor stops after a while without stanzas or

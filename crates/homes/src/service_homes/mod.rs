@@ -26,7 +26,7 @@ use tokio::time::sleep;
 
 use actor::ServiceActor;
 pub use entity::{
-    ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
+    ServiceCloseProgress, ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture,
     StoredServiceState,
 };
 use input::{DeliverEvent, DeliverStanza, NodesChanged};

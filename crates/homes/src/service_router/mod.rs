@@ -77,7 +77,7 @@ pub struct ServiceRouter {
 
 #[derive(Debug, Default)]
 struct ServiceRouterState {
-    routes: HashMap<BareJid, ServiceRoute>,
+    routes: HashMap<BareJid, RecipientOutboxEntry>,
     /// The number of outboxes that remained after the idle ones were last dropped.
     routes_after_sweep: usize,
     /// The rooms and domains that are moving to another node, so that stanzas for them are held
@@ -96,7 +96,7 @@ struct ServiceRouterState {
 }
 
 #[derive(Debug)]
-struct ServiceRoute {
+struct RecipientOutboxEntry {
     outbox: PerRecipientOutbox<HeldStanza>,
     /// Counts the stanzas that the owner node has neither acknowledged nor returned.
     in_flight: InFlightCounter,
@@ -108,9 +108,9 @@ struct HeldStanza {
     since: Instant,
 }
 
-// === impl ServiceRoute ===
+// === impl RecipientOutboxEntry ===
 
-impl ServiceRoute {
+impl RecipientOutboxEntry {
     fn new(owner: NodeId) -> Self {
         Self {
             outbox: PerRecipientOutbox::new(owner),
@@ -195,9 +195,9 @@ impl ServiceRouter {
         }
         let owner = self.owner(key);
         let route = state.routes.entry(key.clone());
-        let route = route.or_insert_with(|| ServiceRoute::new(owner));
+        let route = route.or_insert_with(|| RecipientOutboxEntry::new(owner));
         if route.outbox.owner() != owner && route.is_idle() {
-            *route = ServiceRoute::new(owner);
+            *route = RecipientOutboxEntry::new(owner);
         }
         if route.outbox.owner() != owner || route.outbox.is_moving() {
             return self.hold(state, key, stanza);

@@ -8,7 +8,7 @@ use rookery_delivery::{PeerMessage, RejectedStanza, ServiceStanza, UnreachableRe
 use rookery_stanza::BareJid;
 use tokio::time::{Instant, sleep};
 
-use super::{HeldStanza, ServiceRoute, ServiceRouter, ServiceRouterState};
+use super::{HeldStanza, RecipientOutboxEntry, ServiceRouter, ServiceRouterState};
 
 /// How many stanzas may be held back in total while their recipients move to other nodes.
 const MAX_HELD_STANZAS: usize = 100_000;
@@ -54,7 +54,7 @@ impl ServiceRouter {
     ) -> Result<(), Box<RejectedStanza>> {
         self.recall(state, key);
         let size = stanza.stanza.size();
-        let has_room = |route: &&mut ServiceRoute| {
+        let has_room = |route: &&mut RecipientOutboxEntry| {
             let outbox = &route.outbox;
             state.held < MAX_HELD_STANZAS && outbox.has_room(size, usize::MAX, MAX_HELD_BYTES)
         };
@@ -76,7 +76,7 @@ impl ServiceRouter {
     /// Asks the node that formerly owned the room or domain `key` to return its unprocessed
     /// stanzas, unless it was already asked.
     pub(super) fn recall(&self, state: &mut ServiceRouterState, key: &BareJid) {
-        let Some(ServiceRoute { outbox, .. }) = state.routes.get_mut(key) else {
+        let Some(RecipientOutboxEntry { outbox, .. }) = state.routes.get_mut(key) else {
             return;
         };
         if !outbox.recall() {

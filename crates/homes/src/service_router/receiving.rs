@@ -9,7 +9,8 @@ use rookery_delivery::{
 use rookery_stanza::{BareJid, Jid};
 
 use super::{
-    HeldStanza, ServiceRoute, ServiceRouter, ServiceRouterDeps, ServiceRouterState, stanza_of,
+    HeldStanza, RecipientOutboxEntry, ServiceRouter, ServiceRouterDeps, ServiceRouterState,
+    stanza_of,
 };
 
 impl ServiceRouter {
@@ -185,7 +186,7 @@ impl ServiceRouter {
                 });
             }
         }
-        for (key, ServiceRoute { outbox, .. }) in &mut state.routes {
+        for (key, RecipientOutboxEntry { outbox, .. }) in &mut state.routes {
             if outbox.owner() == node && outbox.is_moving() {
                 outbox.skip_recall();
                 state.moving.insert(key.clone());
@@ -202,12 +203,12 @@ impl ServiceRouter {
         key: &BareJid,
         owner: NodeId,
         mut stanza: ServiceStanza,
-    ) -> (&'a mut ServiceRoute, HeldStanza) {
+    ) -> (&'a mut RecipientOutboxEntry, HeldStanza) {
         self.count_held(state, 1);
         stanza.permit = stanza.permit.map(FlowControlPermit::leave_route);
         let since = self.deps.clock.now();
         let route = state.routes.entry(key.clone());
-        let route = route.or_insert_with(|| ServiceRoute::new(owner));
+        let route = route.or_insert_with(|| RecipientOutboxEntry::new(owner));
         (route, HeldStanza::new(stanza, since))
     }
 }

@@ -51,7 +51,7 @@ pub enum ProxyHeaderPolicy {
 
 /// The result of reading a connection's PROXY header.
 #[derive(Debug)]
-pub struct ProxiedConnection {
+pub struct ProxyHeaderOutcome {
     /// The proxy's address.
     pub proxy: SocketAddr,
     /// The socket, positioned after the header, and the client's address.
@@ -86,7 +86,7 @@ pub async fn accept(
     mut socket: TcpStream,
     proxy: SocketAddr,
     header: ProxyHeaderPolicy,
-) -> ProxiedConnection {
+) -> ProxyHeaderOutcome {
     let read = tokio::time::timeout(HEADER_TIMEOUT, read(&mut socket, header)).await;
     let outcome = match read {
         Ok(Ok(ConnectionOrigin::Client(client))) => Ok((socket, client)),
@@ -94,7 +94,7 @@ pub async fn accept(
         Ok(Err(error)) => Err(error),
         Err(_elapsed) => Err(ProxyProtocolError::Timeout),
     };
-    ProxiedConnection { proxy, outcome }
+    ProxyHeaderOutcome { proxy, outcome }
 }
 
 /// Reads exactly the PROXY header from the socket, and leaves the client's data after it unread.

@@ -19,29 +19,29 @@ fn stanza(from: &str, xml: &str) -> Stanza {
 }
 
 /// A room under test, with its pending store writes and outgoing stanzas.
-struct TestRoomHome {
+struct TestLoadedRoom {
     home: LoadedRoom,
     steps: Vec<RoomWritesAndActions>,
 }
 
-fn handle_stanza(home: &mut TestRoomHome, from: &str, xml: &str, now: u64) {
+fn handle_stanza(home: &mut TestLoadedRoom, from: &str, xml: &str, now: u64) {
     let step = home.home.handle(stanza(from, xml), None, now);
     home.steps.push(step);
 }
 
-fn join_room(home: &mut TestRoomHome, name: &str, now: u64) {
+fn join_room(home: &mut TestLoadedRoom, name: &str, now: u64) {
     let join = format!(
         "<presence to='{ROOM}/{name}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
     );
     handle_stanza(home, &format!("{name}@users.example/x"), &join, now);
 }
 
-fn send_message(home: &mut TestRoomHome, name: &str, now: u64) {
+fn send_message(home: &mut TestLoadedRoom, name: &str, now: u64) {
     let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
     handle_stanza(home, &format!("{name}@users.example/x"), &message, now);
 }
 
-fn new_home() -> TestRoomHome {
+fn new_home() -> TestLoadedRoom {
     let rules = SharedRoomConfig {
         config: ReloadableSettings::new(MucConfig {
             most_occupants: 100,
@@ -52,12 +52,12 @@ fn new_home() -> TestRoomHome {
     };
     let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
     let (home, steps) = (LoadedRoom::new(room, true, 1), Vec::new());
-    TestRoomHome { home, steps }
+    TestLoadedRoom { home, steps }
 }
 
 /// Completes the room's pending store writes, as if its messages got the archive ids in `rows`. Returns the type and
 /// recipient of each stanza that the room then sends.
-fn flush(home: &mut TestRoomHome, rows: &[StoredMessageId]) -> Vec<(StanzaType, String)> {
+fn flush(home: &mut TestLoadedRoom, rows: &[StoredMessageId]) -> Vec<(StanzaType, String)> {
     let mut sent = Vec::new();
     for out in home.home.run(std::mem::take(&mut home.steps), rows, 2_000) {
         match out {
@@ -76,11 +76,11 @@ fn flush(home: &mut TestRoomHome, rows: &[StoredMessageId]) -> Vec<(StanzaType, 
 
 /// Simulates loading the room from the store after a crash or a move to another cluster node.
 fn reopened(
-    home: TestRoomHome,
+    home: TestLoadedRoom,
     repeated: Vec<HistoryMessage>,
     newest: u64,
     after: u64,
-) -> TestRoomHome {
+) -> TestLoadedRoom {
     let stored = StoredRoomState {
         room: home.home.room,
         unsettled_after: after,
@@ -88,7 +88,7 @@ fn reopened(
         newest: Some(row_at(newest)),
     };
     let (home, steps) = LoadedRoom::reopened(stored, &[], 2);
-    TestRoomHome { home, steps }
+    TestLoadedRoom { home, steps }
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn a_checkpoint_passes_a_message_only_when_its_fan_out_is_settled() {
     join_room(&mut home, "romeo", 1_000);
     flush(&mut home, &[]);
     send_message(&mut home, "romeo", 2_000);
-    let TestRoomHome {
+    let TestLoadedRoom {
         mut home,
         mut steps,
     } = home;

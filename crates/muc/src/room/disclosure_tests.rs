@@ -17,7 +17,7 @@ const BANNED: u8 = 5;
 
 /// The settings that decide what a room discloses.
 #[derive(Clone, Copy, Debug)]
-struct RoomKind {
+struct RoomDisclosureSettings {
     members_only: bool,
     password: bool,
     moderated: bool,
@@ -26,8 +26,8 @@ struct RoomKind {
     non_anonymous: bool,
 }
 
-fn kinds() -> impl Iterator<Item = RoomKind> {
-    (0..64).map(|bits: u8| RoomKind {
+fn kinds() -> impl Iterator<Item = RoomDisclosureSettings> {
+    (0..64).map(|bits: u8| RoomDisclosureSettings {
         members_only: bits & 1 != 0,
         password: bits & 2 != 0,
         moderated: bits & 4 != 0,
@@ -86,7 +86,7 @@ fn affiliation(fixture: &TestRoom, user: u8) -> Affiliation {
 }
 
 /// A room with a subject, in which the owner and one member are present.
-fn room(kind: RoomKind) -> TestRoom {
+fn room(kind: RoomDisclosureSettings) -> TestRoom {
     let mut fixture = open_room("");
     for (user, affiliation) in [
         (OCCUPANT, "member"),
@@ -167,7 +167,7 @@ fn observe(fixture: &mut TestRoom, user: u8) -> VisibleData {
     }
 }
 
-fn expected(kind: RoomKind, user: u8) -> VisibleData {
+fn expected(kind: RoomDisclosureSettings, user: u8) -> VisibleData {
     let inside = matches!(user, OCCUPANT | ADMIN) || (user == MEMBER && !kind.password);
     let may_enter = user != BANNED && !kind.members_only && !kind.password;
     let details = inside || (may_enter && kind.public);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rookery_delivery::{FullJidBindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    ServiceCloseProgress, ServiceIdleState, ServiceOutput, ServiceStateMachine, StoreFuture,
+    ServiceCloseProgress, ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture,
     StoredServiceState,
 };
 use rookery_stanza::{
@@ -307,11 +307,11 @@ impl ServiceStateMachine for RoomActorState {
         Some(arrived)
     }
 
-    fn usage(&self) -> ServiceIdleState {
+    fn usage(&self) -> ServiceUsageState {
         match &self.home {
-            None => ServiceIdleState::Missing,
-            Some(home) if home.room.occupants() == 0 => ServiceIdleState::Idle,
-            Some(_) => ServiceIdleState::InUse,
+            None => ServiceUsageState::Missing,
+            Some(home) if home.room.occupants() == 0 => ServiceUsageState::Idle,
+            Some(_) => ServiceUsageState::InUse,
         }
     }
 
@@ -330,7 +330,7 @@ impl ServiceStateMachine for RoomActorState {
     }
 
     fn moved(self) {
-        if self.usage() == ServiceIdleState::InUse {
+        if self.usage() == ServiceUsageState::InUse {
             self.context.wake(self.handle.entity());
         }
     }

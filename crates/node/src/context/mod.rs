@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 
 use crate::accounts::{self, AccountDependencies};
 use crate::build;
-use crate::cluster::ClusterMembership;
+use crate::cluster::JoinedCluster;
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
 use crate::scopes::NodeTaskScopes;
@@ -230,14 +230,14 @@ impl NodeContext {
         &self,
         features: &InstalledFeatures,
         stores: &OpenedStores,
-        cluster: Option<&ClusterMembership>,
+        cluster: Option<&JoinedCluster>,
         arbiters: &WorkerThreads,
     ) -> AccountRouter {
         let parts = rookery_shards::AccountRouterDeps {
             config: self.config.router.clone(),
             hosts: self.hosts.clone(),
             services: self.services.clone(),
-            nodes: cluster.map(ClusterMembership::nodes),
+            nodes: cluster.map(JoinedCluster::nodes),
             features: features.clone(),
             store: stores.store(),
             log: stores.log(),
@@ -293,14 +293,14 @@ impl NodeContext {
         &self,
         arbiters: &WorkerThreads,
         router: &AccountRouter,
-        cluster: Option<&ClusterMembership>,
+        cluster: Option<&JoinedCluster>,
     ) -> Result<rookery_component::ComponentListenerHandle, NodeError> {
         let services = rookery_component::ComponentListenerDependencies {
-            service_directory: cluster.map(ClusterMembership::service_directory),
+            service_directory: cluster.map(JoinedCluster::service_directory),
             arbiters: arbiters.handles(),
             clock: self.clock.clone(),
             components: self.components.clone(),
-            lease: ClusterMembership::lease(cluster),
+            lease: JoinedCluster::lease(cluster),
             inlet: Arc::new(router.clone()),
             scope: self.scopes.listeners.clone(),
             stream: self.config.stream.clone(),
@@ -328,7 +328,7 @@ impl NodeContext {
     pub(crate) fn serve(
         &self,
         stores: &OpenedStores,
-        cluster: Option<&ClusterMembership>,
+        cluster: Option<&JoinedCluster>,
         certificates: &Arc<CertificateStore>,
         listening: &rookery_c2s::RunningClientListeners,
     ) -> Result<(), NodeError> {

@@ -19,7 +19,7 @@ use rookery_tls::CertificateStore;
 use tokio::runtime::Handle;
 
 use super::NodeContext;
-use crate::cluster::ClusterMembership;
+use crate::cluster::JoinedCluster;
 use crate::error::NodeError;
 use crate::stores::OpenedStores;
 use crate::threads::WorkerThreads;
@@ -98,7 +98,7 @@ impl NodeContext {
         arbiters: &WorkerThreads,
         certificates: &Arc<CertificateStore>,
         router: &AccountRouter,
-        cluster: Option<&ClusterMembership>,
+        cluster: Option<&JoinedCluster>,
     ) -> Result<(), NodeError> {
         federation::open(self, certificates, router, cluster)?;
         let environment = ServiceActorDeps {
@@ -108,7 +108,7 @@ impl NodeContext {
             },
             arbiters: arbiters.handles(),
             inlet: Arc::new(router.clone()),
-            nodes: cluster.map(ClusterMembership::nodes),
+            nodes: cluster.map(JoinedCluster::nodes),
             clock: self.clock.clone(),
         };
         let (scope, secret) = (self.scopes.accounts.clone(), self.directory.secret()?);

@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 use crate::administration::ClusterAdmin;
 use crate::build;
 use crate::clients::SessionDependencies;
-use crate::cluster::{AppliedRaftEntryReceiver, ClusterMembership};
+use crate::cluster::{AppliedRaftEntryReceiver, JoinedCluster};
 use crate::context::NodeContext;
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
@@ -48,7 +48,7 @@ pub(crate) struct ServerNode {
     component: rookery_component::ComponentListenerHandle,
     web: Option<WebListener>,
     ops: Option<OpsServer>,
-    cluster: Option<ClusterMembership>,
+    cluster: Option<JoinedCluster>,
     handover: Option<NodeDrainCoordinator>,
     saved_sessions: SessionSaver,
 }
@@ -92,7 +92,7 @@ impl ServerNode {
         // join.
         let administration = context.administration()?;
         let ops = context.start_ops_listener(administration.clone())?;
-        let joined = ClusterMembership::join(&context, &stores, &certificates).await?;
+        let joined = JoinedCluster::join(&context, &stores, &certificates).await?;
         let (cluster, events) = joined.unzip();
         watch.lap(StartupPhase::Cluster);
         let base = EarlyStartupSubsystems {
@@ -119,7 +119,7 @@ impl ServerNode {
     /// cluster, unless it is standalone.
     async fn open(
         mut base: EarlyStartupSubsystems,
-        cluster: Option<ClusterMembership>,
+        cluster: Option<JoinedCluster>,
         events: Option<AppliedRaftEntryReceiver>,
     ) -> Result<Self, NodeError> {
         let EarlyStartupSubsystems {
@@ -140,13 +140,13 @@ impl ServerNode {
             context.features(stores, accounts.accounts(&authenticator), files.clone())?;
         let router = context.router(&features, stores, cluster.as_ref(), arbiters);
         let homes = homes(&router, cluster.as_ref().zip(events), context)?;
-        let others = cluster.as_ref().map(ClusterMembership::peer_sessions);
+        let others = cluster.as_ref().map(JoinedCluster::peer_sessions);
         let saved_sessions = SessionSaver::new(others.clone().map(peers));
         watch.lap(StartupPhase::Runtime);
         let sessions = SessionAdmin(router.clone());
         let operations = accounts.operations(&authenticator, Some(Arc::new(sessions)));
         let operations = with_node_operations(operations, cluster.as_ref(), context);
-        let lease = ClusterMembership::lease(cluster.as_ref());
+        let lease = JoinedCluster::lease(cluster.as_ref());
         let shared: SessionDependencies = (homes, Some(Arc::new(saved_sessions.clone())), lease);
         let clients = context.clients(arbiters, authenticator, certificates, features, shared)?;
         router.set_local_sessions(clients.local_sessions());
@@ -159,8 +159,7 @@ impl ServerNode {
         let web = web::listen(context, listening.web(), certificates, files, others)?;
         administration.open(operations.clone());
         watch.lap(StartupPhase::Listeners);
-        let handover =
-            ClusterMembership::serve(cluster.as_ref(), context, &router, &listening).await?;
+        let handover = JoinedCluster::serve(cluster.as_ref(), context, &router, &listening).await?;
         context.serve(stores, cluster.as_ref(), certificates, &listening)?;
         Ok(Self {
             context: base.context,
@@ -271,7 +270,7 @@ fn peers(others: ClusterSessionTransfer) -> Arc<dyn ClusterSessionRestore> {
 /// Returns the interface through which sessions reach their account's actor. In a cluster, that may be on any node.
 fn homes(
     router: &AccountRouter,
-    joined: Option<(&ClusterMembership, AppliedRaftEntryReceiver)>,
+    joined: Option<(&JoinedCluster, AppliedRaftEntryReceiver)>,
     context: &NodeContext,
 ) -> Result<Arc<dyn AccountActors>, NodeError> {
     match joined {
@@ -283,7 +282,7 @@ fn homes(
 /// Adds the administration operations for rooms and settings, and those for federation and the cluster if enabled.
 fn with_node_operations(
     operations: AdminOperations,
-    cluster: Option<&ClusterMembership>,
+    cluster: Option<&JoinedCluster>,
     context: &NodeContext,
 ) -> AdminOperations {
     let operations = operations

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use rookery_stanza::{BareJid, Jid, StanzaError};
 use rookery_xml::Element;
 
-use crate::access::{OwnerRoster, PubsubRequester};
+use crate::access::{PepOwnerRoster, PubsubRequester};
 use crate::config::PubsubLimits;
 use crate::configuration::{PubsubServiceKind, SendLastItemPolicy};
 use crate::error::not_found;
@@ -37,7 +37,7 @@ pub struct PubsubRequestProcessor<'a> {
     /// The service's pubsub nodes.
     pub nodes: &'a PubsubNodeMap,
     /// The roster of the account that owns the PEP service; empty for a standalone service.
-    pub contacts: &'a dyn OwnerRoster,
+    pub contacts: &'a dyn PepOwnerRoster,
     /// The server's limits on nodes, items and subscriptions.
     pub limits: &'a PubsubLimits,
     /// The time of the request, in unix milliseconds.

@@ -13,7 +13,7 @@ use rookery_storage::{AccountStore as _, ScramCredentials, WriteFencingToken};
 use rookery_xml::Element;
 
 use crate::{
-    OWNER, OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction,
+    OWNER, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PepOwnerRoster, PubsubAction,
     PubsubLimits, PubsubNodeMap, PubsubNotification, PubsubRequestProcessor, PubsubRequester,
     PubsubServiceKind,
 };
@@ -84,7 +84,7 @@ fn number(jid: &Jid) -> Option<usize> {
 
 // === impl ModelRoster ===
 
-impl OwnerRoster for ModelRoster {
+impl PepOwnerRoster for ModelRoster {
     fn sees_presence(&self, jid: &Jid) -> bool {
         number(jid).is_some_and(|it| self.see_presence.contains(&it))
     }

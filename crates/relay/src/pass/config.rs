@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProxyAcceptSocketConfig {
-    /// The first and the last port that the service may open, such as `[20000, 20099]`. Each user's port needs a second
-    /// one while a connection is set up.
+    /// The first and the last port that the service may open, such as `[20000, 20099]`. Each registration takes one
+    /// port, and each incoming connection takes another until the registered user has accepted it.
     pub range: Vec<u16>,
     /// The IP address to open the ports on.
     pub bind: IpAddr,

@@ -29,7 +29,7 @@ struct Model {
 
 /// The node process, account, resource and session that a change refers to.
 #[derive(Clone, Copy, Debug)]
-struct ChangeTarget {
+struct RouteChangeTarget {
     by: u32,
     account: usize,
     resource: usize,
@@ -37,17 +37,17 @@ struct ChangeTarget {
 }
 
 #[derive(Clone, Debug)]
-enum TableStep {
-    Bind(ChangeTarget, BindConflictAction),
-    Unbind(ChangeTarget),
-    Presence(ChangeTarget, Option<i8>),
-    Move(ChangeTarget, u32),
+enum RoutingTestStep {
+    Bind(RouteChangeTarget, BindConflictAction),
+    Unbind(RouteChangeTarget),
+    Presence(RouteChangeTarget, Option<i8>),
+    Move(RouteChangeTarget, u32),
     Down(u32),
     Sweep,
     Snapshot,
 }
 
-impl ChangeTarget {
+impl RouteChangeTarget {
     fn named(self) -> RoutedSessionKey {
         let Self {
             account,
@@ -81,7 +81,11 @@ impl Model {
         live.map(|(_, route)| route.clone()).collect()
     }
 
-    fn bind(&mut self, target: ChangeTarget, conflict: BindConflictAction) -> RouteChangeOutcome {
+    fn bind(
+        &mut self,
+        target: RouteChangeTarget,
+        conflict: BindConflictAction,
+    ) -> RouteChangeOutcome {
         let (resource, place) = (RESOURCES[target.resource], target.place());
         let same: Vec<SessionRef> = self
             .of(target.account)
@@ -118,7 +122,7 @@ impl Model {
         outcome
     }
 
-    fn find(&self, target: ChangeTarget) -> Option<usize> {
+    fn find(&self, target: RouteChangeTarget) -> Option<usize> {
         let by = NodeProcessId(target.by);
         self.routes.iter().position(|(of, route)| {
             *of == target.account
@@ -131,7 +135,7 @@ impl Model {
 
     fn alter(
         &mut self,
-        target: ChangeTarget,
+        target: RouteChangeTarget,
         alter: impl FnOnce(&mut SessionRoute),
     ) -> RouteChangeOutcome {
         match self.find(target) {
@@ -145,7 +149,7 @@ impl Model {
 
     fn move_session(
         &mut self,
-        target: ChangeTarget,
+        target: RouteChangeTarget,
         destination: NodeProcessId,
     ) -> RouteChangeOutcome {
         self.alter(target, |route| {
@@ -158,25 +162,25 @@ impl Model {
     /// Applies a change to the model, and returns its outcome.
     fn change(
         &mut self,
-        step: &TableStep,
-    ) -> Option<(ChangeTarget, RouteChange, RouteChangeOutcome)> {
+        step: &RoutingTestStep,
+    ) -> Option<(RouteChangeTarget, RouteChange, RouteChangeOutcome)> {
         match *step {
-            TableStep::Bind(target, conflict) => {
+            RoutingTestStep::Bind(target, conflict) => {
                 let change = RouteChange::Bind(target.named(), conflict);
                 Some((target, change, self.bind(target, conflict)))
             }
-            TableStep::Unbind(target) => {
+            RoutingTestStep::Unbind(target) => {
                 let found = self.find(target).map(|at| self.routes.remove(at));
                 let outcome =
                     found.map_or(RouteChangeOutcome::Unknown, |_| RouteChangeOutcome::Done);
                 Some((target, RouteChange::Unbind(target.named()), outcome))
             }
-            TableStep::Presence(target, priority) => {
+            RoutingTestStep::Presence(target, priority) => {
                 let change = RouteChange::Presence(target.named(), priority);
                 let outcome = self.alter(target, |route| route.priority = priority);
                 Some((target, change, outcome))
             }
-            TableStep::Move(target, destination) => {
+            RoutingTestStep::Move(target, destination) => {
                 let destination = NodeProcessId(destination);
                 let change = RouteChange::MoveSession(target.named(), destination);
                 let outcome = if self.is_alive(destination) {
@@ -186,7 +190,7 @@ impl Model {
                 };
                 Some((target, change, outcome))
             }
-            TableStep::Down(_) | TableStep::Sweep | TableStep::Snapshot => None,
+            RoutingTestStep::Down(_) | RoutingTestStep::Sweep | RoutingTestStep::Snapshot => None,
         }
     }
 
@@ -197,10 +201,10 @@ impl Model {
     }
 }
 
-fn step() -> impl Strategy<Value = TableStep> {
+fn step() -> impl Strategy<Value = RoutingTestStep> {
     let target = || {
         let parts = (1..=3u32, 0..ACCOUNTS.len(), 0..RESOURCES.len(), 1..=4u64);
-        parts.prop_map(|(by, account, resource, session)| ChangeTarget {
+        parts.prop_map(|(by, account, resource, session)| RouteChangeTarget {
             by,
             account,
             resource,
@@ -212,38 +216,38 @@ fn step() -> impl Strategy<Value = TableStep> {
         Just(BindConflictAction::Yield)
     ];
     prop_oneof![
-        8 => (target(), conflict).prop_map(|(target, conflict)| TableStep::Bind(target, conflict)),
-        6 => target().prop_map(TableStep::Unbind),
-        3 => (target(), any::<Option<i8>>()).prop_map(|(target, priority)| TableStep::Presence(target, priority)),
-        2 => (target(), 1..=3u32).prop_map(|(target, destination)| TableStep::Move(target, destination)),
-        1 => (1..=3u32).prop_map(TableStep::Down),
-        1 => Just(TableStep::Sweep),
-        1 => Just(TableStep::Snapshot),
+        8 => (target(), conflict).prop_map(|(target, conflict)| RoutingTestStep::Bind(target, conflict)),
+        6 => target().prop_map(RoutingTestStep::Unbind),
+        3 => (target(), any::<Option<i8>>()).prop_map(|(target, priority)| RoutingTestStep::Presence(target, priority)),
+        2 => (target(), 1..=3u32).prop_map(|(target, destination)| RoutingTestStep::Move(target, destination)),
+        1 => (1..=3u32).prop_map(RoutingTestStep::Down),
+        1 => Just(RoutingTestStep::Sweep),
+        1 => Just(RoutingTestStep::Snapshot),
     ]
 }
 
 /// Applies the step to the table and the model, and compares their outcomes.
-fn take(cluster: &mut TestCluster, model: &mut Model, step: &TableStep) {
+fn take(cluster: &mut TestCluster, model: &mut Model, step: &RoutingTestStep) {
     match *step {
-        TableStep::Down(run) => {
+        RoutingTestStep::Down(run) => {
             model.alive.retain(|alive| *alive != run);
             cluster.apply(RoutingCommand::Down(NodeProcessId(run)));
         }
-        TableStep::Sweep => {
+        RoutingTestStep::Sweep => {
             let before = model.routes.len();
             model.forget_dead();
             let swept = (0..ClusterRoutingTable::PARTS).map(|part| cluster.table.sweep(part).len());
             assert_eq!(swept.sum::<usize>(), before - model.routes.len());
         }
-        TableStep::Snapshot => {
+        RoutingTestStep::Snapshot => {
             model.forget_dead();
             let restoring = frames(&cluster.table.snapshot());
             cluster.table.install(restoring).unwrap();
         }
-        TableStep::Bind(target, _)
-        | TableStep::Unbind(target)
-        | TableStep::Presence(target, _)
-        | TableStep::Move(target, _)
+        RoutingTestStep::Bind(target, _)
+        | RoutingTestStep::Unbind(target)
+        | RoutingTestStep::Presence(target, _)
+        | RoutingTestStep::Move(target, _)
             if !model.is_alive(NodeProcessId(target.by)) =>
         {
             let by = NodeProcessId(target.by);
@@ -323,7 +327,7 @@ proptest! {
         let mut cluster = TestCluster::of(3);
         let mut model = Model { alive: vec![1, 2, 3], ..Model::default() };
         for step in steps {
-            if !matches!(step, TableStep::Snapshot | TableStep::Sweep) {
+            if !matches!(step, RoutingTestStep::Snapshot | RoutingTestStep::Sweep) {
                 take(&mut cluster, &mut model, &step);
             }
         }

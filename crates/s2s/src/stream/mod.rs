@@ -14,7 +14,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use rookery_stanza::{InvalidStanza, Stanza, StreamCondition, StreamError, ns};
-use rookery_stream::{ClientStreamConfig, FrameOrSkipped, StreamFrame, StreamFramer, stream_error};
+use rookery_stream::{
+    ClientStreamConfig, FrameOrSkippedElement, StreamFrame, StreamFramer, stream_error,
+};
 
 use crate::bidi;
 use crate::dialback::{self, DialbackVerdict};
@@ -58,7 +60,7 @@ pub(crate) enum S2sStreamEffect {
 }
 
 /// The negotiated state of an outbound stream.
-pub(crate) struct NegotiatedStream {
+pub(crate) struct NegotiatedOutboundStream {
     pub(crate) config: Arc<ClientStreamConfig>,
     pub(crate) policy: Arc<FederationPolicy>,
     pub(crate) framing: StreamFramer,
@@ -150,7 +152,10 @@ impl S2sStream {
     }
 
     /// Creates an outbound stream from its negotiated state.
-    pub(crate) fn opened(opened: NegotiatedStream, proof: CertificateDomainCheckFn) -> Self {
+    pub(crate) fn opened(
+        opened: NegotiatedOutboundStream,
+        proof: CertificateDomainCheckFn,
+    ) -> Self {
         let mut stream = Self::new(opened.config, opened.policy, String::new());
         stream.framing = opened.framing;
         stream.peer_header = Some(opened.peer_header);
@@ -257,13 +262,13 @@ impl S2sStream {
                 self.framing.next_or_skip()
             } else {
                 let frame = self.framing.next_frame();
-                frame.map(|frame| frame.map(FrameOrSkipped::Frame))
+                frame.map(|frame| frame.map(FrameOrSkippedElement::Frame))
             };
             match next {
                 Ok(Some(scanned)) => {
                     let handled = match scanned {
-                        FrameOrSkipped::Frame(frame) => self.frame(frame, effects),
-                        FrameOrSkipped::Skipped { head, cause } => {
+                        FrameOrSkippedElement::Frame(frame) => self.frame(frame, effects),
+                        FrameOrSkippedElement::Skipped { head, cause } => {
                             self.reject_xml(&head, cause, effects)
                         }
                     };

@@ -338,7 +338,7 @@ pub(crate) async fn has_upload(server: &Server) -> bool {
 }
 
 /// An IQ request that Alice sends, and a text that the response must contain.
-pub(crate) struct DataProbe {
+pub(crate) struct StoredDataQuery {
     pub(crate) kind: &'static str,
     pub(crate) to: &'static str,
     pub(crate) request: String,
@@ -346,7 +346,7 @@ pub(crate) struct DataProbe {
 }
 
 /// Requests for the data that is deleted with Alice's account.
-pub(crate) fn own_probes() -> Vec<DataProbe> {
+pub(crate) fn own_probes() -> Vec<StoredDataQuery> {
     let items = |node| format!("<pubsub xmlns='{PUBSUB}'><items node='{node}'/></pubsub>");
     let mut own = probes(&[
         ("get", ALICE, "<query xmlns='jabber:iq:roster'/>", "Bobby"),
@@ -397,7 +397,7 @@ pub(crate) fn own_probes() -> Vec<DataProbe> {
 }
 
 /// Requests that depend on Alice's rights in the room and at the pubsub service.
-fn rights_probes() -> Vec<DataProbe> {
+fn rights_probes() -> Vec<StoredDataQuery> {
     probes(&[
         ("set", ROOM, "<query xmlns='urn:xmpp:mam:2'/>", "room text"),
         (
@@ -422,7 +422,7 @@ fn rights_probes() -> Vec<DataProbe> {
 }
 
 /// Requests for the data that outlives Alice's account.
-pub(crate) fn shared_probes() -> Vec<DataProbe> {
+pub(crate) fn shared_probes() -> Vec<StoredDataQuery> {
     let info = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
     probes(&[
         (
@@ -443,13 +443,15 @@ pub(crate) fn shared_probes() -> Vec<DataProbe> {
     ])
 }
 
-fn probes(rows: &[(&'static str, &'static str, &str, &'static str)]) -> Vec<DataProbe> {
-    let probes = rows.iter().map(|&(kind, to, request, expected)| DataProbe {
-        kind,
-        to,
-        request: request.to_owned(),
-        expected,
-    });
+fn probes(rows: &[(&'static str, &'static str, &str, &'static str)]) -> Vec<StoredDataQuery> {
+    let probes = rows
+        .iter()
+        .map(|&(kind, to, request, expected)| StoredDataQuery {
+            kind,
+            to,
+            request: request.to_owned(),
+            expected,
+        });
     probes.collect()
 }
 

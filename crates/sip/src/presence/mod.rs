@@ -20,7 +20,7 @@ use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
 use crate::status;
 use subscription::SipContactSubscription;
 use table::SubscriptionTable;
-use watchers::Watchers;
+use watchers::SipWatcherSubscriptions;
 
 /// The `kind` of the store records that hold a SIP domain's presence subscriptions.
 pub(crate) const RECORD_KIND: &str = "sip.subscription";
@@ -38,7 +38,7 @@ pub(crate) struct SipAndXmppUserPair {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PresenceLimits {
+pub(crate) struct SipSubscriptionLimits {
     /// Maximum subscriptions in each direction.
     pub(crate) subscriptions: usize,
     pub(crate) subscriptions_per_user: usize,
@@ -63,10 +63,10 @@ pub(crate) struct PresenceActions {
 
 /// All presence subscriptions of one SIP domain.
 #[derive(Debug)]
-pub(crate) struct PresenceGateway {
-    limits: PresenceLimits,
+pub(crate) struct SipPresenceSubscriptions {
+    limits: SipSubscriptionLimits,
     subscriptions: SubscriptionTable<SipContactSubscription>,
-    watchers: SubscriptionTable<Watchers>,
+    watchers: SubscriptionTable<SipWatcherSubscriptions>,
 }
 
 // === impl SipAndXmppUserPair ===
@@ -96,16 +96,16 @@ impl PresenceActions {
     }
 }
 
-// === impl PresenceGateway ===
+// === impl SipPresenceSubscriptions ===
 
-impl PresenceGateway {
+impl SipPresenceSubscriptions {
     /// Rebuilds the subscriptions from their stored records. The following timer ticks refresh
     /// them.
     ///
     /// # Errors
     /// A record is damaged, or a newer version wrote it.
     pub(crate) fn restore(
-        limits: PresenceLimits,
+        limits: SipSubscriptionLimits,
         records: &[AccountRecord],
     ) -> Result<Self, StoreError> {
         Ok(Self {
@@ -228,7 +228,7 @@ impl PresenceGateway {
             );
         }
         let seconds = self.limits.seconds;
-        let subscribe = |it: &mut Watchers, actions: &mut _| {
+        let subscribe = |it: &mut SipWatcherSubscriptions, actions: &mut _| {
             it.handle_subscribe(users, request, seconds, actions)
         };
         let response = self.watchers.update(users, actions, subscribe).flatten()?;

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use rookery_stanza::BareJid;
 use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 
-use super::{PresenceActions, PresenceLimits, RECORD_KIND, SipAndXmppUserPair};
+use super::{PresenceActions, RECORD_KIND, SipAndXmppUserPair, SipSubscriptionLimits};
 
 /// Maximum number of subscription timers handled per tick. The limit spreads out the SIP requests
 /// after a restart, when all timers are due at once.
@@ -121,7 +121,11 @@ impl<S: SubscriptionState> SubscriptionTable<S> {
 
     /// Adds an empty subscription unless one exists; the caller must then [`update`](Self::update)
     /// it. Returns false if a subscription limit has been reached.
-    pub(super) fn admit(&mut self, users: &SipAndXmppUserPair, limits: PresenceLimits) -> bool {
+    pub(super) fn admit(
+        &mut self,
+        users: &SipAndXmppUserPair,
+        limits: SipSubscriptionLimits,
+    ) -> bool {
         let key = Self::key(users);
         if self.entries.contains_key(&key) {
             return true;

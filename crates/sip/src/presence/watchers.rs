@@ -40,7 +40,7 @@ const RETRY_SECONDS: u32 = 5;
 const STORED_SEQUENCE_STEP: u32 = 256;
 
 #[derive(Debug, Default)]
-pub(super) struct Watchers {
+pub(super) struct SipWatcherSubscriptions {
     watchers: Vec<Watcher>,
     is_approved: bool,
     /// Whether these subscriptions were just loaded from the store, so that the gateway still has
@@ -88,9 +88,9 @@ struct WatcherRecord {
     expires_at: u64,
 }
 
-// === impl Watchers ===
+// === impl SipWatcherSubscriptions ===
 
-impl Watchers {
+impl SipWatcherSubscriptions {
     /// Handles a SUBSCRIBE (RFC 6665 §4.2.1). `None` if it belongs to an unknown dialog.
     pub(super) fn handle_subscribe(
         &mut self,
@@ -320,7 +320,7 @@ impl Watchers {
     }
 }
 
-impl SubscriptionState for Watchers {
+impl SubscriptionState for SipWatcherSubscriptions {
     const IS_INBOUND: bool = true;
 
     fn next_timer(&self) -> Option<u64> {

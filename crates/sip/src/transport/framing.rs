@@ -17,7 +17,7 @@ const END_OF_HEADERS: &[u8] = b"\r\n\r\n";
 
 /// A SIP message that could be parsed.
 #[derive(Debug, PartialEq)]
-pub(super) struct ParsedMessage {
+pub(super) struct ParsedSipMessage {
     pub(super) message: SipMessage,
     /// The status code with which to refuse the request, if its size, method or version is not supported.
     pub(super) refusal: Option<u32>,
@@ -26,7 +26,7 @@ pub(super) struct ParsedMessage {
 /// One unit read from a SIP connection over TCP or TLS: a message, a keep-alive ping or invalid input.
 #[derive(Debug, PartialEq)]
 pub(super) enum SipFrame {
-    Message(Box<ParsedMessage>),
+    Message(Box<ParsedSipMessage>),
     /// A keep-alive ping (RFC 5626 §4.4.1).
     Ping,
     /// A message that could not be parsed, and was skipped.
@@ -68,7 +68,7 @@ impl SipFramer {
         let parsed = if head + body > MAX_MESSAGE_BYTES {
             self.to_skip = body;
             let refusal = Some(513);
-            parse(&self.buffer.split_to(head)).map(|it| ParsedMessage { refusal, ..it })
+            parse(&self.buffer.split_to(head)).map(|it| ParsedSipMessage { refusal, ..it })
         } else if head + body <= self.buffer.len() {
             parse(&self.buffer.split_to(head + body))
         } else {
@@ -81,7 +81,7 @@ impl SipFramer {
 /// Parses a UDP datagram. `None` if it is not a SIP message.
 ///
 /// Without a `Content-Length` header, the body is the rest of the datagram.
-pub(super) fn parse_datagram(datagram: &[u8]) -> Option<ParsedMessage> {
+pub(super) fn parse_datagram(datagram: &[u8]) -> Option<ParsedSipMessage> {
     let mut parsed = parse(datagram)?;
     let is_length = |header: &Header| matches!(header, Header::ContentLength(_));
     if let SipMessage::Request(request) = &mut parsed.message
@@ -92,20 +92,20 @@ pub(super) fn parse_datagram(datagram: &[u8]) -> Option<ParsedMessage> {
     Some(parsed)
 }
 
-fn parse(bytes: &[u8]) -> Option<ParsedMessage> {
+fn parse(bytes: &[u8]) -> Option<ParsedSipMessage> {
     let Ok(message) = SipMessage::try_from(bytes) else {
         return parse_unknown_method(bytes);
     };
     let is_other_version =
         matches!(&message, SipMessage::Request(request) if request.version != Version::V2);
     let refusal = is_other_version.then_some(505);
-    Some(ParsedMessage { message, refusal })
+    Some(ParsedSipMessage { message, refusal })
 }
 
 /// Parses a request whose method `rsipstack` does not know, so that it can be refused with 501
 /// (RFC 3261 §21.5.2). The method is replaced with `INFO` in the request line. `CSeq` keeps the
 /// real method, for the response.
-fn parse_unknown_method(bytes: &[u8]) -> Option<ParsedMessage> {
+fn parse_unknown_method(bytes: &[u8]) -> Option<ParsedSipMessage> {
     let (method, rest) = bytes.split_at_checked(memchr::memchr(b' ', bytes)?)?;
     let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"-.!%*_+`'~".contains(byte);
     if method.is_empty() || !method.iter().all(is_token) {
@@ -113,7 +113,7 @@ fn parse_unknown_method(bytes: &[u8]) -> Option<ParsedMessage> {
     }
     let message = SipMessage::try_from([b"INFO", rest].concat().as_slice()).ok()?;
     let refusal = Some(501);
-    Some(ParsedMessage { message, refusal })
+    Some(ParsedSipMessage { message, refusal })
 }
 
 /// The length of the start line and the headers, with the empty line after them.

@@ -29,7 +29,7 @@ use tokio::sync::mpsc;
 
 use crate::config::{SipConfig, SipTransport};
 use crate::metrics::{SipMetrics, SipRefusalReason};
-use framing::ParsedMessage;
+use framing::ParsedSipMessage;
 pub(crate) use proxy::SipProxy;
 pub(crate) use server::serve;
 
@@ -55,7 +55,7 @@ pub(crate) struct SipEndpoint {
     transactions: EndpointInnerRef,
     udp: Vec<Arc<UdpSocket>>,
     tls: Option<S2sTls>,
-    received: mpsc::Sender<ReceivedMessage>,
+    received: mpsc::Sender<ReceivedSipMessage>,
     /// The rate limit of new requests; `None` if there is none.
     requests: Option<(RefillRate, Mutex<TokenBucket>)>,
     /// The tasks that serve sockets and timers.
@@ -67,13 +67,13 @@ pub(crate) struct SipEndpoint {
 /// The gateway's listening sockets, and its queues of received SIP messages and new transactions.
 pub(crate) struct SipListeners {
     streams: Vec<(TcpListener, SipTransport)>,
-    received: mpsc::Receiver<ReceivedMessage>,
+    received: mpsc::Receiver<ReceivedSipMessage>,
     transactions: TransactionReceiver,
 }
 
 /// A SIP message from a proxy.
-struct ReceivedMessage {
-    parsed: ParsedMessage,
+struct ReceivedSipMessage {
+    parsed: ParsedSipMessage,
     /// The connection on which to respond.
     connection: SipConnection,
     source: SocketAddr,

@@ -17,11 +17,11 @@ use tokio::net::{TcpStream, UdpSocket, lookup_host};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::stream::SipStream;
+use super::stream::SipConnectionHandle;
 use super::{SipEndpoint, convert, udp_connection};
 use crate::config::{SipDomainConfig, SipTransport, can_reach};
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
-use crate::metrics::{RequestDirection, ResponseClass};
+use crate::metrics::{SipRequestDirection, SipResponseClass};
 
 /// Timeout for resolving the proxy's name and connecting to it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ struct SipProxyConnection {
 #[derive(Clone)]
 enum ProxySocket {
     Udp(Arc<UdpSocket>),
-    Stream(SipStream),
+    Stream(SipConnectionHandle),
 }
 
 /// Why a request has no response from the proxy.
@@ -99,7 +99,7 @@ impl SipProxy {
                 if matches!(response.status, 401 | 407) {
                     self.warn("the SIP proxy asks the gateway for a password; configure it to trust the gateway's address");
                 }
-                let class = ResponseClass::of(response.status);
+                let class = SipResponseClass::of(response.status);
                 (response, class)
             }
             Err(SipSendFailure::Unsent(status)) => return SipResponse::new(status),
@@ -109,17 +109,17 @@ impl SipProxy {
                 );
                 (
                     SipResponse::because(408, "No Response"),
-                    ResponseClass::None,
+                    SipResponseClass::None,
                 )
             }
             Err(SipSendFailure::Unreachable) => (
                 SipResponse::because(503, "Proxy Unreachable"),
-                ResponseClass::None,
+                SipResponseClass::None,
             ),
         };
         self.endpoint
             .metrics
-            .count_request(RequestDirection::Out, method, class);
+            .count_request(SipRequestDirection::Out, method, class);
         response
     }
 
@@ -287,10 +287,10 @@ impl SipProxy {
                     .verify_domain(host)
                     .or_else(|_| certificate.verify_domain(&domain));
                 verified.map_err(io::Error::other)?;
-                SipStream::start(endpoint, socket, proxy, transport).await?
+                SipConnectionHandle::start(endpoint, socket, proxy, transport).await?
             }
             None if transport == SipTransport::Tcp => {
-                SipStream::start(endpoint, socket, proxy, transport).await?
+                SipConnectionHandle::start(endpoint, socket, proxy, transport).await?
             }
             None => {
                 return Err(io::Error::other(

@@ -16,13 +16,13 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::framing::{MAX_MESSAGE_BYTES, ParsedMessage, parse_datagram};
-use super::stream::SipStream;
-use super::{ReceivedMessage, SipEndpoint, SipListeners, convert, udp_connection};
+use super::framing::{MAX_MESSAGE_BYTES, ParsedSipMessage, parse_datagram};
+use super::stream::SipConnectionHandle;
+use super::{ReceivedSipMessage, SipEndpoint, SipListeners, convert, udp_connection};
 use crate::config::SipTransport;
 use crate::context::SipGatewayContext;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
-use crate::metrics::{RequestDirection, ResponseClass, SipRefusalReason};
+use crate::metrics::{SipRefusalReason, SipRequestDirection, SipResponseClass};
 use crate::order::{InboundMessageSequencer, MessageSequenceGuard};
 use crate::{inbound, pager, status};
 
@@ -90,7 +90,7 @@ async fn read_datagrams(endpoint: Arc<SipEndpoint>, socket: Arc<UdpSocket>) {
         drop(
             endpoint
                 .received
-                .send(ReceivedMessage {
+                .send(ReceivedSipMessage {
                     parsed,
                     connection,
                     source,
@@ -124,7 +124,7 @@ async fn accept(
     socket: TcpStream,
     peer: SocketAddr,
     transport: SipTransport,
-) -> io::Result<SipStream> {
+) -> io::Result<SipConnectionHandle> {
     match endpoint
         .tls
         .as_ref()
@@ -132,9 +132,9 @@ async fn accept(
     {
         Some(tls) => {
             let (socket, _) = timeout(HANDSHAKE_TIMEOUT, tls.accept(socket, None, false)).await??;
-            SipStream::start(endpoint, socket, peer, transport).await
+            SipConnectionHandle::start(endpoint, socket, peer, transport).await
         }
-        None => SipStream::start(endpoint, socket, peer, transport).await,
+        None => SipConnectionHandle::start(endpoint, socket, peer, transport).await,
     }
 }
 
@@ -142,7 +142,7 @@ async fn accept(
 /// each new transaction.
 async fn admit_all(
     context: Arc<SipGatewayContext>,
-    mut received: mpsc::Receiver<ReceivedMessage>,
+    mut received: mpsc::Receiver<ReceivedSipMessage>,
     mut transactions: TransactionReceiver,
 ) {
     let mut order = InboundMessageSequencer::default();
@@ -174,9 +174,9 @@ async fn admit_all(
 
 /// Passes a received SIP message to `rsipstack`, or refuses it. For an accepted request, returns
 /// the sender's SIP domain.
-async fn admit(context: &SipGatewayContext, received: ReceivedMessage) -> Option<BareJid> {
-    let ReceivedMessage {
-        parsed: ParsedMessage { message, refusal },
+async fn admit(context: &SipGatewayContext, received: ReceivedSipMessage) -> Option<BareJid> {
+    let ReceivedSipMessage {
+        parsed: ParsedSipMessage { message, refusal },
         connection,
         source,
         transport,
@@ -239,9 +239,9 @@ fn check(
     });
     checked.inspect_err(|refusal| {
         context.metrics.count_request(
-            RequestDirection::In,
+            SipRequestDirection::In,
             request.method(),
-            ResponseClass::of(refusal.status),
+            SipResponseClass::of(refusal.status),
         );
     })
 }
@@ -325,9 +325,9 @@ async fn respond(
         _ = Box::pin(transaction.receive()) => return,
     };
     context.metrics.count_request(
-        RequestDirection::In,
+        SipRequestDirection::In,
         request.method(),
-        ResponseClass::of(response.status),
+        SipResponseClass::of(response.status),
     );
     let response = convert::to_response(&transaction.original, response, &random_id());
     let mut sent = transaction.respond(response.clone()).await;

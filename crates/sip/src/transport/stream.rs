@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::framing::{SipFrame, SipFramer};
-use super::{ReceivedMessage, SipEndpoint};
+use super::{ReceivedSipMessage, SipEndpoint};
 use crate::config::SipTransport;
 use crate::metrics::SipRefusalReason;
 
@@ -28,7 +28,7 @@ const READ_BUFFER_BYTES: usize = 16 * 1024;
 
 /// A handle to a running connection. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct SipStream {
+pub(super) struct SipConnectionHandle {
     pub(super) connection: SipConnection,
     /// Cancelled when the connection has closed. Cancelling it closes the connection.
     pub(super) closed: CancellationToken,
@@ -37,7 +37,7 @@ pub(super) struct SipStream {
     reads: Arc<AtomicU64>,
 }
 
-impl SipStream {
+impl SipConnectionHandle {
     /// Starts the task that reads and writes `socket`.
     pub(super) async fn start(
         endpoint: &Arc<SipEndpoint>,
@@ -92,7 +92,7 @@ impl SipStream {
         loop {
             match framer.next_frame() {
                 Some(SipFrame::Message(parsed)) => {
-                    let received = ReceivedMessage {
+                    let received = ReceivedSipMessage {
                         parsed: *parsed,
                         connection: self.connection.clone(),
                         source,

@@ -22,7 +22,7 @@ use crate::traffic::PAYLOAD_BYTES;
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Results of one benchmark run.
-pub(crate) struct RunResult {
+pub(crate) struct LogBenchmarkResult {
     pub(crate) messages: u64,
     pub(crate) time: Duration,
     /// Latencies in microseconds.
@@ -84,7 +84,7 @@ pub(crate) async fn closed_loop(
     at_once: usize,
     time: Duration,
     append: impl AsyncFn(),
-) -> RunResult {
+) -> LogBenchmarkResult {
     let before = ProcessUsage::until_now();
     let delays = RefCell::new(delays());
     let started = Instant::now();
@@ -96,7 +96,7 @@ pub(crate) async fn closed_loop(
         }
     };
     join_all((0..at_once).map(|_| caller())).await;
-    RunResult::of(delays.into_inner(), started, before)
+    LogBenchmarkResult::of(delays.into_inner(), started, before)
 }
 
 /// Open-loop load: appends at a fixed rate without waiting for earlier appends.
@@ -108,7 +108,7 @@ pub(crate) async fn open_loop<T: 'static>(
     time: Duration,
     append: impl AsyncFn() -> T + 'static,
     afterwards: impl AsyncFn(T) + 'static,
-) -> RunResult {
+) -> LogBenchmarkResult {
     let before = ProcessUsage::until_now();
     let delays = Rc::new(RefCell::new(delays()));
     let work = Rc::new((append, afterwards));
@@ -132,10 +132,10 @@ pub(crate) async fn open_loop<T: 'static>(
     tasks.run_until(pace).await;
     tasks.await;
     let delays = delays.borrow().clone();
-    RunResult::of(delays, started, before)
+    LogBenchmarkResult::of(delays, started, before)
 }
 
-impl RunResult {
+impl LogBenchmarkResult {
     fn of(delays: Histogram<u64>, started: Instant, before: ProcessUsage) -> Self {
         Self {
             messages: delays.len(),
@@ -185,18 +185,18 @@ impl DiskSyncBaseline {
 }
 
 /// Measures the raw disk's latency for a small synced write.
-pub(crate) async fn disk(time: Duration) -> RunResult {
+pub(crate) async fn disk(time: Duration) -> LogBenchmarkResult {
     let disk = DiskSyncBaseline::new();
     closed_loop(1, time, async || disk.sync()).await
 }
 
 /// Samples the raw disk's sync latency in the background during another measurement.
-pub(crate) struct DiskProbe {
+pub(crate) struct DiskSyncLatencySampler {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Histogram<u64>>,
 }
 
-impl DiskProbe {
+impl DiskSyncLatencySampler {
     pub(crate) fn start() -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&stop);

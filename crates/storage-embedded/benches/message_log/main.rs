@@ -30,7 +30,7 @@ use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
-use load::{DiskProbe, RunResult, closed_loop, disk, millis, open_loop};
+use load::{DiskSyncLatencySampler, LogBenchmarkResult, closed_loop, disk, millis, open_loop};
 use traffic::{ACCOUNTS, MessageGenerator, account};
 
 fn main() {
@@ -146,7 +146,7 @@ async fn fixed_rates(time: Duration) {
         let log = open_with_metrics(folder.path(), &registry);
         let traffic = MessageGenerator::new();
         let (appending, confirming) = (Arc::clone(&log), Arc::clone(&log));
-        let beside = DiskProbe::start();
+        let beside = DiskSyncLatencySampler::start();
         let run = open_loop(
             rate,
             time,
@@ -224,7 +224,7 @@ fn print_header() {
     println!("|---|---|---|---|---|---|---|---|---|");
 }
 
-fn print(what: &str, callers: &str, run: &RunResult) {
+fn print(what: &str, callers: &str, run: &LogBenchmarkResult) {
     let milliseconds = u64::try_from(run.time.as_millis())
         .unwrap_or(u64::MAX)
         .max(1);

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::commit_group::LogWriteJob;
 use super::disk::FileSystemDirectory;
 use super::entry::{AccountMessageCopyProto, MessageLogEntry, MessageLogEvent, MessageStoredEvent};
-use super::index::{self, LogEventWithPosition, StoredMessageLocation};
+use super::index::{self, LogEventWithPosition, MessageIndexEntry};
 use super::journal::{JournalError, JournalPosition, SegmentFiles};
 use super::reading::LogReadError;
 use super::unindexed::{CommittedLogEnd, UnindexedChanges};
@@ -232,7 +232,7 @@ impl MessageLogExporter {
     fn row(
         &self,
         account: &BareJid,
-        found: StoredMessageLocation,
+        found: MessageIndexEntry,
     ) -> Result<MessageRowBackup, LogReadError> {
         let MessageLogEvent::Message(message) =
             MessageLogEntry::read(self.segments.read(found.place)?)?

@@ -15,7 +15,7 @@ use super::entry::{
 };
 use super::failure;
 use super::frame::RecordPosition;
-use super::index::{IndexedAccount, StoredMessageLocation};
+use super::index::{IndexedAccount, MessageIndexEntry};
 use super::journal::{JournalError, JournalPosition, JournalRecord, SegmentFiles};
 use super::write_queue::LogWriteQueue;
 
@@ -81,7 +81,7 @@ pub(crate) fn row_pointing_to(
     connection: &Connection,
     row: &AccountMessageCopyProto,
     place: RecordPosition,
-) -> Result<Option<StoredMessageLocation>, StoreError> {
+) -> Result<Option<MessageIndexEntry>, StoreError> {
     let indexed_account = IndexedAccount::read(connection, &row.account);
     let found =
         indexed_account.and_then(|indexed_account| indexed_account.by_id(connection, row.id()));

@@ -10,7 +10,7 @@ use rookery_storage::message_log::{
 };
 
 use super::frame::RecordPosition;
-use super::index::StoredMessageLocation;
+use super::index::MessageIndexEntry;
 
 /// The body of one record in the message log.
 #[derive(Clone, PartialEq, Message)]
@@ -36,7 +36,7 @@ pub(crate) enum MessageLogEvent {
     Erased(AccountLogErasedEvent),
     /// A dummy record (filler) that takes the place of a damaged or erased record.
     #[prost(message, tag = "5")]
-    Filler(ErasedRecordPadding),
+    Filler(FillerRecordProto),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -121,7 +121,7 @@ pub(crate) struct AccountLogErasedEvent {
 /// A dummy record (filler) that overwrites a damaged or erased record. Its field values are chosen
 /// so that it has the same length and checksum as the overwritten record.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct ErasedRecordPadding {
+pub(crate) struct FillerRecordProto {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) padding: Bytes,
     #[prost(uint64, tag = "2")]
@@ -260,7 +260,7 @@ impl AccountMessageCopyProto {
     }
 
     /// Copies the message's current flags ("archived", "awaiting delivery") from the index entry `found`.
-    pub(crate) fn copy_flags(&mut self, found: StoredMessageLocation) {
+    pub(crate) fn copy_flags(&mut self, found: MessageIndexEntry) {
         self.archived = found.archived;
         self.owed = found.owed;
     }

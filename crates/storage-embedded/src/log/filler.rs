@@ -4,7 +4,7 @@
 
 use std::io;
 
-use super::entry::{ErasedRecordPadding, MessageLogEvent};
+use super::entry::{FillerRecordProto, MessageLogEvent};
 use super::frame::{HEADER_LEN, RecordHeader, RecordPosition};
 use super::journal::SegmentFiles;
 
@@ -69,7 +69,7 @@ fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     for more in [0, 1, 1 << 7, 1 << 14] {
         for padding in (0..=length).rev().take(24) {
             let padding = vec![0; padding].into();
-            let lost = ErasedRecordPadding {
+            let lost = FillerRecordProto {
                 padding,
                 length_adjustment: more,
                 patch,

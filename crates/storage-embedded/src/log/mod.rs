@@ -67,7 +67,7 @@ use health::MessageLogHealth;
 use indexer::{MessageLogIndexer, SegmentCleanupState};
 use journal::SegmentFiles;
 use metrics::MessageLogMetrics;
-use position_cache::AccountLogPositionCache;
+use position_cache::AccountAppendStateCache;
 use preallocator::SegmentPreallocator;
 use unindexed::UnindexedChanges;
 use write_queue::LogWriteQueue;
@@ -122,7 +122,7 @@ impl EmbeddedMessageLog {
         let writer = MessageLogWriter {
             journal,
             segments: Arc::clone(&segments),
-            append_states: AccountLogPositionCache::new(
+            append_states: AccountAppendStateCache::new(
                 Arc::clone(&tail),
                 open::open_reader(&file)?,
             ),

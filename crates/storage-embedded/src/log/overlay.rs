@@ -12,7 +12,7 @@ use super::entry::{
     AccountMessageCopyProto, MessageLogEvent, MessageStoredEvent, MessagesDeliveredEvent,
 };
 use super::frame::RecordPosition;
-use super::index::{LogEventWithPosition, StoredMessageLocation};
+use super::index::{LogEventWithPosition, MessageIndexEntry};
 
 /// The changes to one account's message log that the index does not contain yet.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ pub(crate) struct UnindexedAccountChanges {
 /// A stored message that the index does not contain yet.
 #[derive(Debug)]
 pub(crate) struct UnindexedMessage {
-    pub(crate) location: StoredMessageLocation,
+    pub(crate) location: MessageIndexEntry,
     pub(crate) ingress: StanzaDedupId,
     received: u64,
     with: String,
@@ -105,7 +105,7 @@ impl UnindexedAccountChanges {
     }
 
     /// Finds the message with this id among the unindexed ones.
-    pub(crate) fn row(&self, id: StoredMessageId) -> Option<StoredMessageLocation> {
+    pub(crate) fn row(&self, id: StoredMessageId) -> Option<MessageIndexEntry> {
         self.rows.get(&id).map(|row| row.location)
     }
 
@@ -120,7 +120,7 @@ impl UnindexedAccountChanges {
     }
 
     /// Updates a message's index entry with changes that are not indexed yet: a confirmed delivery, or a moved record.
-    pub(crate) fn apply_to(&self, mut found: StoredMessageLocation) -> StoredMessageLocation {
+    pub(crate) fn apply_to(&self, mut found: MessageIndexEntry) -> MessageIndexEntry {
         found.owed &= !self.confirmed.contains(&found.id);
         for (from, to) in self.moved.get(&found.id).into_iter().flatten() {
             found.relocate(*from, *to);
@@ -138,7 +138,7 @@ impl UnindexedMessage {
         row: &AccountMessageCopyProto,
     ) -> Self {
         Self {
-            location: StoredMessageLocation {
+            location: MessageIndexEntry {
                 id: row.id(),
                 place,
                 archived: row.archived,

@@ -11,9 +11,9 @@ use rookery_storage::message_log::{
 use rusqlite::Connection;
 
 use super::failure;
-use super::index::StoredMessageLocation;
+use super::index::MessageIndexEntry;
 use super::unindexed::UnindexedChanges;
-use super::view::{self, AccountLogSnapshot, AccountLogWritePosition};
+use super::view::{self, AccountAppendState, AccountLogSnapshot};
 
 /// Number of accounts in the log writer's cache above which unused entries are evicted.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
@@ -23,17 +23,17 @@ const MAX_NEW_SESSIONS: usize = 256;
 
 /// Caches what the writer needs to append to each account's message log. Entries are loaded from the index.
 #[derive(Debug)]
-pub(crate) struct AccountLogPositionCache {
+pub(crate) struct AccountAppendStateCache {
     tail: Arc<UnindexedChanges>,
     connection: Connection,
-    entries: HashMap<BareJid, CachedAccountLogPosition>,
+    entries: HashMap<BareJid, CachedAccountAppendState>,
     /// Accounts whose cache entries track too many sending sessions. The next call to `sweep` evicts them.
     stale: Vec<BareJid>,
 }
 
 #[derive(Debug)]
-struct CachedAccountLogPosition {
-    state: AccountLogWritePosition,
+struct CachedAccountAppendState {
+    state: AccountAppendState,
     /// Whether this cache entry was used since the last eviction pass (`sweep`).
     used: bool,
     /// Limit on the sending sessions that this cache entry tracks for duplicate detection. At the
@@ -41,9 +41,9 @@ struct CachedAccountLogPosition {
     reload_at_sessions: usize,
 }
 
-// === impl AccountLogPositionCache ===
+// === impl AccountAppendStateCache ===
 
-impl AccountLogPositionCache {
+impl AccountAppendStateCache {
     pub(crate) fn new(tail: Arc<UnindexedChanges>, connection: Connection) -> Self {
         Self {
             tail,
@@ -59,7 +59,7 @@ impl AccountLogPositionCache {
         &mut self,
         account: &BareJid,
         now: u64,
-    ) -> Result<&mut AccountLogWritePosition, StoreError> {
+    ) -> Result<&mut AccountAppendState, StoreError> {
         if !self.entries.contains_key(account) {
             self.load(account, now)?;
         }
@@ -78,7 +78,7 @@ impl AccountLogPositionCache {
 
     fn load(&mut self, account: &BareJid, now: u64) -> Result<(), StoreError> {
         let home = self.with_snapshot(account, |view| view.append_state(now))?;
-        let kept = CachedAccountLogPosition {
+        let kept = CachedAccountAppendState {
             used: true,
             reload_at_sessions: MAX_NEW_SESSIONS + 2 * home.highest_counts.len(),
             state: home,
@@ -111,7 +111,7 @@ impl AccountLogPositionCache {
         &self,
         account: &str,
         id: StoredMessageId,
-    ) -> Result<Option<StoredMessageLocation>, StoreError> {
+    ) -> Result<Option<MessageIndexEntry>, StoreError> {
         let found =
             view::with_snapshot(&self.connection, &self.tail, account, |view| view.by_id(id));
         let found = found.map_err(failure::of_sqlite)?;

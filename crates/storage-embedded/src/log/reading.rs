@@ -14,7 +14,7 @@ use rusqlite::Connection;
 
 use super::entry::{MessageLogEntry, MessageLogEvent};
 use super::failure;
-use super::index::StoredMessageLocation;
+use super::index::MessageIndexEntry;
 use super::journal::{JournalError, SegmentFiles};
 use super::unindexed::UnindexedChanges;
 use super::view::{self, AccountLogSnapshot};
@@ -126,7 +126,7 @@ impl AccountLogReader<'_> {
         ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, LogReadError> {
-        let is_in_set = |found: &StoredMessageLocation| match set {
+        let is_in_set = |found: &MessageIndexEntry| match set {
             StoredMessageSet::Archived => found.archived,
             StoredMessageSet::Owed => found.owed,
         };
@@ -145,7 +145,7 @@ impl AccountLogReader<'_> {
     /// Total size in bytes of the log records of the account's undelivered messages.
     pub(crate) fn owed_bytes(&self) -> Result<usize, LogReadError> {
         let owed = self.view.owed(None, usize::MAX)?.into_iter();
-        let size = |found: StoredMessageLocation| match self.segments.size(found.place) {
+        let size = |found: MessageIndexEntry| match self.segments.size(found.place) {
             Err(JournalError::Damaged(_)) => Ok(0),
             size => Ok(size?),
         };
@@ -160,7 +160,7 @@ impl AccountLogReader<'_> {
     fn read_rows(
         &self,
         set: StoredMessageSet,
-        found: impl Iterator<Item = rusqlite::Result<Option<StoredMessageLocation>>>,
+        found: impl Iterator<Item = rusqlite::Result<Option<MessageIndexEntry>>>,
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, LogReadError> {
         let read = |found| match set {
@@ -181,7 +181,7 @@ impl AccountLogReader<'_> {
 
     /// Reads an undelivered message. If its record is damaged, returns the message with an empty payload instead of
     /// failing. Delivery then drops this message, and continues with the account's other messages.
-    fn owed_row(&self, found: StoredMessageLocation) -> Result<MessageRow, LogReadError> {
+    fn owed_row(&self, found: MessageIndexEntry) -> Result<MessageRow, LogReadError> {
         let place = match self.row(found) {
             Err(LogReadError::Journal(JournalError::Damaged(place))) => place,
             row => return row,
@@ -208,11 +208,11 @@ impl AccountLogReader<'_> {
         })
     }
 
-    fn row(&self, found: StoredMessageLocation) -> Result<MessageRow, LogReadError> {
+    fn row(&self, found: MessageIndexEntry) -> Result<MessageRow, LogReadError> {
         let record = self.segments.read(found.place)?;
         match MessageLogEntry::read(record)? {
             MessageLogEvent::Message(message) => {
-                let StoredMessageLocation { archived, owed, .. } = found;
+                let MessageIndexEntry { archived, owed, .. } = found;
                 Ok(message.row(self.account, found.id, archived, owed)?)
             }
             _ => Err(JournalError::Damaged(found.place).into()),

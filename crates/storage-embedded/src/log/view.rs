@@ -9,13 +9,13 @@ use rookery_storage::message_log::{
 };
 use rusqlite::{Connection, Result};
 
-use super::index::{self, ArchiveIndexQuery, IndexedAccount, StoredMessageLocation};
+use super::index::{self, ArchiveIndexQuery, IndexedAccount, MessageIndexEntry};
 use super::overlay::{UnindexedAccountChanges, UnindexedMessage};
 use super::unindexed::UnindexedChanges;
 
 /// The state that the writer needs to append to an account's message log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AccountLogWritePosition {
+pub(crate) struct AccountAppendState {
     pub(crate) epoch: u64,
     pub(crate) last: Option<StoredMessageId>,
     /// Highest stanza sequence number stored from each sending session. A message with a higher number cannot be a
@@ -74,7 +74,7 @@ impl AccountLogSnapshot<'_> {
     }
 
     /// Loads what the writer needs to append to this account's message log at time `now`.
-    pub(crate) fn append_state(&self, now: u64) -> Result<AccountLogWritePosition> {
+    pub(crate) fn append_state(&self, now: u64) -> Result<AccountAppendState> {
         let since = self.dedup_window_start(now);
         let mut arrivals = self
             .indexed_account
@@ -90,7 +90,7 @@ impl AccountLogSnapshot<'_> {
                 *highest = ingress.count.max(*highest);
             }
         }
-        Ok(AccountLogWritePosition {
+        Ok(AccountAppendState {
             epoch: self.overlay.epoch.unwrap_or(self.indexed_account.epoch),
             last: self.last(),
             highest_counts: arrivals,
@@ -115,7 +115,7 @@ impl AccountLogSnapshot<'_> {
     }
 
     /// Finds the message with this id, even if it is neither archived nor awaiting delivery.
-    pub(crate) fn by_id(&self, id: StoredMessageId) -> Result<Option<StoredMessageLocation>> {
+    pub(crate) fn by_id(&self, id: StoredMessageId) -> Result<Option<MessageIndexEntry>> {
         match self.overlay.row(id) {
             Some(found) => Ok(Some(found)),
             None => Ok(self.indexed(id)?.map(|found| self.overlay.apply_to(found))),
@@ -127,7 +127,7 @@ impl AccountLogSnapshot<'_> {
         &self,
         after: Option<StoredMessageId>,
         limit: usize,
-    ) -> Result<Vec<StoredMessageLocation>> {
+    ) -> Result<Vec<MessageIndexEntry>> {
         let with_confirmed = limit.saturating_add(self.overlay.confirmed().len());
         let mut owed = self
             .indexed_account
@@ -142,7 +142,7 @@ impl AccountLogSnapshot<'_> {
     }
 
     /// Finds the archived messages of one page. The query selects oldest or newest first.
-    pub(crate) fn page(&self, query: &ArchivePageQuery) -> Result<Vec<StoredMessageLocation>> {
+    pub(crate) fn page(&self, query: &ArchivePageQuery) -> Result<Vec<MessageIndexEntry>> {
         let limit = query.limit;
         let mut found =
             self.indexed_account
@@ -179,11 +179,11 @@ impl AccountLogSnapshot<'_> {
         with: &BareJid,
         origin: MessageIdDigest,
         limit: usize,
-    ) -> Result<Vec<StoredMessageLocation>> {
+    ) -> Result<Vec<MessageIndexEntry>> {
         let archive = ArchiveFilter::default();
         let fresh = self.matching(&archive).rev();
         let fresh = fresh.filter(|row| row.is_with(with.as_str()) && row.has_origin(origin));
-        let mut found: Vec<StoredMessageLocation> = fresh.map(|row| row.location).collect();
+        let mut found: Vec<MessageIndexEntry> = fresh.map(|row| row.location).collect();
         let mut indexed = self
             .indexed_account
             .by_origin(self.connection, with, origin, limit)?;
@@ -225,11 +225,11 @@ impl AccountLogSnapshot<'_> {
         self.overlay.rows().filter(|row| row.matches(filter))
     }
 
-    fn indexed(&self, id: StoredMessageId) -> Result<Option<StoredMessageLocation>> {
+    fn indexed(&self, id: StoredMessageId) -> Result<Option<MessageIndexEntry>> {
         self.indexed_account.by_id(self.connection, id)
     }
 
-    fn apply_overlay(&self, found: &mut [StoredMessageLocation]) {
+    fn apply_overlay(&self, found: &mut [MessageIndexEntry]) {
         for found in found {
             *found = self.overlay.apply_to(*found);
         }

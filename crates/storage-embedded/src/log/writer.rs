@@ -22,7 +22,7 @@ use super::health::{LogWriteError, MessageLogHealth};
 use super::index::LogEventWithPosition;
 use super::journal::{JournalError, JournalWriter, SegmentFiles};
 use super::metrics::MessageLogMetrics;
-use super::position_cache::AccountLogPositionCache;
+use super::position_cache::AccountAppendStateCache;
 use super::preallocator::SegmentPreallocator;
 use super::unindexed::{CommittedLogEnd, UnindexedChanges};
 use super::write_queue::WriteQueuePermit;
@@ -49,7 +49,7 @@ struct LogWriterExitGuard(Arc<UnindexedChanges>);
 pub(crate) struct MessageLogWriter {
     pub(crate) journal: JournalWriter,
     pub(crate) segments: Arc<SegmentFiles>,
-    pub(crate) append_states: AccountLogPositionCache,
+    pub(crate) append_states: AccountAppendStateCache,
     pub(crate) tail: Arc<UnindexedChanges>,
     pub(crate) jobs: JobReceiver<(LogWriteJob, WriteQueuePermit)>,
     /// Maximum jobs per commit group.

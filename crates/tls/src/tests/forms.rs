@@ -10,15 +10,15 @@ use crate::files::FileContents;
 use crate::{CertificateError, UnexpectedFileContent};
 
 /// The files that certbot writes: the host's certificate, the intermediate certificate and the key.
-struct Fullchain {
+struct CertbotFiles {
     own: CertificateAndKey,
     /// PEM certificates in order, from the leaf to the root.
     chain: [String; 3],
 }
 
-// === impl Fullchain ===
+// === impl CertbotFiles ===
 
-impl Fullchain {
+impl CertbotFiles {
     fn new() -> Self {
         let (root, key) = (Authority::new(), KeyPair::generate().unwrap());
         let mut params = CertificateParams::default();
@@ -81,7 +81,7 @@ fn pem_variants(text: &str) -> Vec<(&'static str, Vec<u8>)> {
 
 #[test]
 fn pem_files_survive_encoding_and_line_ending_changes() {
-    let made = Fullchain::new();
+    let made = CertbotFiles::new();
     let (chain, key) = (made.chain.concat(), made.key());
     let right = make(&chain, &key).unwrap().certified.cert.clone();
     assert_eq!(right.len(), 3);
@@ -98,7 +98,7 @@ fn pem_files_survive_encoding_and_line_ending_changes() {
 
 #[test]
 fn a_chain_is_sent_in_order_and_each_certificate_once_s4_4_2() {
-    let made = Fullchain::new();
+    let made = CertbotFiles::new();
     let right = make(made.chain.concat(), made.key()).unwrap();
     let right = &right.certified.cert;
     for order in [[0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
@@ -125,7 +125,7 @@ fn instead(
 
 #[test]
 fn unusable_certificate_file_error_suggests_a_fix() {
-    let made = Fullchain::new();
+    let made = CertbotFiles::new();
     let (chain, key) = (made.chain.concat(), made.key());
     let der = made.own.certificate.der().to_vec();
     let pkcs_12 = b"\x30\x82\x04\x10\x02\x01\x03\x30\x82\x03\xd6\x06\x09".to_vec();
@@ -176,7 +176,7 @@ fn unusable_certificate_file_error_suggests_a_fix() {
 
 #[test]
 fn unusable_key_file_error_suggests_a_fix() {
-    let made = Fullchain::new();
+    let made = CertbotFiles::new();
     let (chain, key) = (made.chain.concat(), made.key());
     let der = made.own.key.serialize_der();
     let label = key.replace("PRIVATE", "ENCRYPTED PRIVATE");
@@ -212,9 +212,9 @@ fn unusable_key_file_error_suggests_a_fix() {
 
 #[test]
 fn key_without_a_matching_certificate_is_a_key_mismatch() {
-    let made = Fullchain::new();
+    let made = CertbotFiles::new();
     let others = made.chain[1..].concat();
-    for chain in [others, Fullchain::new().chain.concat()] {
+    for chain in [others, CertbotFiles::new().chain.concat()] {
         let error = make(chain, made.key()).unwrap_err();
         assert!(
             matches!(error, CertificateError::KeyMismatch { .. }),
@@ -234,7 +234,7 @@ fn leaks(text: &str, secret: &str) -> bool {
 
 #[test]
 fn errors_never_leak_private_key_material() {
-    let made = Fullchain::new();
+    let made = CertbotFiles::new();
     let (chain, key) = (made.chain.concat(), made.key());
     let secret: String = key.lines().filter(|line| !line.starts_with('-')).collect();
     let lines: Vec<&str> = key.lines().collect();

@@ -22,14 +22,14 @@ const DEFINITIONS: [&str; 4] = [
 
 /// Builds the golden file's line (name and hex bytes) for each protobuf message, and checks that the line on record
 /// decodes to the same message.
-struct GoldenChecker {
+struct GoldenBytesChecker {
     golden: std::str::Lines<'static>,
     written: String,
 }
 
-// === impl GoldenChecker ===
+// === impl GoldenBytesChecker ===
 
-impl GoldenChecker {
+impl GoldenBytesChecker {
     fn add<M: Message + Default + PartialEq + Debug>(&mut self, message: M) {
         let name = std::any::type_name::<M>().rsplit("::").next().unwrap();
         write!(self.written, "{name} ").unwrap();
@@ -73,7 +73,7 @@ fn membership() -> Membership {
     }
 }
 
-fn raft(lines: &mut GoldenChecker) {
+fn raft(lines: &mut GoldenBytesChecker) {
     use append_response::Result::{Conflict, HigherVote, Partial, Success};
     use entry::Payload;
     use snapshot_chunk::Chunk;
@@ -134,7 +134,7 @@ fn raft(lines: &mut GoldenChecker) {
     lines.add(SnapshotResponse { vote: Some(vote()) });
 }
 
-fn directory(lines: &mut GoldenChecker) {
+fn directory(lines: &mut GoldenBytesChecker) {
     lines.add(ProposeRequest {
         command: text("command"),
     });
@@ -183,7 +183,7 @@ fn directory(lines: &mut GoldenChecker) {
     lines.add(InquireResponse { gone: true });
 }
 
-fn sessions(lines: &mut GoldenChecker) {
+fn sessions(lines: &mut GoldenBytesChecker) {
     lines.add(RelayRequest {
         body: text("<body/>"),
         service: String::new(),
@@ -269,7 +269,7 @@ fn delivery() -> Delivery {
 }
 
 /// Adds golden lines for the protobuf types that are nested in the messages forwarded between nodes.
-fn parts(lines: &mut GoldenChecker) {
+fn parts(lines: &mut GoldenBytesChecker) {
     lines.add(child());
     lines.add(stanza());
     lines.add(ingress());
@@ -300,7 +300,7 @@ fn archive() -> Archive {
     }
 }
 
-fn from_session(lines: &mut GoldenChecker) {
+fn from_session(lines: &mut GoldenBytesChecker) {
     use from_session::Said;
     let bind = Bind {
         client: text("0123456789abcdef"),
@@ -328,7 +328,7 @@ fn from_session(lines: &mut GoldenChecker) {
     }
 }
 
-fn to_session(lines: &mut GoldenChecker) {
+fn to_session(lines: &mut GoldenBytesChecker) {
     use to_session::Said;
     let bound = Bound {
         jid: text("a@b/c"),
@@ -393,7 +393,7 @@ fn unprocessed() -> Unprocessed {
     }
 }
 
-fn messages(lines: &mut GoldenChecker) {
+fn messages(lines: &mut GoldenBytesChecker) {
     use peer_message::Content;
     let (single, fan_out, probe) = stanzas();
     let account = || text("a@b");
@@ -439,7 +439,7 @@ fn messages(lines: &mut GoldenChecker) {
     }
 }
 
-fn batches(lines: &mut GoldenChecker) {
+fn batches(lines: &mut GoldenBytesChecker) {
     lines.add(Batch {
         first: 300,
         table: 40,
@@ -452,7 +452,7 @@ fn batches(lines: &mut GoldenChecker) {
     });
 }
 
-fn traces(lines: &mut GoldenChecker) {
+fn traces(lines: &mut GoldenBytesChecker) {
     lines.add(PeerMessage {
         traceparent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".into(),
         ..PeerMessage::default()
@@ -461,7 +461,7 @@ fn traces(lines: &mut GoldenChecker) {
 
 #[test]
 fn every_message_matches_its_golden_bytes() {
-    let mut lines = GoldenChecker {
+    let mut lines = GoldenBytesChecker {
         golden: GOLDEN.lines(),
         written: String::new(),
     };

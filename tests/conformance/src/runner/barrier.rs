@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rookery_xml::Element;
 
-use crate::actor::Disposition;
+use crate::actor::UnawaitedElementHandling;
 use crate::error::StepError;
 use crate::expectation;
 
@@ -73,9 +73,9 @@ impl SceneRunner<'_> {
                 _ => answers -= 1,
             }
             if answers == 0 {
-                Disposition::Done
+                UnawaitedElementHandling::Done
             } else {
-                Disposition::Drop
+                UnawaitedElementHandling::Drop
             }
         };
         self.actor(name)?.read_until(is_last).await
@@ -99,9 +99,9 @@ impl SceneRunner<'_> {
             }
             count_message(element, jid, messages);
             if has_all(messages) {
-                Disposition::Done
+                UnawaitedElementHandling::Done
             } else {
-                Disposition::Drop
+                UnawaitedElementHandling::Drop
             }
         };
         self.actor(name)?.read_until(is_last).await
@@ -133,12 +133,12 @@ fn is_of_round(element: &Element, mark: &str) -> bool {
 
 /// Drops marker messages and ping responses from other barrier rounds, and keeps all other elements
 /// for the scene.
-fn disposition(element: &Element) -> Disposition {
+fn disposition(element: &Element) -> UnawaitedElementHandling {
     let id = element.attribute("id").unwrap_or_default();
     if id.starts_with(ID_PREFIX) {
-        Disposition::Drop
+        UnawaitedElementHandling::Drop
     } else {
-        Disposition::Keep
+        UnawaitedElementHandling::Keep
     }
 }
 

@@ -4,7 +4,7 @@ use rookery_testkit::ClientError;
 
 use crate::actor::ActorEvent;
 use crate::error::StepError;
-use crate::scene::{Action, ActorRole};
+use crate::scene::{Action, ActorInitialState};
 
 use super::{HOST, ID_PREFIX, SceneRunner, different};
 
@@ -31,7 +31,8 @@ impl SceneRunner<'_> {
             }
             Action::Disconnect => self.disconnect(name).await,
             Action::LogInAgain => {
-                let ActorRole::Client { local, resource } = self.actor(name)?.role.clone() else {
+                let ActorInitialState::Client { local, resource } = self.actor(name)?.role.clone()
+                else {
                     return Err(StepError::Script(
                         "has no resource to log in with".to_owned(),
                     ));

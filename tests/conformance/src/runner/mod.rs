@@ -11,12 +11,12 @@ use rookery_testkit::{Client, ClientError, Server, TestTlsConnector};
 use rookery_xml::Element;
 
 pub use self::comparison::MissingStanza;
-use crate::actor::{Actor, ActorEvent, Disposition, to_xml};
-use crate::authorities::ClientAuthorities;
+use crate::actor::{Actor, ActorEvent, UnawaitedElementHandling, to_xml};
+use crate::authorities::ClientCertificateAuthorities;
 use crate::error::{SceneFailure, StepError};
 use crate::expectation;
-use crate::scene::{Action, ActorRole, Certificate, MatchMode, Scene, Step};
-use crate::template::{self, AccountNames, Variables};
+use crate::scene::{Action, ActorInitialState, Certificate, MatchMode, Scene, Step};
+use crate::template::{self, AccountNameMap, Variables};
 
 const HOST: &str = "localhost";
 /// Id prefix of the stanzas that the runner sends for its own purposes.
@@ -38,8 +38,8 @@ pub struct Endpoint {
 pub struct SceneRunner<'a> {
     server: &'a Endpoint,
     trust: &'a TestTlsConnector,
-    authorities: Option<&'a ClientAuthorities>,
-    names: AccountNames,
+    authorities: Option<&'a ClientCertificateAuthorities>,
+    names: AccountNameMap,
     actors: BTreeMap<String, Actor>,
     variables: Variables,
     /// The rooms and pubsub services that the scene has sent stanzas to.
@@ -61,7 +61,7 @@ impl<'a> SceneRunner<'a> {
             server,
             trust,
             authorities: None,
-            names: AccountNames {
+            names: AccountNameMap {
                 accounts: accounts.to_vec(),
                 suffix: suffix.to_owned(),
             },
@@ -73,7 +73,7 @@ impl<'a> SceneRunner<'a> {
     }
 
     /// Sets the CAs that issue client certificates.
-    pub(crate) fn set_authorities(&mut self, authorities: &'a ClientAuthorities) {
+    pub(crate) fn set_authorities(&mut self, authorities: &'a ClientCertificateAuthorities) {
         self.authorities = Some(authorities);
     }
 
@@ -143,8 +143,10 @@ impl<'a> SceneRunner<'a> {
     /// The localpart of an actor's account on the server.
     fn local(&mut self, name: &str) -> Result<String, StepError> {
         let local = match &self.actor(name)?.role {
-            ActorRole::Account { local } | ActorRole::Client { local, .. } => local.clone(),
-            ActorRole::Connection { .. } | ActorRole::Certified(_) => {
+            ActorInitialState::Account { local } | ActorInitialState::Client { local, .. } => {
+                local.clone()
+            }
+            ActorInitialState::Connection { .. } | ActorInitialState::Certified(_) => {
                 return Err(StepError::Script(format!("{name} has no account")));
             }
         };
@@ -155,18 +157,20 @@ impl<'a> SceneRunner<'a> {
         self.actor(name)?.send(bytes).await
     }
 
-    async fn add_actor(&mut self, name: &str, role: &ActorRole) -> Result<(), StepError> {
+    async fn add_actor(&mut self, name: &str, role: &ActorInitialState) -> Result<(), StepError> {
         let client = match role {
-            ActorRole::Account { .. } => None,
-            ActorRole::Client { local, resource } => {
+            ActorInitialState::Account { .. } => None,
+            ActorInitialState::Client { local, resource } => {
                 let local = self.names.local(local);
                 Some(self.log_in(&local, resource).await?)
             }
-            ActorRole::Connection { tls: false } => Some(Client::connect(self.server.c2s).await?),
-            ActorRole::Connection { tls: true } => {
+            ActorInitialState::Connection { tls: false } => {
+                Some(Client::connect(self.server.c2s).await?)
+            }
+            ActorInitialState::Connection { tls: true } => {
                 Some(Client::connect_tls(self.server.c2s_tls, self.trust, HOST).await?)
             }
-            ActorRole::Certified(certificate) => {
+            ActorInitialState::Certified(certificate) => {
                 let trust = self.certified(certificate)?;
                 Some(Client::connect_tls(self.server.c2s_tls, &trust, HOST).await?)
             }
@@ -271,9 +275,9 @@ impl<'a> SceneRunner<'a> {
                 let is_own = element.is("presence", "jabber:client")
                     && element.attribute("from") == jid.as_deref();
                 if is_own {
-                    Disposition::Done
+                    UnawaitedElementHandling::Done
                 } else {
-                    Disposition::Keep
+                    UnawaitedElementHandling::Keep
                 }
             })
             .await?;
@@ -285,8 +289,8 @@ impl<'a> SceneRunner<'a> {
         let request = format!("<iq type='get' id='{id}'><query xmlns='jabber:iq:roster'/></iq>");
         self.send(name, request.as_bytes()).await?;
         let is_answer = |element: &Element| match element.attribute("id") {
-            Some(found) if found == id => Disposition::Done,
-            _ => Disposition::Keep,
+            Some(found) if found == id => UnawaitedElementHandling::Done,
+            _ => UnawaitedElementHandling::Keep,
         };
         self.actor(name)?.read_until(is_answer).await
     }

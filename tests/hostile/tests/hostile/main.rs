@@ -21,8 +21,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
 use crate::acts::ACTS;
-use crate::row::{ConnectionStage, Row};
-use crate::servers::{Canary, TestServers};
+use crate::row::{ConnectionStage, HostileInputCase};
+use crate::servers::{CanaryClient, TestServers};
 
 /// Number of acts that run concurrently. They spend most of their time waiting.
 const ACTS_AT_ONCE: usize = 4;
@@ -30,7 +30,11 @@ const ACTS_AT_ONCE: usize = 4;
 const MIN_ROWS: usize = 200;
 
 /// Runs one row, and returns a description of any failure.
-async fn play(servers: &TestServers, number: (usize, usize), row: &Row) -> Result<(), String> {
+async fn play(
+    servers: &TestServers,
+    number: (usize, usize),
+    row: &HostileInputCase,
+) -> Result<(), String> {
     let source = servers::source(number.0, number.1);
     if row.stage == ConnectionStage::Act {
         let act = ACTS.iter().find(|(name, _)| row.sent == [*name]);
@@ -56,12 +60,12 @@ async fn play(servers: &TestServers, number: (usize, usize), row: &Row) -> Resul
 }
 
 /// Runs the rows of one table file and returns the failures. Plain rows run in sequence, acts in concurrent groups.
-async fn theme(servers: &TestServers, number: usize, rows: &[Row]) -> Vec<String> {
+async fn theme(servers: &TestServers, number: usize, rows: &[HostileInputCase]) -> Vec<String> {
     let mut failures = Vec::new();
     let name = rows.first().map_or("", |row| row.theme);
     let mut canaries = Vec::new();
     for server in [&servers.server, &servers.low_limits] {
-        canaries.push(Canary::log_in(server, &format!("witness-{name}")).await);
+        canaries.push(CanaryClient::log_in(server, &format!("witness-{name}")).await);
     }
     let (acts, rows): (Vec<_>, Vec<_>) = rows
         .iter()
@@ -91,7 +95,7 @@ async fn theme(servers: &TestServers, number: usize, rows: &[Row]) -> Vec<String
 
 #[tokio::test]
 async fn hostile_inputs_get_the_specified_response_and_other_clients_are_served() {
-    let themes = Row::all();
+    let themes = HostileInputCase::all();
     let names = themes
         .iter()
         .filter_map(|rows| rows.first())
@@ -108,7 +112,7 @@ async fn hostile_inputs_get_the_specified_response_and_other_clients_are_served(
         failures.join("\n")
     );
     for server in servers.all() {
-        let mut canary = Canary::log_in(server, "friend").await;
+        let mut canary = CanaryClient::log_in(server, "friend").await;
         assert_eq!(canary.is_served().await, Ok(()));
         assert_eq!(
             server.metric("rookery_panics_total").await.unwrap(),
@@ -119,7 +123,7 @@ async fn hostile_inputs_get_the_specified_response_and_other_clients_are_served(
 
 #[test]
 fn row_ids_are_unique_and_the_table_has_its_minimum_size() {
-    let rows = Row::all().concat();
+    let rows = HostileInputCase::all().concat();
     let names: BTreeSet<_> = rows.iter().map(|row| (row.theme, row.id)).collect();
     assert_eq!(names.len(), rows.len());
     assert!(rows.len() >= MIN_ROWS, "{}", rows.len());
@@ -127,7 +131,7 @@ fn row_ids_are_unique_and_the_table_has_its_minimum_size() {
 
 #[test]
 fn act_rows_and_act_functions_match_one_to_one() {
-    let rows = Row::all().concat();
+    let rows = HostileInputCase::all().concat();
     let rows = rows.iter().filter(|row| row.stage == ConnectionStage::Act);
     let rows: BTreeSet<_> = rows.flat_map(|row| row.sent.clone()).collect();
     let acts: BTreeSet<_> = ACTS.iter().map(|(name, _)| *name).collect();

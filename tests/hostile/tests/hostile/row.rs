@@ -54,7 +54,7 @@ pub(crate) enum ExpectedOutcome {
 
 /// One test case from the table.
 #[derive(Clone, Debug)]
-pub(crate) struct Row {
+pub(crate) struct HostileInputCase {
     pub(crate) theme: &'static str,
     pub(crate) id: &'static str,
     pub(crate) stage: ConnectionStage,
@@ -85,9 +85,9 @@ const FILES: &[(&str, &str)] = &[
     ("components", include_str!("../../table/components.tsv")),
 ];
 
-// === impl Row ===
+// === impl HostileInputCase ===
 
-impl Row {
+impl HostileInputCase {
     /// All rows, grouped by file.
     pub(crate) fn all() -> Vec<Vec<Self>> {
         FILES

@@ -26,7 +26,7 @@ pub(crate) struct TestServers {
 }
 
 /// A well-behaved client that checks that the server is still responsive.
-pub(crate) struct Canary {
+pub(crate) struct CanaryClient {
     client: Client,
 }
 
@@ -122,9 +122,9 @@ pub(crate) fn source(theme: usize, row: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(127, 1 + byte(theme), 1, 1 + byte(row)))
 }
 
-// === impl Canary ===
+// === impl CanaryClient ===
 
-impl Canary {
+impl CanaryClient {
     pub(crate) async fn log_in(server: &Server, user: &str) -> Self {
         let mut client = server.log_in(user, "witness").await.unwrap();
         client.become_available(0).await.unwrap();

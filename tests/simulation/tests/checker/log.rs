@@ -13,7 +13,7 @@ use crate::inspect;
 
 /// A message that the server is appending to an account's message log.
 #[derive(Debug)]
-pub(crate) struct PendingRow {
+pub(crate) struct PendingLogMessage {
     account: BareJid,
     /// The number that the simulation gave the message; `None` if it is not a client's chat message.
     number: Option<u64>,
@@ -25,8 +25,8 @@ pub(crate) struct PendingRow {
 
 impl Checker {
     /// Builds the checker's records of the messages that the server is about to append to the message log.
-    pub(crate) fn appending(&self, messages: &[NewMessageRow]) -> Vec<PendingRow> {
-        let rows = messages.iter().map(|row| PendingRow {
+    pub(crate) fn appending(&self, messages: &[NewMessageRow]) -> Vec<PendingLogMessage> {
+        let rows = messages.iter().map(|row| PendingLogMessage {
             account: row.account.clone(),
             number: inspect::number_in(&row.message.payload),
             is_owed: row.message.purpose.is_owed(),
@@ -52,7 +52,7 @@ impl Checker {
 
     /// Records an append with an unknown outcome. The sender's archive may lack these messages, and
     /// they may reach the recipient late.
-    pub(crate) fn not_appended(&mut self, rows: &[PendingRow], is_timeout: bool) {
+    pub(crate) fn not_appended(&mut self, rows: &[PendingLogMessage], is_timeout: bool) {
         self.log_event(|| format!("   it is uncertain whether the log has {rows:?}"));
         for row in rows {
             let Some(number) = row.number else {
@@ -72,7 +72,7 @@ impl Checker {
     /// Records that a message is in an account's log.
     pub(crate) fn appended(
         &mut self,
-        appended: PendingRow,
+        appended: PendingLogMessage,
         row: StoredMessageId,
         is_repeat: bool,
     ) -> Vec<Hazard> {
@@ -81,7 +81,7 @@ impl Checker {
             return hazards;
         };
         self.log_event(|| format!("   the log has {appended:?} as {row}"));
-        let PendingRow {
+        let PendingLogMessage {
             account,
             is_owed,
             to,
@@ -121,7 +121,7 @@ impl Checker {
 
     /// Records which sessions a stored message is addressed to. Called as soon as the message is written, because the
     /// node may crash before the write returns.
-    pub(crate) fn written(&mut self, pending: &PendingRow, row: StoredMessageId) {
+    pub(crate) fn written(&mut self, pending: &PendingLogMessage, row: StoredMessageId) {
         if let Some(to) = &pending.to {
             let bound = to.iter().filter(|(_, is_bound)| *is_bound);
             let bound = bound.map(|(id, _)| *id).collect();

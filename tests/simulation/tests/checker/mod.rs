@@ -35,8 +35,8 @@ use rookery_stanza::{BareJid, IqType, Jid, PresenceType, Stanza, StanzaType, Sto
 use tokio::time::Instant;
 
 use carbons::CarbonRecipients;
-pub(crate) use log::PendingRow;
-use order::ReceiveRecord;
+pub(crate) use log::PendingLogMessage;
+use order::ReceivedStanzaHistory;
 use rooms::{TrackedOccupant, TrackedRoomMessage};
 use services::ServiceTraffic;
 use sessions::TrackedSession;
@@ -106,7 +106,7 @@ pub(crate) struct Checker {
     owners: BTreeMap<BareJid, usize>,
     /// The IQ requests whose answer was delivered to the requester's session.
     handed_answers: BTreeSet<(StreamId, u64)>,
-    seen: BTreeMap<StreamId, ReceiveRecord>,
+    seen: BTreeMap<StreamId, ReceivedStanzaHistory>,
     copied: BTreeMap<(BareJid, u64), CarbonRecipients>,
     /// The storage id of each message, by account and message number. `numbers` is the reverse map.
     ids: BTreeMap<(BareJid, u64), StoredMessageId>,

@@ -9,7 +9,7 @@ use super::{Checker, StreamId};
 
 /// The stanzas that one client session has received, for detecting duplicates and reordering.
 #[derive(Debug, Default)]
-pub(super) struct ReceiveRecord {
+pub(super) struct ReceivedStanzaHistory {
     /// For each sender, the number of its last message that arrived without `<delay/>`. `requests` holds the same for
     /// IQ requests.
     messages: BTreeMap<StreamId, u64>,
@@ -33,9 +33,9 @@ pub(super) struct ReceiveRecord {
     perhaps_direct: BTreeSet<StoredMessageId>,
 }
 
-// === impl ReceiveRecord ===
+// === impl ReceivedStanzaHistory ===
 
-impl ReceiveRecord {
+impl ReceivedStanzaHistory {
     pub(super) fn record_row(&mut self, row: StoredMessageId) {
         self.rows.insert(row);
     }

@@ -15,13 +15,13 @@ pub(super) const VERSIONS: ProtocolVersionRange = ProtocolVersionRange { min: 1,
 #[derive(Debug, Default)]
 pub(super) struct ConsensusLog {
     log: Mutex<Vec<RoutingCommand>>,
-    length: Watermark,
+    length: WaitableCounter,
     pub(super) table: ClusterRoutingTable,
 }
 
 /// Increasing counter that tasks can wait for. It wakes them in arrival order, so that runs are reproducible.
 #[derive(Debug, Default)]
-pub(super) struct Watermark {
+pub(super) struct WaitableCounter {
     number: AtomicUsize,
     grown: Notify,
 }
@@ -69,9 +69,9 @@ pub(super) fn address(node: usize) -> Arc<str> {
     format!("node-{node}").into()
 }
 
-// === impl Watermark ===
+// === impl WaitableCounter ===
 
-impl Watermark {
+impl WaitableCounter {
     pub(super) fn get(&self) -> usize {
         self.number.load(Ordering::SeqCst)
     }

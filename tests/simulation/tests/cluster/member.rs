@@ -12,7 +12,7 @@ use rookery_routing::{
 };
 use tokio::sync::mpsc;
 
-use super::consensus::{ConsensusLog, VERSIONS, Watermark, address};
+use super::consensus::{ConsensusLog, VERSIONS, WaitableCounter, address};
 use crate::context::RunContext;
 use crate::hazard::Hazard;
 use crate::node::NodeProcess;
@@ -26,7 +26,7 @@ pub(super) struct Member {
     node: usize,
     pub(super) run: NodeProcessId,
     pub(super) table: Arc<ClusterRoutingTable>,
-    applied: Watermark,
+    applied: WaitableCounter,
 }
 
 // === impl Member ===
@@ -48,7 +48,7 @@ impl Member {
         let RoutingCommandResult::Registered(run) = answer else {
             panic!("{answer:?}");
         };
-        let (table, applied) = (ClusterRoutingTable::new(), Watermark::default());
+        let (table, applied) = (ClusterRoutingTable::new(), WaitableCounter::default());
         for (index, command) in (1..).zip(consensus.all()) {
             table.apply(index, command, &mut Vec::new());
         }

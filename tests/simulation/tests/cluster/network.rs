@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
-use rookery_cluster::{PeerAckStream, PeerApi, PeerForwarder, SessionTransferService};
+use rookery_cluster::{PeerAckStream, PeerForwarder, PeerRpcClient, SessionTransferService};
 use rookery_routing::{MemberId, NodeProcessId};
 use rookery_wire::RpcCallerIdentity;
 use rookery_wire::forwarding::{Batch, Progress};
@@ -153,7 +153,7 @@ fn broken() -> Status {
     Status::unavailable("the connection is broken")
 }
 
-impl PeerApi for SimulatedPeers {
+impl PeerRpcClient for SimulatedPeers {
     fn forward(
         &self,
         address: &str,

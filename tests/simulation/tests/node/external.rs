@@ -17,7 +17,7 @@ use crate::context::RunContext;
 
 /// A simulated connection to the remote server or to the component, with its queue of outgoing stanzas.
 #[derive(Debug)]
-pub(crate) struct ExternalLink {
+pub(crate) struct SimulatedExternalConnection {
     context: Arc<RunContext>,
     process: Arc<NodeProcess>,
     is_component: bool,
@@ -32,7 +32,7 @@ pub(crate) struct ExternalLink {
     pub(super) nodes: OnceLock<Arc<dyn ClusterPeerRouting>>,
 }
 
-impl ExternalLink {
+impl SimulatedExternalConnection {
     pub(super) fn new(
         context: &Arc<RunContext>,
         process: &Arc<NodeProcess>,
@@ -86,7 +86,7 @@ impl ExternalLink {
     }
 }
 
-impl DomainService for ExternalLink {
+impl DomainService for SimulatedExternalConnection {
     fn domains(&self) -> Vec<String> {
         let domain = self.is_component.then(|| COMPONENT.to_owned());
         domain.into_iter().collect()

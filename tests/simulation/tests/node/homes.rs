@@ -18,7 +18,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, StanzaType, StoredMessageId};
 use tokio::time::Instant;
 
 use super::NodeProcess;
-use super::port::InstrumentedPort;
+use super::port::InstrumentedDeliverySink;
 use crate::checker::StreamId;
 use crate::context::RunContext;
 use crate::disk::Disk;
@@ -27,7 +27,7 @@ use crate::mutant::Mutant;
 
 /// Wraps a node's `AccountActors`, to report the calls of sessions to the checker and to inject faults.
 #[derive(Clone)]
-pub(super) struct InstrumentedHomes {
+pub(super) struct InstrumentedAccountActors {
     pub(super) context: Arc<RunContext>,
     pub(super) process: Arc<NodeProcess>,
     pub(super) disk: Arc<Disk>,
@@ -47,9 +47,9 @@ struct MutantState {
     requests: Mutex<BTreeMap<SessionId, SessionDelivery>>,
 }
 
-// === impl InstrumentedHomes ===
+// === impl InstrumentedAccountActors ===
 
-impl InstrumentedHomes {
+impl InstrumentedAccountActors {
     pub(super) fn new(
         (context, node): (&Arc<RunContext>, usize),
         process: &Arc<NodeProcess>,
@@ -136,7 +136,7 @@ fn unowned_permit() -> FlowControlPermit {
     SenderCredit::new(load).take(load, Instant::now().into_std())
 }
 
-impl rookery_delivery::AccountActors for InstrumentedHomes {
+impl rookery_delivery::AccountActors for InstrumentedAccountActors {
     fn has_rooms(&self, domain: &str) -> bool {
         self.inner.has_rooms(domain)
     }
@@ -160,7 +160,7 @@ impl rookery_delivery::AccountActors for InstrumentedHomes {
             jid,
             id: request.session,
         };
-        request.port = Arc::new(InstrumentedPort::new(
+        request.port = Arc::new(InstrumentedDeliverySink::new(
             (session, carbons),
             request.port,
             self.clone(),
@@ -287,8 +287,9 @@ impl rookery_delivery::AccountActors for InstrumentedHomes {
     }
 }
 
-impl fmt::Debug for InstrumentedHomes {
+impl fmt::Debug for InstrumentedAccountActors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("InstrumentedHomes").finish_non_exhaustive()
+        f.debug_struct("InstrumentedAccountActors")
+            .finish_non_exhaustive()
     }
 }

@@ -21,7 +21,7 @@ use rookery_storage::message_log::{
 use tokio::time::{Instant, sleep};
 
 use super::{HOST, NodeProcess};
-use crate::checker::PendingRow;
+use crate::checker::PendingLogMessage;
 use crate::context::RunContext;
 use crate::disk::Disk;
 use crate::hazard::Hazard;
@@ -59,7 +59,7 @@ pub(super) struct FaultyLog {
 /// An append that has not returned. If it is dropped, the checker treats the append as failed.
 struct PendingAppend<'a> {
     context: &'a RunContext,
-    rows: Vec<PendingRow>,
+    rows: Vec<PendingLogMessage>,
     since: Instant,
 }
 

@@ -40,11 +40,14 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 
-use homes::InstrumentedHomes;
+use homes::InstrumentedAccountActors;
 use log::FaultyLog;
-use peers::{InstrumentedHandler, InstrumentedNodes, InstrumentedSessions, InstrumentedTransfer};
+use peers::{
+    InstrumentedClusterEventHandler, InstrumentedPeerRouting, InstrumentedSessions,
+    InstrumentedTransfer,
+};
 pub(crate) use process::{NodeProcess, ProcessState};
-use services::{NodeServices, ServiceRuntime};
+use services::{NodeServices, ServiceDependencies};
 pub(crate) use shutdown::ShutdownOutcome;
 use store::FaultyStore;
 
@@ -151,7 +154,7 @@ impl Node {
             ["node", "accounts"].map(|name| TaskScope::new(name, Handle::current(), 1000));
         let joined = cluster.map(|cluster| cluster.join(node, &process, &metrics, &scope));
         let services = NodeServices::new(context, &process, &clock, &metrics);
-        let running = ServiceRuntime {
+        let running = ServiceDependencies {
             clock: clock.clone(),
             store: Arc::new(FaultyStore::new(context, &process, stores)),
             log: Arc::new(FaultyLog::new(context, &process, &stores.disk)),
@@ -177,7 +180,7 @@ impl Node {
         let expected = Cell::new(router.expect_saved_sessions().now_or_never());
         services.open(&router, running);
         let inner = session_homes(&router, joined.as_ref(), &scope);
-        let homes = InstrumentedHomes::new((context, node), &process, &stores.disk, inner);
+        let homes = InstrumentedAccountActors::new((context, node), &process, &stores.disk, inner);
         let peers = |joined: &ClusterHandle| -> Arc<dyn ClusterSessionRestore> {
             Arc::new(joined.peer_sessions())
         };
@@ -207,7 +210,7 @@ impl Node {
     }
 
     /// Makes the node's account actors and sessions reachable from other nodes.
-    fn admit(&self, homes: InstrumentedHomes) {
+    fn admit(&self, homes: InstrumentedAccountActors) {
         self.router
             .set_local_sessions(Arc::clone(&self.local_sessions));
         if let Some(joined) = &self.joined {
@@ -215,7 +218,7 @@ impl Node {
                 .view
                 .register_local_sessions(Arc::clone(&self.local_sessions));
             let handler = Arc::new(self.router.clone());
-            let receiving = Arc::new(InstrumentedHandler { homes, handler });
+            let receiving = Arc::new(InstrumentedClusterEventHandler { homes, handler });
             joined.open(receiving, self.services.all.clone(), &self.scope);
         }
     }
@@ -304,7 +307,7 @@ fn nodes_port(
     node: usize,
     joined: &ClusterHandle,
 ) -> Arc<dyn ClusterPeerRouting> {
-    Arc::new(InstrumentedNodes {
+    Arc::new(InstrumentedPeerRouting {
         context: Arc::clone(context),
         node,
         nodes: joined.view.clone(),
@@ -330,7 +333,7 @@ fn session_homes(
 /// Builds the state shared by the node's sessions.
 fn sessions(
     context: &Arc<RunContext>,
-    homes: &InstrumentedHomes,
+    homes: &InstrumentedAccountActors,
     saved: &SessionSaver,
     (clock, metrics): (Clock, &Metrics),
 ) -> Arc<SessionContext> {

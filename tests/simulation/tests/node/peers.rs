@@ -15,8 +15,8 @@ use rookery_delivery::{
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::sleep;
 
-use super::homes::InstrumentedHomes;
-use super::port::InstrumentedPort;
+use super::homes::InstrumentedAccountActors;
+use super::port::InstrumentedDeliverySink;
 use crate::checker::StreamId;
 use crate::context::RunContext;
 use crate::hazard::Hazard;
@@ -25,7 +25,7 @@ use crate::mutant::Mutant;
 
 /// Wraps a node's `ClusterPeerRouting`, to observe and tamper with the messages that it sends to other nodes.
 #[derive(Debug)]
-pub(super) struct InstrumentedNodes {
+pub(super) struct InstrumentedPeerRouting {
     pub(super) context: Arc<RunContext>,
     pub(super) node: usize,
     pub(super) nodes: Arc<dyn ClusterPeerRouting>,
@@ -33,8 +33,8 @@ pub(super) struct InstrumentedNodes {
 
 /// Wraps a node's `ClusterEventHandler`, to observe and tamper with the messages that it receives from other nodes.
 #[derive(Debug)]
-pub(super) struct InstrumentedHandler {
-    pub(super) homes: InstrumentedHomes,
+pub(super) struct InstrumentedClusterEventHandler {
+    pub(super) homes: InstrumentedAccountActors,
     pub(super) handler: Arc<dyn ClusterEventHandler>,
 }
 
@@ -48,13 +48,13 @@ pub(super) struct InstrumentedTransfer {
 /// Wraps a node's `LocalSessions`, through which other nodes reach its sessions, to report to the checker.
 #[derive(Debug)]
 pub(super) struct InstrumentedSessions {
-    pub(super) homes: InstrumentedHomes,
+    pub(super) homes: InstrumentedAccountActors,
     pub(super) local_sessions: rookery_session::NodeSessions,
 }
 
-// === impl InstrumentedNodes ===
+// === impl InstrumentedPeerRouting ===
 
-impl InstrumentedNodes {
+impl InstrumentedPeerRouting {
     /// Reports error stanzas to the checker, because they may be lost in transit.
     fn observe(&self, to: NodeId, message: &PeerMessage) {
         let mut checker = self.context.checker();
@@ -87,7 +87,7 @@ impl InstrumentedNodes {
     }
 }
 
-impl ClusterPeerRouting for InstrumentedNodes {
+impl ClusterPeerRouting for InstrumentedPeerRouting {
     fn own_id(&self) -> NodeId {
         self.nodes.own_id()
     }
@@ -157,9 +157,9 @@ impl ClusterPeerRouting for InstrumentedNodes {
     }
 }
 
-// === impl InstrumentedHandler ===
+// === impl InstrumentedClusterEventHandler ===
 
-impl InstrumentedHandler {
+impl InstrumentedClusterEventHandler {
     /// Injects the deliberate bugs that drop a session's state or unacknowledged messages when the session registers
     /// with its account's actor on a new node.
     fn forget(&self, session: &mut SessionRegistration) {
@@ -206,7 +206,7 @@ impl InstrumentedHandler {
     }
 }
 
-impl ClusterEventHandler for InstrumentedHandler {
+impl ClusterEventHandler for InstrumentedClusterEventHandler {
     fn receive(&self, from: NodeId, mut messages: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         async move {
             self.homes.process.until_running().await;
@@ -315,8 +315,11 @@ impl LocalSessions for InstrumentedSessions {
         let (context, node) = (&self.homes.context, self.homes.node);
         context.record(Hazard::SessionMoved);
         let carbons = context.checker().moves(StreamId(session.id.0), node);
-        let port =
-            InstrumentedPort::new((session.clone(), carbons), arrived.port, self.homes.clone());
+        let port = InstrumentedDeliverySink::new(
+            (session.clone(), carbons),
+            arrived.port,
+            self.homes.clone(),
+        );
         Some(MovedOrRestoredSession {
             port: Arc::new(port),
             ..arrived

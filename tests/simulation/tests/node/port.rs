@@ -14,7 +14,7 @@ use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::{MessageType, Stanza, StanzaType, ns};
 
 use super::MAX_OUTGOING_BYTES;
-use super::homes::InstrumentedHomes;
+use super::homes::InstrumentedAccountActors;
 use crate::checker::StreamId;
 use crate::hazard::Hazard;
 use crate::inspect;
@@ -22,21 +22,21 @@ use crate::mutant::Mutant;
 
 /// Wraps a session's `SessionDeliverySink`, to report deliveries to the checker and to inject deliberate bugs.
 #[derive(Debug)]
-pub(super) struct InstrumentedPort {
+pub(super) struct InstrumentedDeliverySink {
     session: SessionKey,
     /// Whether the session has enabled carbons.
     carbons: bool,
     port: Arc<dyn SessionDeliverySink>,
-    homes: InstrumentedHomes,
+    homes: InstrumentedAccountActors,
 }
 
-// === impl InstrumentedPort ===
+// === impl InstrumentedDeliverySink ===
 
-impl InstrumentedPort {
+impl InstrumentedDeliverySink {
     pub(super) fn new(
         (session, carbons): (SessionKey, bool),
         port: Arc<dyn SessionDeliverySink>,
-        homes: InstrumentedHomes,
+        homes: InstrumentedAccountActors,
     ) -> Self {
         Self {
             session,
@@ -131,7 +131,7 @@ impl InstrumentedPort {
     }
 }
 
-impl SessionDeliverySink for InstrumentedPort {
+impl SessionDeliverySink for InstrumentedDeliverySink {
     fn deliver(&self, mut batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         if self.homes.process.is_dead() {
             return Ok(());

@@ -14,7 +14,7 @@ use rookery_storage::message_log::MessageLog;
 use rookery_storage::{AccountDataStore, StoreAndMessageLog};
 use rookery_telemetry::MetricRegistry;
 
-use super::external::ExternalLink;
+use super::external::SimulatedExternalConnection;
 use super::{HOST, NodeProcess, PUBSUB, ROOMS};
 use crate::context::RunContext;
 
@@ -22,13 +22,13 @@ use crate::context::RunContext;
 pub(crate) struct NodeServices {
     pub(crate) rooms: MucService,
     pubsub: PubsubService,
-    pub(super) remote: Arc<ExternalLink>,
-    pub(super) component: Arc<ExternalLink>,
+    pub(super) remote: Arc<SimulatedExternalConnection>,
+    pub(super) component: Arc<SimulatedExternalConnection>,
     pub(super) all: DomainServices,
 }
 
 /// Dependencies of a node's MUC and pubsub services.
-pub(super) struct ServiceRuntime {
+pub(super) struct ServiceDependencies {
     pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) log: Arc<dyn MessageLog>,
     pub(super) arbiters: Vec<ArbiterHandle>,
@@ -58,7 +58,8 @@ impl NodeServices {
             clock: clock.clone(),
             registry: registry.clone(),
         });
-        let [remote, component] = [false, true].map(|it| ExternalLink::new(context, process, it));
+        let [remote, component] =
+            [false, true].map(|it| SimulatedExternalConnection::new(context, process, it));
         let own: [Arc<dyn DomainService>; 3] = [
             Arc::new(rooms.clone()),
             Arc::new(pubsub.clone()),
@@ -75,7 +76,7 @@ impl NodeServices {
         }
     }
 
-    pub(super) fn open(&self, router: &AccountRouter, running: ServiceRuntime) {
+    pub(super) fn open(&self, router: &AccountRouter, running: ServiceDependencies) {
         let inlet: Arc<dyn ServiceStanzaSink> = Arc::new(router.clone());
         for socket in [&self.remote, &self.component] {
             socket.inlet.get_or_init(|| Arc::clone(&inlet));

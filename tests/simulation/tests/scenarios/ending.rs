@@ -1,7 +1,7 @@
 //! Scenarios in which a session ends while stanzas from it or for it are delayed.
 
 use super::{CHAT, ROOMS, run_scenario, run_scenario_from};
-use crate::setup::Setup;
+use crate::setup::SimulationSetup;
 
 /// Regression: an ended session's room join and leave were resent after a new session with the same
 /// JID had joined, and removed the new session.
@@ -25,7 +25,7 @@ fn two_sessions_with_one_jid_join_a_room_on_a_frozen_node() {
 /// the original's recipient logged out, so that read delivered the original too.
 #[test]
 fn the_offline_recipient_ends_while_a_carbon_waits() {
-    run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
+    run_scenario(SimulationSetup { nodes: 1, ..CHAT }, async |sim| {
         let romeo = sim.log_in("romeo/one", 0).await;
         let mut sessions = Vec::new();
         for name in ["juliet/one", "juliet/two", "juliet/three"] {
@@ -88,7 +88,7 @@ fn a_node_crashes_while_it_returns_a_request() {
 /// bounced message, although its client could no longer get the error.
 #[test]
 fn a_moving_session_overflows_before_its_message_is_refused() {
-    let setup = Setup {
+    let setup = SimulationSetup {
         has_short_queues: true,
         ..CHAT
     };

@@ -5,14 +5,14 @@
 mod ending;
 mod shutdown;
 
-use crate::setup::Setup;
+use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;
 use crate::{env_number, run};
 
 /// Number of seeds that each scenario runs with.
 const SEEDS_PER_SCENARIO: u64 = 50;
 
-const CHAT: Setup = Setup {
+const CHAT: SimulationSetup = SimulationSetup {
     nodes: 3,
     has_short_queues: false,
     has_rooms: false,
@@ -20,21 +20,21 @@ const CHAT: Setup = Setup {
     is_graceful: false,
     has_slow_dns: false,
 };
-const ROOMS: Setup = Setup {
+const ROOMS: SimulationSetup = SimulationSetup {
     has_rooms: true,
     ..CHAT
 };
-const ALL: Setup = Setup {
+const ALL: SimulationSetup = SimulationSetup {
     has_services: true,
     ..ROOMS
 };
 
-fn run_scenario(setup: Setup, script: impl AsyncFn(&mut Simulator)) {
+fn run_scenario(setup: SimulationSetup, script: impl AsyncFn(&mut Simulator)) {
     run_scenario_from(0, setup, script);
 }
 
 /// Runs a scenario with consecutive seeds that start at `first`. Use it for a bug that only a few seeds trigger.
-fn run_scenario_from(first: u64, setup: Setup, script: impl AsyncFn(&mut Simulator)) {
+fn run_scenario_from(first: u64, setup: SimulationSetup, script: impl AsyncFn(&mut Simulator)) {
     let one = env_number("SIMULATION_SEED");
     let count = env_number("SIMULATION_SEEDS").unwrap_or(SEEDS_PER_SCENARIO);
     let seeds = one.map_or(first..first + count, |it| it..it + 1);
@@ -47,7 +47,7 @@ fn run_scenario_from(first: u64, setup: Setup, script: impl AsyncFn(&mut Simulat
 /// ones.
 #[test]
 fn a_connection_is_lost_while_stream_management_begins() {
-    run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
+    run_scenario(SimulationSetup { nodes: 1, ..CHAT }, async |sim| {
         let romeo = sim.log_in("romeo/one", 0).await;
         let juliet = sim.begin_login("juliet/one", 0);
         for _ in 0..6 {
@@ -120,7 +120,7 @@ fn a_node_crashes_while_a_session_moves() {
 /// Regression (seed 12429): an IQ response was dropped because the queue to the node with the account's actor was full.
 #[test]
 fn an_iq_reply_survives_a_full_peer_queue() {
-    let setup = Setup {
+    let setup = SimulationSetup {
         has_short_queues: true,
         ..CHAT
     };
@@ -241,7 +241,7 @@ fn a_request_to_a_frozen_node_is_answered_after_the_last_session_ends() {
 /// same JID had joined.
 #[test]
 fn a_client_logs_in_again_on_another_node_and_joins() {
-    let setup = Setup {
+    let setup = SimulationSetup {
         has_slow_dns: true,
         ..ROOMS
     };
@@ -260,7 +260,7 @@ fn a_client_logs_in_again_on_another_node_and_joins() {
 /// session after newer messages.
 #[test]
 fn a_session_ends_while_its_offline_messages_are_read() {
-    run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
+    run_scenario(SimulationSetup { nodes: 1, ..CHAT }, async |sim| {
         let romeo = sim.log_in("romeo/one", 0).await;
         let first = sim.log_in("juliet/one", 0).await;
         let second = sim.log_in("juliet/two", 0).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{ALL, CHAT, run_scenario, run_scenario_from};
 use crate::node::{COMPONENT, PUBSUB, REMOTE_USER};
-use crate::setup::Setup;
+use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;
 
 /// Has three clients use the rooms and all services while `stop` shuts nodes down gracefully.
@@ -35,7 +35,7 @@ fn a_drain_causes_no_loss_duplicates_or_reordering() {
 
 #[test]
 fn occupants_stay_in_rooms_across_a_single_node_restart() {
-    run_scenario(Setup { nodes: 1, ..ALL }, async |sim| {
+    run_scenario(SimulationSetup { nodes: 1, ..ALL }, async |sim| {
         traffic_during(sim, 1, Simulator::restart_all).await;
     });
 }
@@ -51,7 +51,7 @@ fn occupants_stay_in_rooms_across_a_full_cluster_restart() {
 /// accept the report of the lost connection, but the session was saved as if it had.
 #[test]
 fn connections_are_lost_just_before_a_restart() {
-    run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
+    run_scenario(SimulationSetup { nodes: 1, ..CHAT }, async |sim| {
         for account in ["romeo", "juliet", "nurse"] {
             for resource in ["one", "two", "three"] {
                 sim.log_in(&format!("{account}/{resource}"), 0).await;

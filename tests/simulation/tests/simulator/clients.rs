@@ -10,7 +10,7 @@ use rookery_xml::Element;
 use super::{ACCOUNTS, Simulator, account};
 use crate::checker::{StreamId, TrackedMessage, TrackedRequest};
 use crate::client::{AckPolicy, Client};
-use crate::connection::{ToServer, management};
+use crate::connection::{ClientToServerItem, management};
 use crate::node::{COMPONENT, HOST, PUBSUB, REMOTE_USER, rooms};
 use crate::stanzas;
 
@@ -99,7 +99,10 @@ impl Simulator {
     }
 
     /// Returns a client and its output buffer, if the client can send.
-    fn writer(&mut self, at: usize) -> Option<(&mut Client, RefMut<'_, VecDeque<ToServer>>)> {
+    fn writer(
+        &mut self,
+        at: usize,
+    ) -> Option<(&mut Client, RefMut<'_, VecDeque<ClientToServerItem>>)> {
         let connection = self.connections.get(&self.links[at]?)?;
         let client = &mut self.clients[at];
         let to_server = RefMut::map(connection.borrow_mut(), |connection| {
@@ -112,7 +115,7 @@ impl Simulator {
         let Some((client, mut to_server)) = self.writer(at) else {
             return;
         };
-        to_server.push_back(ToServer::End);
+        to_server.push_back(ClientToServerItem::End);
         client.on_stream_end();
         drop(to_server);
         self.links[at] = None;
@@ -136,7 +139,7 @@ impl Simulator {
         if let Some((client, mut to_server)) = self.writer(at)
             && client.uses_sm
         {
-            to_server.push_back(ToServer::Nonza(management("r")));
+            to_server.push_back(ClientToServerItem::Nonza(management("r")));
         }
     }
 

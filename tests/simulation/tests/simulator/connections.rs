@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{ConnectionKey, Simulator};
 use crate::checker::StreamId;
-use crate::connection::{Connection, ToClient, ToServer, find_session};
+use crate::connection::{ClientToServerItem, Connection, ServerToClientItem, find_session};
 use crate::hazard::Hazard;
 
 impl Simulator {
@@ -164,7 +164,9 @@ impl Simulator {
         let mut next = None;
         while written.len() < count {
             match connection.borrow_mut().to_server.pop_front() {
-                Some(one @ (ToServer::Stanza(_) | ToServer::Nonza(_))) => written.push(one),
+                Some(one @ (ClientToServerItem::Stanza(_) | ClientToServerItem::Nonza(_))) => {
+                    written.push(one)
+                }
                 other => {
                     next = other;
                     break;
@@ -175,9 +177,9 @@ impl Simulator {
             connection.borrow_mut().forward(written);
         }
         match next {
-            Some(ToServer::Bind) => self.bind(&connection),
-            Some(ToServer::Resume(id, handled)) => self.resume(&connection, id, handled),
-            Some(ToServer::End) => {
+            Some(ClientToServerItem::Bind) => self.bind(&connection),
+            Some(ClientToServerItem::Resume(id, handled)) => self.resume(&connection, id, handled),
+            Some(ClientToServerItem::End) => {
                 connection.borrow_mut().detach_session(true);
                 self.forget(link);
             }
@@ -241,7 +243,7 @@ impl Simulator {
         let Some(what) = connection.to_client.pop_front() else {
             return;
         };
-        if let ToClient::Stanza(delivery, false) = &what {
+        if let ServerToClientItem::Stanza(delivery, false) = &what {
             connection.has_written(delivery);
         }
         let (stream, client) = (connection.stream, &mut self.clients[connection.client]);

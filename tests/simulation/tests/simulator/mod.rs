@@ -26,7 +26,7 @@ use crate::disk::Disk;
 use crate::node::{HOST, Node, NodeMetrics, REMOTE_USER, RESUME_TIMEOUT, Stores, rooms};
 use crate::random::Random;
 use crate::stanzas;
-use nodes::{NodeEvent, ShutdownSlot};
+use nodes::{ScheduledNodeEvent, ShutdownSlot};
 
 const ACCOUNTS: [&str; 3] = ["romeo", "juliet", "nurse"];
 
@@ -51,7 +51,7 @@ pub(crate) struct Simulator {
     /// `None` on a single node.
     cluster: Option<Arc<Cluster>>,
     /// Scheduled node events: time, node and event.
-    planned: Vec<(Instant, usize, NodeEvent)>,
+    planned: Vec<(Instant, usize, ScheduledNodeEvent)>,
     clients: Vec<Client>,
     /// The connection of each client that has one.
     links: Vec<Option<ConnectionKey>>,

@@ -25,7 +25,7 @@ pub(super) type ShutdownSlot = Rc<RefCell<Option<ShutdownOutcome>>>;
 
 /// A scheduled change of a node's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NodeEvent {
+pub(super) enum ScheduledNodeEvent {
     /// The freeze or partition ends.
     Recovers,
     /// The node has been cut off from the cluster for `LEASE_DURATION`, so its process exits.
@@ -78,7 +78,7 @@ impl Simulator {
                 self.nodes[node].process.set(state);
                 if self.random.happens(500) {
                     let after = Duration::from_millis(self.random.below(9000) as u64);
-                    self.plan(after, node, NodeEvent::Recovers);
+                    self.plan(after, node, ScheduledNodeEvent::Recovers);
                 } else {
                     self.declare_dead_later(node);
                 }
@@ -88,14 +88,14 @@ impl Simulator {
     }
 
     fn replace(&mut self, node: usize, after: Duration) {
-        self.plan(after, node, NodeEvent::DeclaredDead);
+        self.plan(after, node, ScheduledNodeEvent::DeclaredDead);
         let after = after + Duration::from_millis(self.random.below(20_000) as u64);
-        self.plan(after, node, NodeEvent::Starts);
+        self.plan(after, node, ScheduledNodeEvent::Starts);
     }
 
     /// Schedules what happens to a node that stays unreachable: it stops serving, is declared dead and is replaced.
     pub(super) fn declare_dead_later(&mut self, node: usize) {
-        self.plan(LEASE_DURATION, node, NodeEvent::LeaseExpires);
+        self.plan(LEASE_DURATION, node, ScheduledNodeEvent::LeaseExpires);
         self.replace(node, FAILURE_TIMEOUT);
     }
 
@@ -114,7 +114,7 @@ impl Simulator {
 
     pub(crate) fn drain(&mut self, node: usize) {
         self.context.record(Hazard::NodeDrained);
-        self.plan(Duration::ZERO, node, NodeEvent::Stops);
+        self.plan(Duration::ZERO, node, ScheduledNodeEvent::Stops);
     }
 
     /// Restarts all nodes, which begin to stop at about the same time.
@@ -132,7 +132,7 @@ impl Simulator {
         self.is_restarting = true;
         for node in 0..self.nodes.len() {
             let after = Duration::from_millis(delay(self));
-            self.plan(after, node, NodeEvent::Stops);
+            self.plan(after, node, ScheduledNodeEvent::Stops);
         }
     }
 
@@ -145,13 +145,13 @@ impl Simulator {
         self.stops.insert(index, Rc::clone(&stop));
         #[expect(clippy::disallowed_methods, reason = "it ends with the run")]
         actix_rt::spawn(async move { stop.replace(Some(node.stop().await)) });
-        self.plan(POLL_INTERVAL, index, NodeEvent::Exits);
+        self.plan(POLL_INTERVAL, index, ScheduledNodeEvent::Exits);
     }
 
     fn exit(&mut self, node: usize) {
         let late_step = self.stops[&node].borrow().as_ref().map(|it| it.late_step);
         let Some(late_step) = late_step else {
-            return self.plan(POLL_INTERVAL, node, NodeEvent::Exits);
+            return self.plan(POLL_INTERVAL, node, ScheduledNodeEvent::Exits);
         };
         if let Some(step) = late_step {
             let mut checker = self.context.checker();
@@ -167,13 +167,13 @@ impl Simulator {
         self.declare_dead(node);
         if !self.is_restarting {
             let after = Duration::from_millis(self.random.below(20_000) as u64);
-            self.plan(after, node, NodeEvent::Starts);
+            self.plan(after, node, ScheduledNodeEvent::Starts);
         } else if self.nodes.iter().all(|it| it.process.is_dead()) {
             self.is_restarting = false;
             self.context.checker().stopped_fully();
             for node in 0..self.nodes.len() {
                 let after = Duration::from_millis(self.random.below(3000) as u64);
-                self.plan(after, node, NodeEvent::Starts);
+                self.plan(after, node, ScheduledNodeEvent::Starts);
             }
         }
     }
@@ -197,7 +197,7 @@ impl Simulator {
         }
     }
 
-    pub(super) fn plan(&mut self, after: Duration, node: usize, event: NodeEvent) {
+    pub(super) fn plan(&mut self, after: Duration, node: usize, event: ScheduledNodeEvent) {
         self.planned.push((Instant::now() + after, node, event));
     }
 
@@ -228,19 +228,22 @@ impl Simulator {
         }
     }
 
-    fn handle_event(&mut self, node: usize, event: NodeEvent) {
-        if !matches!(event, NodeEvent::Exits | NodeEvent::Serves) {
+    fn handle_event(&mut self, node: usize, event: ScheduledNodeEvent) {
+        if !matches!(
+            event,
+            ScheduledNodeEvent::Exits | ScheduledNodeEvent::Serves
+        ) {
             let mut checker = self.context.checker();
             checker.log_event(|| format!("node {node}: {event:?}"));
         }
         match event {
-            NodeEvent::Recovers => self.nodes[node].process.set(ProcessState::Running),
-            NodeEvent::LeaseExpires => self.lose(node),
-            NodeEvent::DeclaredDead => self.declare_dead(node),
-            NodeEvent::Starts => self.start(node),
-            NodeEvent::Stops => self.stop(node),
-            NodeEvent::Exits => self.exit(node),
-            NodeEvent::Serves => self.serve(node),
+            ScheduledNodeEvent::Recovers => self.nodes[node].process.set(ProcessState::Running),
+            ScheduledNodeEvent::LeaseExpires => self.lose(node),
+            ScheduledNodeEvent::DeclaredDead => self.declare_dead(node),
+            ScheduledNodeEvent::Starts => self.start(node),
+            ScheduledNodeEvent::Stops => self.stop(node),
+            ScheduledNodeEvent::Exits => self.exit(node),
+            ScheduledNodeEvent::Serves => self.serve(node),
         }
     }
 
@@ -295,7 +298,7 @@ impl Simulator {
 
     fn serve(&mut self, node: usize) {
         if !self.nodes[node].is_open.get() {
-            return self.plan(POLL_INTERVAL, node, NodeEvent::Serves);
+            return self.plan(POLL_INTERVAL, node, ScheduledNodeEvent::Serves);
         }
         self.cluster.as_ref().inspect(|it| it.serve(node, true));
         self.move_component_from(node);

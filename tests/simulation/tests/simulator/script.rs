@@ -6,7 +6,7 @@ use rookery_stanza::Jid;
 use tokio::time::Instant;
 
 use super::Simulator;
-use super::nodes::NodeEvent;
+use super::nodes::ScheduledNodeEvent;
 use crate::client::{AckPolicy, Client};
 use crate::node::ProcessState;
 
@@ -90,7 +90,11 @@ impl Simulator {
     /// Freezes a node for some milliseconds.
     pub(crate) fn pause(&mut self, node: usize, millis: u64) {
         self.nodes[node].process.set(ProcessState::Frozen);
-        self.plan(Duration::from_millis(millis), node, NodeEvent::Recovers);
+        self.plan(
+            Duration::from_millis(millis),
+            node,
+            ScheduledNodeEvent::Recovers,
+        );
     }
 
     /// Freezes a node permanently.

@@ -18,9 +18,9 @@ const JULIET: &str = "juliet@example.com/balcony";
 
 /// Per-session feature data that is marked as required: a session whose copy cannot be decoded is closed.
 #[derive(Debug, PartialEq)]
-struct RequiredData;
+struct RequiredSessionData;
 
-impl VersionedRecord for RequiredData {
+impl VersionedRecord for RequiredSessionData {
     const NAME: &'static str = "secret";
     const VERSION: u32 = 1;
 
@@ -33,7 +33,7 @@ impl VersionedRecord for RequiredData {
     }
 }
 
-impl SessionData for RequiredData {
+impl SessionData for RequiredSessionData {
     const REQUIRED: bool = true;
 }
 
@@ -48,7 +48,7 @@ impl Feature for RequiredDataFeature {
     }
 
     fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
-        registry.session_data(RequiredData::from_record);
+        registry.session_data(RequiredSessionData::from_record);
     }
 }
 
@@ -70,7 +70,9 @@ fn set_required_data(server: &mut TestServer, session: &str) {
     let session = account.sessions.at_mut(&jid(session)).unwrap();
     session
         .features()
-        .update_state(FeatureStateUpdate::for_session_data(Some(RequiredData)));
+        .update_state(FeatureStateUpdate::for_session_data(Some(
+            RequiredSessionData,
+        )));
 }
 
 fn has_required_data(server: &TestServer, session: &str) -> bool {
@@ -78,7 +80,13 @@ fn has_required_data(server: &TestServer, session: &str) -> bool {
         .account
         .sessions
         .at(&jid(session));
-    session.is_some_and(|session| session.view().feature_state.get::<RequiredData>().is_some())
+    session.is_some_and(|session| {
+        session
+            .view()
+            .feature_state
+            .get::<RequiredSessionData>()
+            .is_some()
+    })
 }
 
 #[test]

@@ -11,7 +11,7 @@ use rookery_stanza::ns;
 use rookery_xml::Element;
 
 use super::super::PeerQueueLimits;
-use super::nodes::{ForwardingNode, id, message};
+use super::nodes::{ForwardingTestNode, id, message};
 use super::{SECOND, credit, credited, until};
 
 /// Size of a large text that a client could still send.
@@ -31,7 +31,7 @@ fn large_message(number: u64) -> PeerEnvelope {
 
 #[tokio::test]
 async fn a_peer_message_may_exceed_the_default_grpc_limit_of_4_mb() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let known = Bytes::from(vec![7; 5 << 20]);
     let session = SessionKey {
         jid: "juliet@capulet.example/balcony".parse().unwrap(),
@@ -49,7 +49,7 @@ async fn a_peer_message_may_exceed_the_default_grpc_limit_of_4_mb() {
 
 #[tokio::test]
 async fn messages_use_a_new_connection_when_the_old_one_stalls() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let wire = first.wire_to(SECOND).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
@@ -81,9 +81,9 @@ async fn a_stalled_peer_gets_a_bounded_window_and_blocks_no_other_peer() {
         messages: usize::MAX,
         bytes: 16 << 20,
     };
-    let (first, mut second) = ForwardingNode::two(settings).await;
+    let (first, mut second) = ForwardingTestNode::two(settings).await;
     let view = first.view.of_another_node();
-    let mut third = ForwardingNode::start(3, settings, view).await;
+    let mut third = ForwardingTestNode::start(3, settings, view).await;
     // Stall the second node by leaving its routing table behind: it dispatches no message from the first node until it
     // has applied Raft index 7 too.
     first.view.apply(7);

@@ -15,7 +15,7 @@ use rookery_stanza::{MessageType, Stanza};
 use tokio::time::Instant;
 
 use super::{PeerQueueLimits, RoutingTableView};
-use nodes::{ForwardingNode, id, message};
+use nodes::{ForwardingTestNode, id, message};
 
 const SECOND: NodeId = NodeId(2);
 
@@ -52,7 +52,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn peer_messages_arrive_in_order_with_a_number_and_a_permit() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     for number in 1..=1000 {
         let posted = first.forwarder.post(SECOND, message(number)).unwrap();
         assert_eq!(posted, number);
@@ -67,7 +67,7 @@ async fn peer_messages_arrive_in_order_with_a_number_and_a_permit() {
         first.forwarder.settled(SECOND) == 1000
     })
     .await;
-    let counted = |end: &ForwardingNode, line: &str| {
+    let counted = |end: &ForwardingTestNode, line: &str| {
         let text = end.registry.render();
         assert!(text.contains(line), "{line} is not in {text}");
     };
@@ -83,7 +83,7 @@ async fn peer_messages_arrive_in_order_with_a_number_and_a_permit() {
 
 #[tokio::test]
 async fn dropping_a_permit_settles_its_message_out_of_order() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     for number in 1..=2 {
         first
@@ -104,7 +104,7 @@ async fn dropping_a_permit_settles_its_message_out_of_order() {
 
 #[tokio::test]
 async fn unprocessed_messages_are_taken_back_unsettled() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     for number in 1..=3 {
         first
@@ -131,7 +131,7 @@ async fn unprocessed_messages_are_taken_back_unsettled() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peer_messages_arrive_exactly_once_across_reconnects() {
     const MESSAGES: u64 = 30_000;
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let wire = first.wire_to(SECOND).await;
     let credit = credit();
     let mut held = Vec::new();
@@ -168,7 +168,7 @@ async fn an_error_that_holds_its_senders_credit_is_never_refused() {
         messages: 1,
         bytes: 1 << 20,
     };
-    let (first, _second) = ForwardingNode::two(settings).await;
+    let (first, _second) = ForwardingTestNode::two(settings).await;
     let error = |permit| {
         let error = RoutedPayload::One(Stanza::message(MessageType::Error), None);
         let envelope = PeerEnvelope::from(PeerMessage::Stanzas(error));
@@ -188,7 +188,7 @@ async fn a_full_queue_rejects_stanzas_but_accepts_a_bind() {
         messages: 10,
         bytes: 1 << 20,
     };
-    let (first, mut second) = ForwardingNode::two(settings).await;
+    let (first, mut second) = ForwardingTestNode::two(settings).await;
     for number in 1..=10 {
         first.forwarder.post(SECOND, message(number)).unwrap();
     }
@@ -215,7 +215,7 @@ async fn a_full_queue_rejects_stanzas_but_accepts_a_bind() {
 
 #[tokio::test]
 async fn unsettled_messages_are_returned_when_the_peers_run_ends() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     for number in 1..=5 {
         first
@@ -242,7 +242,8 @@ async fn unsettled_messages_are_returned_when_the_peers_run_ends() {
     );
     until("its task has ended", || first.scope.running() < tasks).await;
 
-    let mut third = ForwardingNode::start(3, PeerQueueLimits::default(), second.view.clone()).await;
+    let mut third =
+        ForwardingTestNode::start(3, PeerQueueLimits::default(), second.view.clone()).await;
     first.forwarder.post(third.node, message(7)).unwrap();
     let next = third.next().await;
     assert_eq!((id(&next), next.number), (7, 1));
@@ -251,7 +252,7 @@ async fn unsettled_messages_are_returned_when_the_peers_run_ends() {
 
 #[tokio::test]
 async fn messages_wait_until_the_receivers_table_has_caught_up() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     first.view.apply(7);
     first.forwarder.post(SECOND, message(1)).unwrap();
     let early = tokio::time::timeout(Duration::from_millis(100), second.received.recv());
@@ -262,7 +263,7 @@ async fn messages_wait_until_the_receivers_table_has_caught_up() {
 
 #[tokio::test]
 async fn messages_from_an_ended_run_are_ignored() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     first.forwarder.post(SECOND, message(1)).unwrap();
     drop(second.next().await);
     second.view.set(first.node, None);
@@ -275,7 +276,7 @@ async fn messages_from_an_ended_run_are_ignored() {
 
 #[tokio::test]
 async fn messages_dropped_by_a_stopping_node_are_not_settled() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
     let envelope = second.next().await;
@@ -287,7 +288,7 @@ async fn messages_dropped_by_a_stopping_node_are_not_settled() {
 
 #[tokio::test]
 async fn an_exiting_node_waits_until_its_settlements_reach_the_peer() {
-    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, mut second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
     let envelope = second.next().await;
@@ -301,7 +302,7 @@ async fn an_exiting_node_waits_until_its_settlements_reach_the_peer() {
 
 #[tokio::test]
 async fn two_exiting_nodes_do_not_wait_for_each_other() {
-    let (first, second) = ForwardingNode::two(PeerQueueLimits::default()).await;
+    let (first, second) = ForwardingTestNode::two(PeerQueueLimits::default()).await;
     let flushes = [(&first, SECOND), (&second, first.node)];
     let flushes = flushes.map(|(end, peer)| end.forwarder.flush(vec![peer], || true));
     futures_util::future::join_all(flushes).await;

@@ -24,21 +24,21 @@ use tonic::transport::server::TcpIncoming;
 use super::super::{ForwardingService, PeerForwarder, PeerQueueLimits, RoutingTableView};
 use crate::addresses::PeerAddressResolver;
 use crate::listener;
-use crate::peer_api::PeerApi;
+use crate::peer_api::PeerRpcClient;
 use crate::peers::PeerChannels;
 
 /// A routing table that the test controls. Nodes share its content, but each has its own applied index.
 #[derive(Clone, Debug)]
-pub(super) struct FakeTable {
+pub(super) struct FakeRoutingTable {
     applied: watch::Sender<u64>,
     nodes: Arc<Mutex<HashMap<NodeId, Arc<str>>>>,
 }
 
 /// A test node that consists of a forwarder and its listener.
-pub(super) struct ForwardingNode {
+pub(super) struct ForwardingTestNode {
     pub(super) node: NodeId,
     pub(super) forwarder: PeerForwarder,
-    pub(super) view: FakeTable,
+    pub(super) view: FakeRoutingTable,
     pub(super) registry: MetricRegistry,
     /// Messages received from peers.
     pub(super) received: mpsc::Receiver<PeerEnvelope>,
@@ -50,9 +50,9 @@ struct RecordingHandler {
     received: mpsc::Sender<PeerEnvelope>,
 }
 
-// === impl FakeTable ===
+// === impl FakeRoutingTable ===
 
-impl FakeTable {
+impl FakeRoutingTable {
     pub(super) fn new() -> Self {
         Self {
             applied: watch::Sender::new(1),
@@ -82,7 +82,7 @@ impl FakeTable {
     }
 }
 
-impl RoutingTableView for FakeTable {
+impl RoutingTableView for FakeRoutingTable {
     fn applied(&self) -> u64 {
         *self.applied.borrow()
     }
@@ -135,11 +135,11 @@ impl ClusterEventHandler for RecordingHandler {
     }
 }
 
-// === impl ForwardingNode ===
+// === impl ForwardingTestNode ===
 
-impl ForwardingNode {
+impl ForwardingTestNode {
     /// Starts a node process with the id `run`, and adds it to the routing table.
-    pub(super) async fn start(run: u32, settings: PeerQueueLimits, view: FakeTable) -> Self {
+    pub(super) async fn start(run: u32, settings: PeerQueueLimits, view: FakeRoutingTable) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address: Arc<str> = socket.local_addr().unwrap().to_string().into();
         let scope = TaskScope::new("node", Handle::current(), 64);
@@ -164,7 +164,7 @@ impl ForwardingNode {
         let registry = MetricRegistry::new();
         let peers = PeerChannels::new(caller, PeerAddressResolver::for_tests(), &registry);
         let table = Arc::new(view.clone());
-        let peers: Arc<dyn PeerApi> = Arc::new(peers);
+        let peers: Arc<dyn PeerRpcClient> = Arc::new(peers);
         let forwarder = PeerForwarder::new(
             settings,
             table,
@@ -188,7 +188,7 @@ impl ForwardingNode {
 
     /// Starts two test nodes. The first has the queue limits `settings`, and the second the default limits.
     pub(super) async fn two(settings: PeerQueueLimits) -> (Self, Self) {
-        let view = FakeTable::new();
+        let view = FakeRoutingTable::new();
         let there = view.of_another_node();
         let first = Self::start(1, settings, view).await;
         let second = Self::start(2, PeerQueueLimits::default(), there).await;

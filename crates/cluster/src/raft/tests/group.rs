@@ -50,16 +50,16 @@ pub(super) type MemberResources = (TempDir, mpsc::Receiver<AppliedRaftEntry>);
 
 /// An in-process network.
 #[derive(Clone, Default)]
-struct LocalNetwork(Arc<Mutex<BTreeMap<u64, (Raft, AppendEntriesLimiter)>>>);
+struct InProcessRaftNetwork(Arc<Mutex<BTreeMap<u64, (Raft, AppendEntriesLimiter)>>>);
 
 /// An in-process client for one member.
-struct LocalClient {
-    network: LocalNetwork,
+struct InProcessRaftClient {
+    network: InProcessRaftNetwork,
     member: u64,
 }
 
 /// A Raft log that simulates a slow disk by delaying each fsync.
-struct SlowLog {
+struct SlowSyncRaftLog {
     log: RaftLog,
     sync: Duration,
 }
@@ -83,11 +83,12 @@ pub(super) fn machine() -> (MemberResources, RoutingStateMachine) {
 impl Group {
     /// Bootstraps a group whose members have these sync latencies.
     pub(super) async fn bootstrap(syncs: [Duration; 3]) -> Self {
-        let (network, mut members, mut disks) = (LocalNetwork::default(), Vec::new(), Vec::new());
+        let (network, mut members, mut disks) =
+            (InProcessRaftNetwork::default(), Vec::new(), Vec::new());
         let scope = TaskScope::new("group", Handle::current(), 1024);
         for (id, sync) in (1..).zip(syncs) {
             let (disk, machine) = machine();
-            let log = SlowLog::open(disk.0.path(), sync);
+            let log = SlowSyncRaftLog::open(disk.0.path(), sync);
             let config = Arc::new(raft::config(ClusterConfig::default().heartbeat()));
             let raft = Raft::new(id, config, network.clone(), log, machine).await;
             let raft = raft.unwrap();
@@ -135,7 +136,7 @@ fn member(id: u64, raft: Raft) -> RaftMember {
         table: Arc::new(ClusterRoutingTable::new()),
         metrics: ClusterMetrics::of(&registry),
         clock: Clock::system(),
-        pause: crate::leader_transfer::RaftProposalPause::default(),
+        pause: crate::leader_transfer::ProposalPauseFlag::default(),
         last_contact: Arc::<LastRaftContact>::default(),
         rebalancing: Arc::default(),
         leases: crate::lease::ClusterLeaseState::default(),
@@ -145,26 +146,26 @@ fn member(id: u64, raft: Raft) -> RaftMember {
     }
 }
 
-// === impl LocalNetwork ===
+// === impl InProcessRaftNetwork ===
 
-impl RaftNetworkFactory<raft::RaftTypeConfig> for LocalNetwork {
-    type Network = LocalClient;
+impl RaftNetworkFactory<raft::RaftTypeConfig> for InProcessRaftNetwork {
+    type Network = InProcessRaftClient;
 
-    async fn new_client(&mut self, member: u64, _: &NodeAddress) -> LocalClient {
+    async fn new_client(&mut self, member: u64, _: &NodeAddress) -> InProcessRaftClient {
         let network = self.clone();
-        LocalClient { network, member }
+        InProcessRaftClient { network, member }
     }
 }
 
 type RpcFailure = RPCError<u64, NodeAddress, RaftError<u64>>;
 
-impl LocalClient {
+impl InProcessRaftClient {
     fn find(&self) -> (Raft, AppendEntriesLimiter) {
         self.network.0.lock()[&self.member].clone()
     }
 }
 
-impl RaftNetwork<raft::RaftTypeConfig> for LocalClient {
+impl RaftNetwork<raft::RaftTypeConfig> for InProcessRaftClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<raft::RaftTypeConfig>,
@@ -197,9 +198,9 @@ impl RaftNetwork<raft::RaftTypeConfig> for LocalClient {
     }
 }
 
-// === impl SlowLog ===
+// === impl SlowSyncRaftLog ===
 
-impl SlowLog {
+impl SlowSyncRaftLog {
     fn open(directory: &Path, sync: Duration) -> Self {
         let log = RaftLog::open(directory, &ClusterMetrics::of(&MetricRegistry::new()));
         let log = log.unwrap();
@@ -219,7 +220,7 @@ async fn sync<T>(time: Duration, work: impl Future<Output = T>) -> T {
     result
 }
 
-impl RaftLogReader<raft::RaftTypeConfig> for SlowLog {
+impl RaftLogReader<raft::RaftTypeConfig> for SlowSyncRaftLog {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
@@ -228,7 +229,7 @@ impl RaftLogReader<raft::RaftTypeConfig> for SlowLog {
     }
 }
 
-impl RaftLogStorage<raft::RaftTypeConfig> for SlowLog {
+impl RaftLogStorage<raft::RaftTypeConfig> for SlowSyncRaftLog {
     type LogReader = RaftLog;
 
     async fn get_log_state(&mut self) -> Result<LogState<raft::RaftTypeConfig>, StorageError> {

@@ -14,13 +14,13 @@ use rookery_extension::{EmptyRoster, EmptySessionsView, FeatureStateMap};
 const NODE: &str = "https://example.org/orchard";
 
 /// A test account that holds the capabilities that its clients have announced.
-struct CapsAccount<'a> {
+struct CapsTestAccount<'a> {
     fixture: &'a TestHost,
     jid: BareJid,
     kept: FeatureStateMap,
 }
 
-impl<'a> CapsAccount<'a> {
+impl<'a> CapsTestAccount<'a> {
     fn new(fixture: &'a TestHost, name: &str) -> Self {
         Self {
             fixture,
@@ -142,7 +142,7 @@ fn outcomes(fixture: &TestHost, outcome: &str) -> usize {
 #[test]
 fn client_is_asked_about_the_node_that_it_announces_by_s6_2() {
     let fixture = TestHost::new();
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let question = juliet.asked("balcony", "abc=");
     assert_eq!(question.session.as_str(), "juliet@montague.lit/balcony");
     let expected =
@@ -154,7 +154,7 @@ fn client_is_asked_about_the_node_that_it_announces_by_s6_2() {
 #[test]
 fn a_verified_answer_is_shared_with_all_accounts_by_s5_4() {
     let fixture = TestHost::new();
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let truth = info(&["urn:example:tune+notify", "urn:example:a"]);
     let ver = verification_string(&truth);
     let question = juliet.asked("balcony", &ver);
@@ -162,7 +162,7 @@ fn a_verified_answer_is_shared_with_all_accounts_by_s5_4() {
     let known = Some(vec!["urn:example:a", "urn:example:tune+notify"]);
     assert_eq!(juliet.features_of("balcony"), known);
     for number in 0..1000 {
-        let mut other = CapsAccount::new(&fixture, &format!("user{number}"));
+        let mut other = CapsTestAccount::new(&fixture, &format!("user{number}"));
         assert!(other.announce("phone", &ver).is_empty());
         assert_eq!(other.features_of("phone"), known);
         let session = other.jid.with_resource("phone").unwrap();
@@ -190,7 +190,7 @@ fn concurrent_logins_share_one_cache_entry() {
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
     let mut homes: Vec<_> = ["juliet", "romeo"]
-        .map(|name| CapsAccount::new(&fixture, name))
+        .map(|name| CapsTestAccount::new(&fixture, name))
         .into();
     let questions: Vec<_> = homes.iter_mut().map(|home| home.asked("x", &ver)).collect();
     for (home, question) in homes.iter_mut().zip(&questions) {
@@ -203,7 +203,7 @@ fn concurrent_logins_share_one_cache_entry() {
 #[test]
 fn unchanged_caps_are_not_queried_again_by_s8_2() {
     let fixture = TestHost::new();
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
     let question = juliet.asked("balcony", &ver);
@@ -219,7 +219,7 @@ fn unchanged_caps_are_not_queried_again_by_s8_2() {
 #[test]
 fn changed_caps_are_queried_again_and_stale_answers_are_ignored_by_s6_1() {
     let fixture = TestHost::new();
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let [before, after] = [info(&["urn:example:a"]), info(&["urn:example:b"])];
     let first = juliet.asked("balcony", &verification_string(&before));
     let second = juliet.asked("balcony", &verification_string(&after));
@@ -232,7 +232,7 @@ fn changed_caps_are_queried_again_and_stale_answers_are_ignored_by_s6_1() {
 #[test]
 fn caps_of_an_unavailable_session_are_dropped() {
     let fixture = TestHost::new();
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
     let question = juliet.asked("balcony", &ver);
@@ -249,13 +249,13 @@ fn an_answer_with_a_mismatched_hash_is_discarded_by_s5_4() {
     let fixture = TestHost::new();
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
-    let mut liar = CapsAccount::new(&fixture, "liar");
+    let mut liar = CapsTestAccount::new(&fixture, "liar");
     let question = liar.asked("x", &ver);
     liar.answer(&question, &info(&["urn:example:b"]));
     assert_eq!(liar.features_of("x"), None);
     assert_eq!(outcomes(&fixture, "mismatched"), 1);
     // The forged reply was not cached, so the server also queries the next client that announces this hash.
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let question = juliet.asked("balcony", &ver);
     juliet.answer(&question, &truth);
     assert_eq!(juliet.features_of("balcony"), Some(vec!["urn:example:a"]));
@@ -266,12 +266,12 @@ fn an_ambiguous_answer_applies_only_to_its_own_session_by_s9_3() {
     let fixture = TestHost::new();
     let truth = info(&["urn:example:a", "urn:example:b+notify"]);
     let ver = verification_string(&truth);
-    let mut liar = CapsAccount::new(&fixture, "liar");
+    let mut liar = CapsTestAccount::new(&fixture, "liar");
     let question = liar.asked("x", &ver);
     liar.answer(&question, &info(&["urn:example:a<urn:example:b+notify"]));
     assert_eq!(liar.features_of("x").unwrap().len(), 1);
     assert_eq!(outcomes(&fixture, "ambiguous"), 1);
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let question = juliet.asked("balcony", &ver);
     juliet.answer(&question, &truth);
     assert_eq!(juliet.features_of("balcony").unwrap().len(), 2);
@@ -280,7 +280,7 @@ fn an_ambiguous_answer_applies_only_to_its_own_session_by_s9_3() {
 #[test]
 fn ill_formed_oversized_and_error_answers_are_discarded() {
     let fixture = TestHost::new();
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let twice = info(&["urn:example:a", "urn:example:a"]);
     let ver = verification_string(&twice);
     let large = info(&vec!["urn:example:a"; 1000]);
@@ -306,7 +306,7 @@ fn ill_formed_oversized_and_error_answers_are_discarded() {
 #[test]
 fn unverifiable_caps_apply_to_one_session_by_s5_4() {
     let fixture = TestHost::new();
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let sha3 = format!("<presence>{}</presence>", hashed("sha3-256", "x"));
     // The legacy caps format has no `hash` attribute (XEP-0115 §13).
     let legacy = format!(
@@ -339,7 +339,7 @@ fn unverifiable_caps_apply_to_one_session_by_s5_4() {
 #[test]
 fn invalid_caps_elements_trigger_no_query() {
     let fixture = TestHost::new();
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let long = "x".repeat(1025);
     for caps in [
         hashed("sha-1", ""),
@@ -360,7 +360,7 @@ fn evicted_caps_are_queried_again() {
     let mut config = FeaturesConfig::default();
     config.caps.cache_bytes = 64 * 1024;
     let fixture = TestHost::with_config(&config);
-    let mut juliet = CapsAccount::new(&fixture, "juliet");
+    let mut juliet = CapsTestAccount::new(&fixture, "juliet");
     let kinds: Vec<Element> = (0..5)
         .map(|number| info(&[&format!("urn:{number}:{}", "x".repeat(14_000))]))
         .collect();
@@ -390,7 +390,7 @@ fn evicted_caps_are_queried_again() {
 const KINDS: [&[&str]; 3] = [&["a", "b", "c"], &["a", "d"], &["e", "f+notify"]];
 
 #[derive(Clone, Copy, Debug)]
-enum Behaviour {
+enum SimulatedClientBehaviour {
     Honest,
     /// The client answers the disco#info query with the features of a different client program.
     Lies,
@@ -401,25 +401,28 @@ enum Behaviour {
     Leaves,
 }
 
-fn behaviour() -> impl Strategy<Value = Behaviour> {
+fn behaviour() -> impl Strategy<Value = SimulatedClientBehaviour> {
     prop_oneof![
-        Just(Behaviour::Honest),
-        Just(Behaviour::Lies),
-        Just(Behaviour::Hides),
-        Just(Behaviour::Refuses),
-        Just(Behaviour::Silent),
-        Just(Behaviour::Leaves),
+        Just(SimulatedClientBehaviour::Honest),
+        Just(SimulatedClientBehaviour::Lies),
+        Just(SimulatedClientBehaviour::Hides),
+        Just(SimulatedClientBehaviour::Refuses),
+        Just(SimulatedClientBehaviour::Silent),
+        Just(SimulatedClientBehaviour::Leaves),
     ]
 }
 
-fn answer(kind: usize, behaviour: Behaviour) -> Option<Result<Option<Element>, StanzaError>> {
+fn answer(
+    kind: usize,
+    behaviour: SimulatedClientBehaviour,
+) -> Option<Result<Option<Element>, StanzaError>> {
     let features = KINDS[kind];
     match behaviour {
-        Behaviour::Honest => Some(Ok(Some(info(features)))),
-        Behaviour::Lies => Some(Ok(Some(info(KINDS[(kind + 1) % KINDS.len()])))),
-        Behaviour::Hides => Some(Ok(Some(info(&[&features.join("<")])))),
-        Behaviour::Refuses => Some(Err(Condition::ServiceUnavailable.into())),
-        Behaviour::Silent | Behaviour::Leaves => None,
+        SimulatedClientBehaviour::Honest => Some(Ok(Some(info(features)))),
+        SimulatedClientBehaviour::Lies => Some(Ok(Some(info(KINDS[(kind + 1) % KINDS.len()])))),
+        SimulatedClientBehaviour::Hides => Some(Ok(Some(info(&[&features.join("<")])))),
+        SimulatedClientBehaviour::Refuses => Some(Err(Condition::ServiceUnavailable.into())),
+        SimulatedClientBehaviour::Silent | SimulatedClientBehaviour::Leaves => None,
     }
 }
 
@@ -430,14 +433,14 @@ proptest! {
         steps in prop::collection::vec((0_usize..3, 0_usize..2, 0_usize..3, behaviour()), 0..40)
     ) {
         let fixture = TestHost::new();
-        let mut homes: Vec<_> = (0..3).map(|n| CapsAccount::new(&fixture, &format!("user{n}"))).collect();
+        let mut homes: Vec<_> = (0..3).map(|n| CapsTestAccount::new(&fixture, &format!("user{n}"))).collect();
         let mut hiding = std::collections::BTreeSet::new();
         let mut announced = std::collections::BTreeMap::new();
         for (user, resource, kind, behaviour) in steps {
             let session = (user, resource);
             let resource = resource.to_string();
             let home = &mut homes[user];
-            if let Behaviour::Leaves = behaviour {
+            if let SimulatedClientBehaviour::Leaves = behaviour {
                 home.presence(&resource, "<presence type='unavailable'/>");
                 announced.remove(&session);
                 hiding.remove(&session);
@@ -448,7 +451,7 @@ proptest! {
                 }
                 for (question, answer) in questions.iter().zip(answer(kind, behaviour)) {
                     home.answer_with(question, &answer);
-                    if let Behaviour::Hides = behaviour {
+                    if let SimulatedClientBehaviour::Hides = behaviour {
                         hiding.insert(session);
                     }
                 }

@@ -37,7 +37,7 @@ pub(super) struct FakeSessions(pub(super) Vec<FakeSession>);
 pub(super) struct FakeRoster(Vec<(Jid, Subscription, &'static str)>);
 
 /// Juliet's account, with two sessions that are available, and her contacts.
-pub(super) struct PrivacyAccount {
+pub(super) struct PrivacyTestAccount {
     pub(super) features: InstalledFeatures,
     pub(super) store: Arc<MemoryStore>,
     pub(super) host: Arc<VirtualHost>,
@@ -110,7 +110,7 @@ pub(super) fn jid(text: &str) -> Jid {
     Jid::parse(text).unwrap()
 }
 
-impl PrivacyAccount {
+impl PrivacyTestAccount {
     pub(super) fn new() -> Self {
         Self::with_config(&FeaturesConfig::default())
     }

@@ -9,13 +9,13 @@ use rookery_extension::{FilterVerdict, IqMethod};
 use rookery_stanza::{Condition, StanzaErrorType};
 use rookery_storage::AccountRecordStore as _;
 
-use self::account::{BALCONY, CHAMBER, PrivacyAccount, ROMEO, TYBALT};
+use self::account::{BALCONY, CHAMBER, PrivacyTestAccount, ROMEO, TYBALT};
 use crate::FeaturesConfig;
 use crate::fixture::{juliet, montague};
 
 #[test]
 fn hosts_that_do_not_allow_lists_have_none() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     fixture.host = Arc::new(montague());
     assert_eq!(fixture.get(""), Err(Condition::ServiceUnavailable));
     let list = "<list name='a'><item action='deny' order='1'/></list>";
@@ -27,7 +27,7 @@ fn hosts_that_do_not_allow_lists_have_none() {
 
 #[test]
 fn lists_can_be_enumerated_and_retrieved_by_s2_3() {
-    let mut fixture = PrivacyAccount::new().with_default(
+    let mut fixture = PrivacyTestAccount::new().with_default(
         "<item type='jid' value='tybalt@example.com' action='deny' order='1'/><item action='allow' order='2'/>",
     );
     let special = "<list name='special'><item type='subscription' value='both' action='allow' order='10'/>\
@@ -64,7 +64,7 @@ fn lists_can_be_enumerated_and_retrieved_by_s2_3() {
 
 #[test]
 fn invalid_items_get_their_error_conditions_by_s2_1() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     for (items, condition) in [
         ("<item order='1'/>", Condition::BadRequest),
         ("<item action='block' order='1'/>", Condition::BadRequest),
@@ -107,7 +107,7 @@ fn invalid_items_get_their_error_conditions_by_s2_1() {
 
 #[test]
 fn a_set_must_name_exactly_one_existing_list_by_s2_1() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     for request in [
         "",
         "<list><item action='deny' order='1'/></list>",
@@ -166,7 +166,7 @@ fn items_match_by_jid_group_subscription_or_fall_through_by_s2_1() {
         ),
     ] {
         let items = format!("<item {matcher} action='deny' order='1'><message/></item>");
-        let fixture = PrivacyAccount::new().with_default(&items);
+        let fixture = PrivacyTestAccount::new().with_default(&items);
         let all = [
             ROMEO,
             TYBALT,
@@ -191,7 +191,7 @@ fn items_apply_to_the_named_stanza_kinds_by_s2_9_to_s2_13() {
         ("", ""),
     ] {
         let items = format!("<item action='deny' order='1'>{about}</item>");
-        let fixture = PrivacyAccount::new().with_default(&items);
+        let fixture = PrivacyTestAccount::new().with_default(&items);
         assert_eq!(fixture.passes(ROMEO), passes, "{about}");
         assert_eq!(
             fixture.shows(BALCONY, "romeo@example.net"),
@@ -203,7 +203,7 @@ fn items_apply_to_the_named_stanza_kinds_by_s2_9_to_s2_13() {
 
 #[test]
 fn the_first_matching_item_decides_and_the_default_is_allow_by_s2_2() {
-    let fixture = PrivacyAccount::new().with_default(
+    let fixture = PrivacyTestAccount::new().with_default(
         "<item action='deny' order='9'/>\
          <item type='jid' value='tybalt@example.com' action='deny' order='1'/>\
          <item type='jid' value='example.com' action='allow' order='2'/>\
@@ -213,14 +213,14 @@ fn the_first_matching_item_decides_and_the_default_is_allow_by_s2_2() {
     assert_eq!(fixture.passes("nurse@example.com/hall"), "mipsMP");
     assert_eq!(fixture.passes(ROMEO), "mipsMP");
     assert_eq!(fixture.passes("paris@example.org/x"), "");
-    let fixture = PrivacyAccount::new()
+    let fixture = PrivacyTestAccount::new()
         .with_default("<item type='jid' value='a.lit' action='deny' order='1'/>");
     assert_eq!(fixture.passes(ROMEO), "mipsMP");
 }
 
 #[test]
 fn own_resources_and_the_own_server_are_never_blocked_by_s2_1() {
-    let fixture = PrivacyAccount::new().with_default("<item action='deny' order='1'/>");
+    let fixture = PrivacyTestAccount::new().with_default("<item action='deny' order='1'/>");
     for own in [CHAMBER, "juliet@montague.lit", "montague.lit"] {
         assert_eq!(fixture.passes(own), "mipsMP", "{own}");
     }
@@ -228,7 +228,7 @@ fn own_resources_and_the_own_server_are_never_blocked_by_s2_1() {
 
 #[test]
 fn blocked_inbound_and_outbound_stanzas_bounce_or_are_dropped_by_s2_14() {
-    let fixture = PrivacyAccount::new().with_default("<item action='deny' order='1'/>");
+    let fixture = PrivacyTestAccount::new().with_default("<item action='deny' order='1'/>");
     let account = "juliet@montague.lit";
     let unavailable = FilterVerdict::Refuse(Condition::ServiceUnavailable.into());
     for (xml, expected) in [
@@ -259,7 +259,7 @@ fn blocked_inbound_and_outbound_stanzas_bounce_or_are_dropped_by_s2_14() {
 #[test]
 fn an_active_list_overrides_the_default_list_for_its_session_only_by_s2_2() {
     let deny = "<item type='jid' value='tybalt@example.com' action='deny' order='1'/>";
-    let mut fixture = PrivacyAccount::new().with_default(deny);
+    let mut fixture = PrivacyTestAccount::new().with_default(deny);
     let list = "<list name='other'>\
                 <item type='jid' value='romeo@example.net' action='deny' order='1'/></list>";
     fixture.set(BALCONY, list).unwrap();
@@ -280,7 +280,7 @@ fn an_active_list_overrides_the_default_list_for_its_session_only_by_s2_2() {
 #[test]
 fn a_list_in_use_by_another_session_cannot_be_removed_or_replaced_by_s2_2() {
     let deny = "<item action='deny' order='1'><message/></item>";
-    let mut fixture = PrivacyAccount::new().with_default(deny);
+    let mut fixture = PrivacyTestAccount::new().with_default(deny);
     let list = format!("<list name='other'>{deny}</list>");
     fixture.set(BALCONY, &list).unwrap();
     let conflict = Err(Condition::Conflict);
@@ -307,7 +307,7 @@ fn a_list_in_use_by_another_session_cannot_be_removed_or_replaced_by_s2_2() {
 
 #[test]
 fn list_changes_are_pushed_to_all_sessions_by_s2_6() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     let list = "<list name='a'><item action='deny' order='1'><iq/></item></list>";
     let push = "<query xmlns='jabber:iq:privacy'><list name='a'/></query>";
     fixture.set(BALCONY, list).unwrap();
@@ -320,7 +320,7 @@ fn list_changes_are_pushed_to_all_sessions_by_s2_6() {
 
 #[test]
 fn blocking_outbound_presence_sends_unavailable_presence_to_contacts_by_s2_11() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     let list = "<list name='hidden'>\
                 <item type='group' value='Enemies' action='deny' order='1'><presence-out/></item></list>";
     fixture.set(BALCONY, list).unwrap();
@@ -348,7 +348,7 @@ fn blocking_outbound_presence_sends_unavailable_presence_to_contacts_by_s2_11() 
 
 #[test]
 fn blocking_inbound_presence_sends_unavailable_presence_to_the_session_by_s2_10() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     let list = "<list name='blind'>\
                 <item type='group' value='Friends' action='deny' order='1'><presence-in/></item></list>";
     fixture.set(BALCONY, list).unwrap();
@@ -362,7 +362,7 @@ fn blocking_inbound_presence_sends_unavailable_presence_to_the_session_by_s2_10(
 
 #[test]
 fn stanzas_to_the_bare_jid_are_filtered_per_session_by_s2_2() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     let list = "<list name='deaf'><item action='deny' order='1'><message/></item></list>";
     fixture.set(BALCONY, list).unwrap();
     assert_eq!(
@@ -393,7 +393,7 @@ fn stanzas_to_the_bare_jid_are_filtered_per_session_by_s2_2() {
 
 #[test]
 fn block_list_is_the_beginning_of_the_default_list_by_xep0191_s5() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     let block = "<block xmlns='urn:xmpp:blocking'><item jid='tybalt@example.com'/></block>";
     fixture.request(BALCONY, IqMethod::Set, block).unwrap();
     let pushed = fixture.pushed();
@@ -445,7 +445,7 @@ fn block_list_is_the_beginning_of_the_default_list_by_xep0191_s5() {
 
 #[test]
 fn changing_the_default_list_changes_the_block_list_by_xep0191_s5() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     fixture.bound.0.pop();
     let block = "<block xmlns='urn:xmpp:blocking'><item jid='tybalt@example.com'/></block>";
     fixture.request(BALCONY, IqMethod::Set, block).unwrap();
@@ -479,7 +479,7 @@ fn changing_the_default_list_changes_the_block_list_by_xep0191_s5() {
 
 #[test]
 fn lists_survive_an_account_reload() {
-    let mut fixture = PrivacyAccount::new().with_default(
+    let mut fixture = PrivacyTestAccount::new().with_default(
         "<item type='jid' value='tybalt@example.com' action='deny' order='1'/>\
          <item type='group' value='Friends' action='deny' order='2'><iq/><presence-out/></item>",
     );
@@ -504,7 +504,7 @@ fn lists_and_items_are_bounded() {
         max_lists: 1,
         max_items: 2,
     };
-    let mut fixture = PrivacyAccount::with_config(&FeaturesConfig {
+    let mut fixture = PrivacyTestAccount::with_config(&FeaturesConfig {
         privacy_lists: config,
         ..FeaturesConfig::default()
     });
@@ -522,7 +522,7 @@ fn lists_and_items_are_bounded() {
 
 #[test]
 fn a_list_that_fails_to_be_stored_is_not_applied() {
-    let mut fixture = PrivacyAccount::new();
+    let mut fixture = PrivacyTestAccount::new();
     let failure = rookery_storage::StoreError::Unavailable("the test says so".to_owned());
     fixture.store.inject_failure(Some(failure));
     let list = "<list name='a'><item action='deny' order='1'/></list>";

@@ -44,7 +44,7 @@ enum Event {
 
 /// An element in transit to the client.
 #[derive(Clone, Copy, Debug)]
-enum OnWire {
+enum ElementInTransit {
     Stanza(u64),
     Request,
 }
@@ -54,7 +54,7 @@ struct StreamSimulation {
     now: Instant,
     /// The initial value of the inbound and outbound stanza counts: 0, or near 2^32 so that they wrap around.
     start: u64,
-    wire: VecDeque<OnWire>,
+    wire: VecDeque<ElementInTransit>,
     /// Number of stanzas that the server has sent. The client has received `handled` of them, and the server has seen
     /// `confirmed` acknowledged.
     sent: u64,
@@ -103,7 +103,7 @@ impl StreamSimulation {
                 self.sent += 1;
                 let stanza = delivery(self.sent, awaited.then_some(self.sent));
                 self.server.sent(&stanza, self.sent);
-                self.wire.push_back(OnWire::Stanza(self.sent));
+                self.wire.push_back(ElementInTransit::Stanza(self.sent));
             }
             Event::Flush => {
                 let reply = self.server.flushed(self.now);
@@ -142,11 +142,11 @@ impl StreamSimulation {
     /// Lets the client read the next element.
     fn take(&mut self) {
         match self.wire.pop_front() {
-            Some(OnWire::Stanza(number)) => {
+            Some(ElementInTransit::Stanza(number)) => {
                 self.handled += 1;
                 assert_eq!(number, self.handled, "exactly once, and in order");
             }
-            Some(OnWire::Request) => self.acknowledge(),
+            Some(ElementInTransit::Request) => self.acknowledge(),
             None => {}
         }
     }
@@ -185,7 +185,7 @@ impl StreamSimulation {
             Some(SmServerElement::AckRequest) => {
                 self.open_requests += 1;
                 assert_eq!(self.open_requests, 1, "one request at a time");
-                self.wire.push_back(OnWire::Request);
+                self.wire.push_back(ElementInTransit::Request);
             }
             Some(SmServerElement::Ack(last_ack)) => self.check_ack(last_ack),
             Some(reply) => panic!("{reply:?}"),
@@ -224,7 +224,7 @@ impl StreamSimulation {
         }
         for delivery in resumed.to_resend {
             let number = delivery.stanza.id.unwrap().parse().unwrap();
-            self.wire.push_back(OnWire::Stanza(number));
+            self.wire.push_back(ElementInTransit::Stanza(number));
         }
     }
 

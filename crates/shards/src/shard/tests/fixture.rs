@@ -33,7 +33,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 use super::outside::FakeComponent;
-use super::store::SlowStore;
+use super::store::PausableStore;
 use crate::homes::{AccountRouter, AccountRouterDeps};
 
 /// The timeout of each wait in a test.
@@ -56,7 +56,7 @@ pub(super) fn run(test: impl Future<Output = ()>) {
 
 pub(super) struct TestShards {
     pub(super) router: AccountRouter,
-    pub(super) store: Arc<SlowStore>,
+    pub(super) store: Arc<PausableStore>,
     pub(super) log: Arc<MemoryMessageLog>,
     pub(super) component: Arc<FakeComponent>,
     arbiters: Vec<Arbiter>,
@@ -75,13 +75,13 @@ pub(super) struct Client {
 }
 
 #[derive(Debug)]
-struct ChannelPort {
+struct ChannelBackedSession {
     deliveries: mpsc::Sender<Vec<SessionDelivery>>,
     closed: mpsc::Sender<SessionCloseReason>,
 }
 
 /// Answers `<later xmlns='test'/>` when notified.
-struct DeferredReply(Arc<Notify>);
+struct DeferredReplyFeature(Arc<Notify>);
 
 struct DeferredRequest;
 
@@ -94,7 +94,7 @@ impl IqRequest for DeferredRequest {
     }
 }
 
-impl IqHandler for DeferredReply {
+impl IqHandler for DeferredReplyFeature {
     type Request = DeferredRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
@@ -113,7 +113,7 @@ impl IqHandler for DeferredReply {
     }
 }
 
-impl Feature for DeferredReply {
+impl Feature for DeferredReplyFeature {
     fn spec(&self) -> FeatureSpec {
         FeatureSpec::EMPTY
     }
@@ -131,7 +131,7 @@ pub(super) fn take_permit(credit: &Arc<SenderCredit>) -> FlowControlPermit {
     credit.take(ONE_STANZA, tokio::time::Instant::now().into_std())
 }
 
-impl SessionDeliverySink for ChannelPort {
+impl SessionDeliverySink for ChannelBackedSession {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.deliveries
             .try_send(batch)
@@ -166,15 +166,15 @@ impl TestShards {
 
     pub(super) async fn with_mailboxes(capacity: usize, config: RouterConfig) -> Self {
         let (store, log) = (
-            Arc::new(SlowStore::new()),
+            Arc::new(PausableStore::new()),
             Arc::new(MemoryMessageLog::new()),
         );
         let arbiters = vec![Arbiter::new(), Arbiter::new()];
         let handles = [arbiters[0].handle(), arbiters[1].handle()];
         let later = Arc::new(Notify::new());
         let mut registry = FeatureRegistry::new();
-        registry.install(Box::new(DeferredReply(Arc::clone(&later))));
-        registry.install(Box::new(super::results::TwoResults));
+        registry.install(Box::new(DeferredReplyFeature(Arc::clone(&later))));
+        registry.install(Box::new(super::results::TwoResultsFeature));
         let [jid, unarchived] =
             ["example.com", UNARCHIVED_HOST].map(|jid| BareJid::parse(jid).unwrap());
         let host = VirtualHost {
@@ -265,7 +265,7 @@ impl TestShards {
     ) -> Result<Client, BindRefused> {
         let (to_client, deliveries) = mpsc::channel(1024);
         let (to_close, closed) = mpsc::channel(8);
-        let port = ChannelPort {
+        let port = ChannelBackedSession {
             deliveries: to_client,
             closed: to_close,
         };
@@ -289,7 +289,7 @@ impl TestShards {
         let (to_close, closed) = mpsc::channel(8);
         let terms = BindParams::default();
         let id = self.next_session();
-        let port = ChannelPort {
+        let port = ChannelBackedSession {
             deliveries: to_client,
             closed: to_close,
         };
@@ -306,7 +306,7 @@ impl TestShards {
         id: SessionId,
         account: &BareJid,
         resource: &str,
-        port: ChannelPort,
+        port: ChannelBackedSession,
         terms: BindParams,
     ) -> BindStatus {
         let request = BindRequest {
@@ -353,7 +353,7 @@ impl TestShards {
         timeout(TIMEOUT, noted).await.expect("rows are confirmed");
     }
 
-    /// Lets the `DeferredReply` test feature answer one `<later/>` IQ request.
+    /// Lets the `DeferredReplyFeature` test feature answer one `<later/>` IQ request.
     pub(super) fn answer_later(&self) {
         self.later.notify_one();
     }

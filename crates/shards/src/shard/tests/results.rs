@@ -19,7 +19,7 @@ use super::super::results::QueryResultSender;
 use super::fixture::{TestShards, run};
 
 /// Answers `<results xmlns='test'/>` with two messages before the answer.
-pub(super) struct TwoResults;
+pub(super) struct TwoResultsFeature;
 
 pub(super) struct ResultsRequest;
 
@@ -32,7 +32,7 @@ impl IqRequest for ResultsRequest {
     }
 }
 
-impl IqHandler for TwoResults {
+impl IqHandler for TwoResultsFeature {
     type Request = ResultsRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
@@ -49,7 +49,7 @@ impl IqHandler for TwoResults {
     }
 }
 
-impl Feature for TwoResults {
+impl Feature for TwoResultsFeature {
     fn spec(&self) -> FeatureSpec {
         FeatureSpec {
             name: "telling",
@@ -102,20 +102,20 @@ fn other_accounts_cannot_query_results() {
 
 /// A session whose client reads only on demand.
 #[derive(Debug, Default)]
-struct SlowReaderPort {
+struct SlowReaderSession {
     queued: AtomicUsize,
     is_away: AtomicBool,
     taken: Mutex<Vec<SessionDelivery>>,
 }
 
-impl SlowReaderPort {
+impl SlowReaderSession {
     fn reads(&self) -> usize {
         self.queued.store(0, Ordering::Relaxed);
         std::mem::take(&mut *self.taken.lock()).len()
     }
 }
 
-impl SessionDeliverySink for SlowReaderPort {
+impl SessionDeliverySink for SlowReaderSession {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         assert!(batch.iter().all(|it| it.recovery.is_copy()));
@@ -145,7 +145,7 @@ fn kilobytes(count: usize) -> impl Iterator<Item = Stanza> + Send {
 
 #[tokio::test(start_paused = true)]
 async fn results_pause_while_the_clients_queue_is_full() {
-    let slow = Arc::new(SlowReaderPort::default());
+    let slow = Arc::new(SlowReaderSession::default());
     let port: Arc<dyn SessionDeliverySink> = slow.clone();
     let mut reader = QueryResultSender::new(&port);
     let (mut messages, mut taken) = (kilobytes(400), 0);
@@ -162,7 +162,7 @@ async fn results_pause_while_the_clients_queue_is_full() {
 
 #[tokio::test(start_paused = true)]
 async fn a_result_above_the_high_water_mark_waits_for_the_queue_to_drain() {
-    let slow = Arc::new(SlowReaderPort::default());
+    let slow = Arc::new(SlowReaderSession::default());
     let port: Arc<dyn SessionDeliverySink> = slow.clone();
     slow.queued.store(40 * 1024, Ordering::Relaxed);
     let body = Element::new("body", "jabber:client").with_text("x".repeat(200 * 1024));
@@ -178,7 +178,7 @@ async fn a_result_above_the_high_water_mark_waits_for_the_queue_to_drain() {
 
 #[tokio::test(start_paused = true)]
 async fn a_page_does_not_wait_for_a_detached_session_xep0198_s5() {
-    let slow = Arc::new(SlowReaderPort::default());
+    let slow = Arc::new(SlowReaderSession::default());
     slow.is_away.store(true, Ordering::Relaxed);
     let port: Arc<dyn SessionDeliverySink> = slow.clone();
     let mut reader = QueryResultSender::new(&port);
@@ -192,7 +192,7 @@ async fn a_page_does_not_wait_for_a_detached_session_xep0198_s5() {
 
 #[tokio::test(start_paused = true)]
 async fn a_query_is_aborted_if_its_client_stalls_or_disconnects() {
-    let slow: Arc<dyn SessionDeliverySink> = Arc::new(SlowReaderPort::default());
+    let slow: Arc<dyn SessionDeliverySink> = Arc::new(SlowReaderSession::default());
     let began = Instant::now();
     let mut reader = QueryResultSender::new(&slow);
     let refused = reader.send(&mut kilobytes(400)).await.unwrap_err();

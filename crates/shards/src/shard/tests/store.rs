@@ -12,12 +12,12 @@ use tokio::sync::watch;
 
 /// An in-memory store whose roster and data operations block while it is closed.
 #[derive(Debug)]
-pub(super) struct SlowStore {
+pub(super) struct PausableStore {
     pub(super) memory: MemoryStore,
     open: watch::Sender<bool>,
 }
 
-impl SlowStore {
+impl PausableStore {
     pub(super) fn new() -> Self {
         Self {
             memory: MemoryStore::new(),
@@ -39,7 +39,7 @@ impl SlowStore {
 }
 
 #[async_trait]
-impl AccountStore for SlowStore {
+impl AccountStore for PausableStore {
     async fn create_entities(
         &self,
         entities: Vec<(BareJid, StoredEntityKind)>,
@@ -89,7 +89,7 @@ impl AccountStore for SlowStore {
 }
 
 #[async_trait]
-impl RosterStore for SlowStore {
+impl RosterStore for PausableStore {
     async fn update_roster(
         &self,
         update: RosterUpdate,
@@ -101,7 +101,7 @@ impl RosterStore for SlowStore {
 }
 
 #[async_trait]
-impl AccountRecordStore for SlowStore {
+impl AccountRecordStore for PausableStore {
     async fn load_account(
         &self,
         account: &BareJid,

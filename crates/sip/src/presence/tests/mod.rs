@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 
-const LIMITS: PresenceLimits = PresenceLimits {
+const LIMITS: SipSubscriptionLimits = SipSubscriptionLimits {
     subscriptions: 3,
     subscriptions_per_user: 2,
     seconds: 600,
@@ -15,7 +15,7 @@ const LIMITS: PresenceLimits = PresenceLimits {
 
 /// A gateway between `juliet@a.example` on XMPP and `romeo@b.example` on SIP.
 struct Fixture {
-    gateway: PresenceGateway,
+    gateway: SipPresenceSubscriptions,
     users: SipAndXmppUserPair,
     now: u64,
     has_session: bool,
@@ -28,7 +28,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         Self {
-            gateway: PresenceGateway::restore(LIMITS, &[]).unwrap(),
+            gateway: SipPresenceSubscriptions::restore(LIMITS, &[]).unwrap(),
             users: SipAndXmppUserPair {
                 sip: BareJid::parse("romeo@b.example").unwrap(),
                 xmpp: BareJid::parse("juliet@a.example").unwrap(),
@@ -44,7 +44,11 @@ impl Fixture {
 
     fn run<T>(
         &mut self,
-        input: impl FnOnce(&mut PresenceGateway, &SipAndXmppUserPair, &mut PresenceActions) -> T,
+        input: impl FnOnce(
+            &mut SipPresenceSubscriptions,
+            &SipAndXmppUserPair,
+            &mut PresenceActions,
+        ) -> T,
     ) -> T {
         let mut actions = PresenceActions::at(self.now);
         let result = input(&mut self.gateway, &self.users, &mut actions);
@@ -74,7 +78,7 @@ impl Fixture {
             value: value.clone(),
         };
         let records: Vec<_> = self.store.iter().map(record).collect();
-        self.gateway = PresenceGateway::restore(LIMITS, &records).unwrap();
+        self.gateway = SipPresenceSubscriptions::restore(LIMITS, &records).unwrap();
         self.wait(0);
     }
 
@@ -168,6 +172,6 @@ fn a_damaged_record_is_refused() {
             name: name.to_owned(),
             value,
         };
-        assert!(PresenceGateway::restore(LIMITS, &[record]).is_err());
+        assert!(SipPresenceSubscriptions::restore(LIMITS, &[record]).is_err());
     }
 }

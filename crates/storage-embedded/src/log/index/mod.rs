@@ -30,7 +30,7 @@ pub(crate) use lost::{
     delete_rows_in_range, delete_rows_in_segment, last_record_positions, lost, missing_segments,
     reset_position,
 };
-pub(crate) use query::{ArchiveIndexQuery, IndexedAccount, StoredMessageLocation, accounts};
+pub(crate) use query::{ArchiveIndexQuery, IndexedAccount, MessageIndexEntry, accounts};
 pub(crate) use trim::{
     IndexRowsToErase, delete_erased_rows, delete_segment_counts, erased, reclaimable_segments, trim,
 };

@@ -17,7 +17,7 @@ use crate::log::frame::RecordPosition;
 
 /// Index entry of a stored message: its id, the position of its record, and whether it is archived or awaits delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct StoredMessageLocation {
+pub(crate) struct MessageIndexEntry {
     pub(crate) id: StoredMessageId,
     pub(crate) place: RecordPosition,
     pub(crate) archived: bool,
@@ -60,9 +60,9 @@ enum CorrespondentHash {
 
 const COLUMNS: &str = "ord, salt, segment, offset, archived, owed";
 
-// === impl StoredMessageLocation ===
+// === impl MessageIndexEntry ===
 
-impl StoredMessageLocation {
+impl MessageIndexEntry {
     fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
         Ok(Self {
             id: id(row, 0)?,
@@ -176,7 +176,7 @@ impl IndexedAccount {
         connection: &Connection,
         wanted: &ArchiveIndexQuery,
         limit: usize,
-    ) -> rusqlite::Result<Vec<StoredMessageLocation>> {
+    ) -> rusqlite::Result<Vec<MessageIndexEntry>> {
         let (conditions, mut values) = wanted.conditions(self);
         let direction = match wanted.end {
             ArchivePageDirection::Oldest => "ASC",
@@ -186,7 +186,7 @@ impl IndexedAccount {
             format!("SELECT {COLUMNS} FROM rows {conditions} ORDER BY ord {direction} LIMIT ?");
         values.push(Value::Integer(limit_of(limit)));
         let mut statement = connection.prepare_cached(&sql)?;
-        let rows = statement.query_map(params_from_iter(values), StoredMessageLocation::read)?;
+        let rows = statement.query_map(params_from_iter(values), MessageIndexEntry::read)?;
         rows.collect()
     }
 
@@ -211,7 +211,7 @@ impl IndexedAccount {
         connection: &Connection,
         after: Option<StoredMessageId>,
         limit: usize,
-    ) -> rusqlite::Result<Vec<StoredMessageLocation>> {
+    ) -> rusqlite::Result<Vec<MessageIndexEntry>> {
         let sql = format!(
             "SELECT {COLUMNS} FROM rows INDEXED BY rows_owed
             WHERE account = ?1 AND owed = 1 AND ord > ?2 ORDER BY ord LIMIT ?3"
@@ -220,7 +220,7 @@ impl IndexedAccount {
         let after = after.map_or(-1, |after| signed(after.order()));
         let rows = statement.query_map(
             (self.number, after, limit_of(limit)),
-            StoredMessageLocation::read,
+            MessageIndexEntry::read,
         )?;
         rows.collect()
     }
@@ -230,13 +230,10 @@ impl IndexedAccount {
         &self,
         connection: &Connection,
         id: StoredMessageId,
-    ) -> rusqlite::Result<Option<StoredMessageLocation>> {
+    ) -> rusqlite::Result<Option<MessageIndexEntry>> {
         let sql = format!("SELECT {COLUMNS} FROM rows WHERE account = ?1 AND ord = ?2");
         let mut statement = connection.prepare_cached(&sql)?;
-        let found = statement.query_row(
-            (self.number, signed(id.order())),
-            StoredMessageLocation::read,
-        );
+        let found = statement.query_row((self.number, signed(id.order())), MessageIndexEntry::read);
         Ok(found.optional()?.filter(|found| found.id == id))
     }
 
@@ -248,7 +245,7 @@ impl IndexedAccount {
         with: &BareJid,
         origin: MessageIdDigest,
         limit: usize,
-    ) -> rusqlite::Result<Vec<StoredMessageLocation>> {
+    ) -> rusqlite::Result<Vec<MessageIndexEntry>> {
         // The innermost `SELECT` does not read the table, because the SQL index `rows_by_bare`
         // contains all the columns that it needs.
         let sql = format!(
@@ -268,7 +265,7 @@ impl IndexedAccount {
             origin,
             limit_of(limit),
         );
-        let rows = statement.query_map(wanted, StoredMessageLocation::read)?;
+        let rows = statement.query_map(wanted, MessageIndexEntry::read)?;
         rows.collect()
     }
 }

@@ -269,7 +269,7 @@ impl JournalFixture {
 
 /// An operation or fault in a random test sequence.
 #[derive(Clone, Debug)]
-enum JournalEvent {
+enum JournalTestStep {
     Append { lengths: Vec<usize>, sync: bool },
     WriteFails { lengths: Vec<usize>, after: usize },
     SyncFails { lengths: Vec<usize> },
@@ -278,17 +278,17 @@ enum JournalEvent {
     LosePower { survivors: Vec<bool> },
 }
 
-fn event() -> impl Strategy<Value = JournalEvent> {
+fn event() -> impl Strategy<Value = JournalTestStep> {
     let lengths = || prop::collection::vec(4..120_usize, 1..5);
     let survivors = prop::collection::vec(any::<bool>(), 1..20);
     prop_oneof![
-        6 => (lengths(), any::<bool>()).prop_map(|(lengths, sync)| JournalEvent::Append { lengths, sync }),
+        6 => (lengths(), any::<bool>()).prop_map(|(lengths, sync)| JournalTestStep::Append { lengths, sync }),
         1 => (lengths(), 0..300_usize)
-            .prop_map(|(lengths, after)| JournalEvent::WriteFails { lengths, after }),
-        1 => lengths().prop_map(|lengths| JournalEvent::SyncFails { lengths }),
-        1 => Just(JournalEvent::Prepare),
-        1 => Just(JournalEvent::Kill),
-        2 => survivors.prop_map(|survivors| JournalEvent::LosePower { survivors }),
+            .prop_map(|(lengths, after)| JournalTestStep::WriteFails { lengths, after }),
+        1 => lengths().prop_map(|lengths| JournalTestStep::SyncFails { lengths }),
+        1 => Just(JournalTestStep::Prepare),
+        1 => Just(JournalTestStep::Kill),
+        2 => survivors.prop_map(|survivors| JournalTestStep::LosePower { survivors }),
     ]
 }
 
@@ -298,21 +298,21 @@ proptest! {
         let mut log = JournalFixture::begin();
         for event in events {
             match event {
-                JournalEvent::Append { lengths, sync } => log.append(&lengths, sync),
-                JournalEvent::WriteFails { lengths, after } => log.fail(&lengths, Some(after)),
-                JournalEvent::SyncFails { lengths } => log.fail(&lengths, None),
-                JournalEvent::Prepare => {
+                JournalTestStep::Append { lengths, sync } => log.append(&lengths, sync),
+                JournalTestStep::WriteFails { lengths, after } => log.fail(&lengths, Some(after)),
+                JournalTestStep::SyncFails { lengths } => log.fail(&lengths, None),
+                JournalTestStep::Prepare => {
                     let next = log.journal.end().place.segment + 1;
                     log.journal.segments.preallocate(next, SEGMENT_BYTES, || true).unwrap();
                 }
                 // The next process may recover records of a failed group: they were written but not acknowledged.
-                JournalEvent::Kill => {
+                JournalTestStep::Kill => {
                     let found = log.reopen();
                     prop_assert!(found.starts_with(&log.written));
                     log.synced = found.len();
                     log.written = found;
                 }
-                JournalEvent::LosePower { survivors } => {
+                JournalTestStep::LosePower { survivors } => {
                     log.disk.lose_power(&survivors);
                     let found = log.reopen();
                     prop_assert!(found.len() >= log.synced);

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::{ActResult, LONG_TIMEOUT, bound, check, has_error, received};
 use crate::component::{self, NAME};
 use crate::row::ConnectionStage;
-use crate::servers::{self, Canary, TestServers};
+use crate::servers::{self, CanaryClient, TestServers};
 
 /// How many messages a component sends without a pause.
 const FLOOD: usize = 8_000;
@@ -112,7 +112,7 @@ pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
     .await?;
     let mut component = component::negotiate(address, source, ConnectionStage::Joined).await?;
     let mut victim = bound(&server, servers::source(98, 2), "flooder").await?;
-    let mut canary = Canary::log_in(&server, "friend").await;
+    let mut canary = CanaryClient::log_in(&server, "friend").await;
     let flood = async {
         for first in (0..FLOOD).step_by(100) {
             let message = |id| {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{ActResult, LONG_TIMEOUT, bound, check, has_error, read_to_close, received, tcp};
 use crate::row::ConnectionStage;
-use crate::servers::{self, Canary, TestServers};
+use crate::servers::{self, CanaryClient, TestServers};
 
 /// Maximum sessions per account. This and the limits below match the configuration of the test servers `low_limits` and
 /// `short_timeouts`.
@@ -183,7 +183,7 @@ pub(super) async fn who_asks_and_never_reads_is_slowed_or_let_go(
     let ask = async { while greedy.send(&request).await.is_ok() {} };
     // Either the server closes the connection, or the send blocks until the timeout.
     drop(timeout(Duration::from_secs(5), ask).await);
-    let mut canary = Canary::log_in(server, "friend").await;
+    let mut canary = CanaryClient::log_in(server, "friend").await;
     Ok(canary.is_served().await?)
 }
 
@@ -246,7 +246,7 @@ pub(super) async fn a_storm_of_logins_leaves_others_in_peace(
     servers: &TestServers,
     source: IpAddr,
 ) -> ActResult {
-    let mut canary = Canary::log_in(&servers.server, "storm").await;
+    let mut canary = CanaryClient::log_in(&servers.server, "storm").await;
     let storm = join_all((0..30).map(|_| async {
         let client =
             TestServers::negotiate(&servers.server, source, "storm", ConnectionStage::Reopened)

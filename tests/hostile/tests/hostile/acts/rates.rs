@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::logins::{begin, secured};
 use super::{ActResult, LONG_TIMEOUT, bound, check, received};
-use crate::servers::{self, Canary, TestServers};
+use crate::servers::{self, CanaryClient, TestServers};
 
 const CONNECTIONS: usize = 5;
 const PER_MINUTE: usize = 20;
@@ -100,7 +100,7 @@ pub(super) async fn more_logins_wait_for_their_turn(
 ) -> ActResult {
     let limits = format!("[limits]\nlogins_in_progress = {LOGINS}\n");
     let server = TestServers::dedicated(&limits, &["friend", "patient"]).await?;
-    let mut canary = Canary::log_in(&server, "friend").await;
+    let mut canary = CanaryClient::log_in(&server, "friend").await;
     let mut silent = Vec::new();
     for number in 0..LOGINS {
         silent.push(Client::connect_from(servers::source(98, number), server.c2s).await?);
@@ -128,7 +128,7 @@ pub(super) async fn logins_beyond_the_queue_of_hashers_are_put_off(
     let auth = "[auth]\nhashers = 1\nhasher_queue = 1\niterations = 200000\n\
                 failures_per_address = 1000\n";
     let server = TestServers::dedicated(auth, &["known", "friend"]).await?;
-    let mut canary = Canary::log_in(&server, "friend").await;
+    let mut canary = CanaryClient::log_in(&server, "friend").await;
     let flood = (0..12).map(|_| async {
         let mut client = secured(&server, source).await?;
         let (_, condition) = begin(&mut client, "PLAIN", "\0known\0wrong").await?;
@@ -158,7 +158,7 @@ pub(super) async fn who_sends_faster_than_allowed_is_slowed(
 ) -> ActResult {
     let limits = "[limits]\nstanzas_per_second = 100\nbytes_per_second = 50000\n";
     let server = TestServers::dedicated(limits, &["writer", "flooder", "friend"]).await?;
-    let mut canary = Canary::log_in(&server, "friend").await;
+    let mut canary = CanaryClient::log_in(&server, "friend").await;
     let mut many = bound(&server, source, "writer").await?;
     let mut large = bound(&server, source, "flooder").await?;
     let start = Instant::now();

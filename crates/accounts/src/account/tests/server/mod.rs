@@ -45,7 +45,7 @@ use setup::{credentials, features, hosts};
 
 /// Message counts with which tests check that none goes missing: accepted, finished (by outcome) and lost.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Ledger {
+pub(super) struct MessageAccountingCounts {
     pub(super) accepted: i64,
     pub(super) settled: BTreeMap<&'static str, i64>,
     pub(super) lost: i64,
@@ -64,7 +64,7 @@ pub(super) struct TestServer {
     pub(super) rules: SharedAccountContext,
     pub(super) store: Arc<MemoryStore>,
     pub(super) log: Arc<MemoryMessageLog>,
-    pub(super) ledger: Ledger,
+    pub(super) ledger: MessageAccountingCounts,
     pub(super) accounts: BTreeMap<BareJid, AccountActorState>,
     clients: BTreeMap<Jid, Client>,
     /// Sessions that were asked to end.
@@ -147,7 +147,7 @@ impl TestServer {
             },
             store: Arc::new(store),
             log: Arc::default(),
-            ledger: Ledger::default(),
+            ledger: MessageAccountingCounts::default(),
             accounts: BTreeMap::new(),
             clients: BTreeMap::new(),
             closed: BTreeSet::new(),

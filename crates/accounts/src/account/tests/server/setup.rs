@@ -3,11 +3,11 @@
 use super::*;
 
 /// Answers `<ask xmlns='test'/>` with the sender's relation to the addressee.
-struct RelationEcho;
+struct SenderRelationFeature;
 
-struct AskRequest;
+struct SenderRelationRequest;
 
-impl IqRequest for AskRequest {
+impl IqRequest for SenderRelationRequest {
     const NAME: &'static str = "ask";
     const NAMESPACE: &'static str = "test";
 
@@ -16,14 +16,14 @@ impl IqRequest for AskRequest {
     }
 }
 
-impl IqHandler for RelationEcho {
-    type Request = AskRequest;
+impl IqHandler for SenderRelationFeature {
+    type Request = SenderRelationRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
         account: Some(SenderRelationToAccount::Stranger),
     };
 
-    fn handle(&self, _: AskRequest, context: IqContext<'_>) -> IqAnswer {
+    fn handle(&self, _: SenderRelationRequest, context: IqContext<'_>) -> IqAnswer {
         let relation = match context.addressee {
             IqAddressee::Host => "host",
             IqAddressee::Account(_, SenderRelationToAccount::Own) => "own",
@@ -36,7 +36,7 @@ impl IqHandler for RelationEcho {
     }
 }
 
-impl Feature for RelationEcho {
+impl Feature for SenderRelationFeature {
     fn spec(&self) -> FeatureSpec {
         FeatureSpec::EMPTY
     }
@@ -58,7 +58,7 @@ pub(super) fn hosts(archive: bool) -> VirtualHosts {
 
 pub(super) fn features(more: impl IntoIterator<Item = Box<dyn Feature>>) -> InstalledFeatures {
     let mut registry = FeatureRegistry::new();
-    registry.install(Box::new(RelationEcho));
+    registry.install(Box::new(SenderRelationFeature));
     for feature in more {
         registry.install(feature);
     }
