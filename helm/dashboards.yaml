@@ -414,7 +414,7 @@ node:
         unit: ops
         queries:
           concurrency limit: sum(rate(rookery_login_waits_total[$__rate_interval]))
-          authenticated connections first: sum(rate(rookery_newcomer_waits_total[$__rate_interval]))
+          authenticated connections first: sum(rate(rookery_unauthenticated_reads_postponed_total[$__rate_interval]))
       - title: Addresses with failed logins
         question: How many IP addresses are tracked for failed logins?
         unit: short
@@ -777,7 +777,7 @@ cluster:
         kind: stat
         thresholds: {warning: '> 0'}
         queries:
-          nodes: sum(increase(rookery_cluster_nodes_given_up_total[$__range]))
+          nodes: sum(increase(rookery_cluster_nodes_declared_dead_total[$__range]))
       - title: Protocol
         question: Which version of the cluster protocol is in use?
         unit: none
@@ -878,7 +878,7 @@ cluster:
         unit: ops
         thresholds: {critical: '> 0', alert: RookeryMessagesLost}
         queries:
-          '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_unreadable_letters_total[$__rate_interval]))
+          '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_undecodable_messages_total[$__rate_interval]))
       - title: New forwarding streams
         question: How often is a forwarding stream to a peer opened?
         unit: ops

@@ -38,6 +38,8 @@ def settings():
                 raise ValueError(f"{REFERENCE}: this row cannot be read: {line}")
             kind = TYPES.get(row[2]) or {"enum": re.findall(r'`"(.+?)"`', row[2])}
             here["properties"][row[1]] = kind | ({} if row[3] == "live" else {"description": RESTART})
+            if alias := re.search(r" Alias: `(\w+)`\.", line):
+                here["properties"][alias[1]] = here["properties"][row[1]]
     return root
 
 

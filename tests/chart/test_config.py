@@ -65,6 +65,8 @@ class Config(unittest.TestCase):
             "config.limits.connections=5": False,
             "config.host[1].archive_max_messages=5": False,
             "config.features.vcard.max_bytes=5": False,
+            "config.muc.max_occupants=5": False,
+            "config.muc.most_occupants=5": False,
             "config.limits.logins_in_progress=50": True,
             "config.host[1].registration=true": True,
         }.items():

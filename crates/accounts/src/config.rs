@@ -43,7 +43,7 @@ pub struct RouterConfig {
     /// client is in use, the account's other devices get no push notifications (XEP-0357). A client
     /// that reports its state (XEP-0352) is in use whenever it is active. A client that is `away`
     /// or `xa` is never in use. With 0, other devices are always notified.
-    pub attention_seconds: u64,
+    pub active_client_seconds: u64,
     /// Maximum stanzas queued for one account while its data is read or written. Further ones get
     /// `resource-constraint`. Keep it well above `session.max_in_flight_stanzas` and
     /// `federation.in_flight_stanzas`, so that a single fast sender is slowed down instead of
@@ -57,7 +57,7 @@ pub struct RouterConfig {
     /// Maximum bytes of presence, IQ results and errors that one worker thread buffers for another
     /// that is overloaded. The excess is dropped, and counted in `rookery_limits_exceeded_total`.
     /// Messages and IQ requests are never buffered: they get `resource-constraint`.
-    pub waiting_parcel_bytes: usize,
+    pub cross_thread_bytes: usize,
     /// Maximum accounts without a session that each worker thread keeps in memory.
     pub idle_accounts: usize,
 }
@@ -117,10 +117,10 @@ impl Default for RouterConfig {
             subscription_requests: 200,
             offline_messages: 1000,
             offline_bytes: 4 * 1024 * 1024,
-            attention_seconds: 120,
+            active_client_seconds: 120,
             waiting_stanzas: 16_000,
             waiting_bytes: 8 * 1024 * 1024,
-            waiting_parcel_bytes: 64 * 1024 * 1024,
+            cross_thread_bytes: 64 * 1024 * 1024,
             idle_accounts: 10_000,
         }
     }

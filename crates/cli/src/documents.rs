@@ -46,7 +46,7 @@ pub(crate) struct MetricInfo {
     pub(crate) name: String,
     pub(crate) kind: &'static str,
     pub(crate) labels: Vec<(&'static str, Vec<&'static str>)>,
-    pub(crate) help: &'static str,
+    pub(crate) help: String,
 }
 
 /// Renders the metrics reference as Markdown.
@@ -197,7 +197,7 @@ pub(crate) fn all_metrics() -> Result<Vec<MetricInfo>, CliError> {
             name: metric.name.to_owned(),
             kind: metric.kind,
             labels: Vec::new(),
-            help: metric.help,
+            help: metric.help.to_owned(),
         });
     let mut rows: Vec<MetricInfo> = rookery_node::metrics()?
         .into_iter()

@@ -1,7 +1,7 @@
 //! Environment overrides: `ROOKERY_LISTENER_C2S_ADDRESS` sets `listener.c2s.address`.
 
 use crate::hints;
-use crate::keys::{ConfigKey, ConfigKeys, ConfigValueKind, quote_redacted};
+use crate::keys::{ConfigKey, ConfigKeys, ConfigValueKind, quote_redacted, variable_name};
 use crate::load::{PartiallyLoadedConfig, check_deserializes};
 use crate::problem::SettingOrigin;
 
@@ -37,7 +37,12 @@ pub(crate) fn read(
         } else if name == HOST {
             hosts(text, origin, draft);
         } else if let Some(key) = key_of_variable(keys, name) {
-            setting(keys, key, text, origin, draft);
+            let current = key.variable();
+            if *name != current && variables.iter().any(|(other, _)| *other == current) {
+                draft.problem(origin, "", key.set_twice());
+            } else {
+                setting(keys, key, text, origin, draft);
+            }
         } else {
             let text = hints::unknown_variable(keys, name);
             draft.problem(origin, "", text);
@@ -48,7 +53,11 @@ pub(crate) fn read(
 /// The configuration key that an environment variable overrides.
 fn key_of_variable<'a>(keys: &'a ConfigKeys, name: &str) -> Option<&'a ConfigKey> {
     let mut known = keys.keys().filter(|key| !keys.is_repeated(&key.path));
-    known.find(|key| key.variable() == name)
+    let is_alias = |key: &ConfigKey| {
+        key.alias_path()
+            .is_some_and(|it| variable_name(&it) == name)
+    };
+    known.find(|key| key.variable() == name || is_alias(key))
 }
 
 fn is_setting_variable(name: &str) -> bool {

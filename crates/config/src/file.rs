@@ -67,8 +67,16 @@ impl ConfigFileReader<'_> {
     fn table(&mut self, table: &DeTable<'_>, at: &SettingPathInFile) -> toml::Table {
         let mut read = toml::Table::new();
         for (name, value) in table {
-            let path = at.child(name.get_ref());
             let origin = self.origin(name.span());
+            let renamed = self.keys.with_alias(&join(&at.schema, name.get_ref()));
+            if let Some(key) = renamed
+                && table.keys().any(|other| *other.get_ref() == key.name)
+            {
+                self.draft.problem(origin, &key.path, key.set_twice());
+                continue;
+            }
+            let name: &str = renamed.map_or(name.get_ref().as_ref(), |key| key.name.as_str());
+            let path = at.child(name);
             self.draft
                 .origins
                 .insert(path.concrete.clone(), origin.clone());
@@ -78,13 +86,13 @@ impl ConfigFileReader<'_> {
                 }
                 Some(ConfigSchemaEntry::Key(key)) => self.value(key, value, origin),
                 None => {
-                    let text = hints::unknown_key(self.keys, &at.schema, name.get_ref());
+                    let text = hints::unknown_key(self.keys, &at.schema, name);
                     self.draft.problem(origin, &path.schema, text);
                     None
                 }
             };
             if let Some(value) = value {
-                read.insert(name.get_ref().to_string(), value);
+                read.insert(name.to_owned(), value);
             }
         }
         read

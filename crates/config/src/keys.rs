@@ -5,6 +5,7 @@ use rookery_sip::SipDomainConfig;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
+use crate::aliases;
 use crate::sections::{ComponentConfig, HostSection, RookeryConfig};
 
 /// All configuration sections with their keys, in the order in which they are declared.
@@ -36,6 +37,8 @@ pub struct ConfigKey {
     pub name: String,
     /// The key's full path, such as `listener.c2s.address`.
     pub path: String,
+    /// The key's former name in the same section, which is still accepted.
+    pub alias: Option<&'static str>,
     /// The type of the key's value.
     pub kind: ConfigValueKind,
     /// Whether the key is reloadable; otherwise a change needs a restart.
@@ -116,6 +119,12 @@ impl ConfigKeys {
         self.sections.iter().flat_map(|section| &section.keys)
     }
 
+    /// The key whose alias has this full path.
+    pub(crate) fn with_alias(&self, path: &str) -> Option<&ConfigKey> {
+        self.keys()
+            .find(|key| key.alias_path().as_deref() == Some(path))
+    }
+
     pub(crate) fn entry(&self, path: &str) -> Option<ConfigSchemaEntry<'_>> {
         let section = self.sections.iter().find(|section| section.path == path);
         let key = || {
@@ -161,7 +170,22 @@ impl ConfigSection {
 impl ConfigKey {
     /// The name of the environment variable that overrides this key.
     pub fn variable(&self) -> String {
-        format!("ROOKERY_{}", self.path.to_uppercase().replace('.', "_"))
+        variable_name(&self.path)
+    }
+
+    /// The key's full path with its alias in place of its name.
+    pub(crate) fn alias_path(&self) -> Option<String> {
+        let section = self.path.strip_suffix(&self.name)?;
+        Some(format!("{section}{}", self.alias?))
+    }
+
+    /// The error message for a configuration that sets this key under both of its names.
+    pub(crate) fn set_twice(&self) -> String {
+        let alias = self.alias.unwrap_or_default();
+        format!(
+            "{alias} is the former name of {}, and both are set; remove {alias}",
+            self.name
+        )
     }
 
     /// The default in TOML syntax; `None` for a key without a default.
@@ -184,6 +208,11 @@ impl ConfigKey {
             text
         }
     }
+}
+
+/// The name of the environment variable for the setting at `path`.
+pub(crate) fn variable_name(path: &str) -> String {
+    format!("ROOKERY_{}", path.to_uppercase().replace('.', "_"))
 }
 
 /// Quotes a value for an error message, but hides URLs that contain a password.
@@ -334,6 +363,7 @@ impl<'a> ConfigSchemaWalker<'a> {
                     description: text(property),
                     default: default.clone(),
                     name: name.clone(),
+                    alias: aliases::of(&path),
                     path,
                 }),
             }

@@ -3,6 +3,7 @@
 //! [`RookeryConfig`] is the structure, and [`ConfigKeys`] lists its keys. [`load`] reads it and reports all problems at once.
 //! [`compare()`] finds the changes that apply without a restart. [`mod@reference`] and [`mod@example`] document it.
 
+mod aliases;
 mod check;
 mod compare;
 mod environment;

@@ -24,6 +24,9 @@ ROOKERY_LOG_FORMAT=json
 Keys within `[[host]]` have no variables; `ROOKERY_HOST` names the hosts. An unknown key or variable is an
 error that suggests the most similar known one. `rookery check-config FILE` reports everything that is wrong at once.
 
+Some keys have an *alias*: a former name that still works, also as an environment variable and as a Helm value. Set
+only one of the two names.
+
 A change to a key marked `live` applies within seconds, without a restart: either at once, or to each new
 connection or session. Everything else needs a restart. `rookery config diff` shows what differs between the running server and its
 file; [running a server](../operations/running.md#reload-the-configuration) says more.
@@ -64,7 +67,8 @@ fn write_section(keys: &ConfigKeys, section: &ConfigSection, text: &mut String) 
         let default = key
             .default_text()
             .map_or_else(|| "none".to_owned(), |it| format!("`{it}`"));
-        let meaning = key.description.replace('|', "\\|");
+        let alias = key.alias.map(|alias| format!(" Alias: `{alias}`."));
+        let meaning = key.description.replace('|', "\\|") + &alias.unwrap_or_default();
         let variable = if keys.is_repeated(&key.path) {
             String::new()
         } else {

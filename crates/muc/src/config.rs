@@ -15,9 +15,9 @@ pub struct MucConfig {
     /// Who may create a room by joining it. Operators can always create rooms with `rookery room create`.
     pub create: RoomCreationPolicy,
     /// Maximum number of occupants per room. Up to 100 of the room's admins may join beyond this limit.
-    pub most_occupants: usize,
+    pub max_occupants: usize,
     /// Maximum number of affiliations per room: members, admins, owners and banned users.
-    pub most_affiliations: usize,
+    pub max_affiliations: usize,
     /// Average messages per second that an occupant may send to a room, with bursts of ten times as many.
     /// 0 is no limit.
     pub messages_per_second: u32,
@@ -48,8 +48,8 @@ impl MucConfig {
     /// Returns an error that names the first limit that is zero.
     pub fn validate(&self) -> Result<(), MucConfigError> {
         let limits = [
-            ("most_occupants", self.most_occupants),
-            ("most_affiliations", self.most_affiliations),
+            ("max_occupants", self.max_occupants),
+            ("max_affiliations", self.max_affiliations),
         ];
         let none = limits.iter().find(|(_, limit)| *limit == 0);
         none.map_or(Ok(()), |(key, _)| Err(MucConfigError(key)))
@@ -61,8 +61,8 @@ impl Default for MucConfig {
         Self {
             domains: None,
             create: RoomCreationPolicy::default(),
-            most_occupants: 10_000,
-            most_affiliations: 20_000,
+            max_occupants: 10_000,
+            max_affiliations: 20_000,
             messages_per_second: 0,
         }
     }
@@ -75,11 +75,11 @@ mod tests {
     #[test]
     fn a_zero_limit_is_reported_with_its_key() {
         let config = MucConfig {
-            most_occupants: 0,
+            max_occupants: 0,
             ..MucConfig::default()
         };
         let error = config.validate().unwrap_err().to_string();
-        assert_eq!(error, "muc.most_occupants must be at least 1");
+        assert_eq!(error, "muc.max_occupants must be at least 1");
         assert_eq!(MucConfig::default().validate(), Ok(()));
     }
 }

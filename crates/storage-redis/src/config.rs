@@ -51,7 +51,7 @@ pub struct RedisConfig {
     pub response_timeout_ms: NonZeroU32,
     /// Total time to retry an operation across reconnects and failovers, in milliseconds. After that the caller gets
     /// a temporary error.
-    pub patience_ms: NonZeroU32,
+    pub retry_timeout_ms: NonZeroU32,
     /// Maximum queued writes per server, and maximum concurrent reads in total. At the limit, messages still queue
     /// and the node stops reading from their senders; other operations get a temporary error. Accounts are served
     /// round-robin.
@@ -201,7 +201,7 @@ impl RedisConfig {
 
     /// Total time to retry an operation.
     pub fn retry_timeout(&self) -> Duration {
-        Duration::from_millis(u64::from(self.patience_ms.get()))
+        Duration::from_millis(u64::from(self.retry_timeout_ms.get()))
     }
 
     /// The parsed `urls`, which `validate` has checked.
@@ -228,7 +228,7 @@ impl Default for RedisConfig {
             wait_ms: from(1000),
             connect_timeout_ms: from(2000),
             response_timeout_ms: from(3000),
-            patience_ms: from(15_000),
+            retry_timeout_ms: from(15_000),
             queue: NonZeroUsize::MIN.saturating_add(4095),
             batch: NonZeroUsize::MIN.saturating_add(255),
             tls: RedisTlsConfig::default(),

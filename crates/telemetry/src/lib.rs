@@ -10,6 +10,7 @@
 //!
 //! This crate does not know what is measured.
 
+mod aliases;
 mod dynamic_labels;
 mod escape;
 mod family;

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
-use prometheus::proto::MetricType;
+use prometheus::proto::{MetricFamily, MetricType};
 use prometheus::{Encoder, TextEncoder};
 
+use crate::aliases;
 use crate::dynamic_labels::DynamicLabelMetric;
 use crate::family::{
     CardinalityLimitedMetric, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4,
@@ -40,7 +41,7 @@ pub struct MetricDescription {
     /// the configuration or the build.
     pub labels: Vec<(&'static str, Vec<&'static str>)>,
     /// The help text.
-    pub help: &'static str,
+    pub help: String,
 }
 
 /// The metrics registry of one node. Cheap to clone; all clones are the same registry.
@@ -210,8 +211,18 @@ impl MetricRegistry {
 
     /// Renders all metrics in the Prometheus text format 0.0.4.
     pub fn render(&self) -> String {
+        let mut families = self.inner.prometheus.gather();
+        let under_alias = |family: &MetricFamily| {
+            let alias = aliases::of(family.name())?;
+            let mut copy = family.clone();
+            copy.set_name(alias.to_owned());
+            copy.set_help(aliases::help(family.name()));
+            Some(copy)
+        };
+        let copies: Vec<_> = families.iter().filter_map(under_alias).collect();
+        families.extend(copies);
         let mut text = Vec::new();
-        if let Err(error) = TextEncoder::new().encode(&self.inner.prometheus.gather(), &mut text) {
+        if let Err(error) = TextEncoder::new().encode(&families, &mut text) {
             tracing::error!(%error, "cannot encode the metrics; this response of /metrics may be incomplete");
         }
         String::from_utf8(text).unwrap_or_default()
@@ -264,12 +275,20 @@ impl MetricRegistry {
             tracing::error!(name, %error, "cannot register a metric; it is not exposed");
             return;
         }
-        self.inner.descriptions.lock().push(MetricDescription {
+        let description = MetricDescription {
             name: full_name(name),
             kind: MetricKind::of(kind),
             labels,
-            help,
+            help: help.to_owned(),
+        };
+        let alias = aliases::of(&description.name).map(|alias| MetricDescription {
+            name: alias.to_owned(),
+            help: aliases::help(&description.name),
+            ..description.clone()
         });
+        let mut descriptions = self.inner.descriptions.lock();
+        descriptions.push(description);
+        descriptions.extend(alias);
     }
 }
 

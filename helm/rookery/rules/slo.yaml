@@ -39,7 +39,7 @@ groups:
       - record: job:rookery_messages_slow:ratio3d
         expr: sum_over_time(job:rookery_messages_slow:rate5m[3d]) / sum_over_time(job:rookery_messages:rate5m[3d])
 
-      # Undelivered messages that expire after archive.max_owed_days are deleted on purpose.
+      # Undelivered messages that expire after archive.max_offline_days are deleted on purpose.
       - record: instance:rookery_messages_lost:increase15m
         expr: sum by (namespace, job, instance, pod) (increase(rookery_messages_lost_total{reason!="expired"}[15m]))
       # Accepted messages that are not settled, in flight or counted as lost.
@@ -106,6 +106,7 @@ groups:
           summary: Message delivery latency has exceeded the SLO for days
           description: '{{ $value | humanizePercentage }} of the messages at {{ $labels.job }} took longer than 250 ms over the last three days.'
           runbook_url: https://runbooks.example.com/rookery/RookeryMessagesSlow.md
+      # Uses the former name of rookery_cluster_undecodable_messages_total, which older nodes also expose during an upgrade.
       - alert: RookeryMessagesLost
         expr: |
           instance:rookery_messages_lost:increase15m > 0

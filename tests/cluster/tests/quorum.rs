@@ -59,7 +59,7 @@ async fn five_nodes_scaled_down_to_three_tolerate_a_crash() {
     }
     assert_serves(&cluster.nodes[0], &mut device, 0).await;
     cluster.nodes[2].kill().unwrap();
-    let down = "rookery_cluster_nodes_given_up_total";
+    let down = "rookery_cluster_nodes_declared_dead_total";
     cluster.nodes[0].until_metric(down, 1.0).await.unwrap();
     cluster.nodes[1].log_in("user1", "after").await.unwrap();
 }
@@ -69,7 +69,7 @@ async fn the_last_node_keeps_serving_after_one_crash_and_one_graceful_shutdown()
     let mut cluster = healthy(3).await;
     let mut device = ResumableClient::start(&cluster, 0, 0).await;
     cluster.nodes[1].kill().unwrap();
-    let down = "rookery_cluster_nodes_given_up_total";
+    let down = "rookery_cluster_nodes_declared_dead_total";
     cluster.nodes[0].until_metric(down, 1.0).await.unwrap();
     terminate(&mut cluster.nodes[..1]).await;
     assert_serves(&cluster.nodes[2], &mut device, 0).await;

@@ -22,7 +22,7 @@ const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "display
 impl ClientActivityState {
     /// Records user activity.
     pub(super) fn record_activity(&mut self, cx: &AccountInputContext<'_>) {
-        let seconds = cx.env.config.get().attention_seconds;
+        let seconds = cx.env.config.get().active_client_seconds;
         let until = cx.now.saturating_add(seconds.saturating_mul(1000));
         self.until = self.until.max(until);
     }
@@ -37,7 +37,7 @@ impl AccountSession {
             reports_state,
             until,
         } = self.attention;
-        let is_trusted = reports_state && cx.env.config.get().attention_seconds > 0;
+        let is_trusted = reports_state && cx.env.config.get().active_client_seconds > 0;
         let is_seen = is_trusted || cx.now < until;
         is_seen && self.is_active() && !self.is_away()
     }

@@ -168,7 +168,7 @@ mod tests {
             labels: labels
                 .map(|(name, values)| (*name, values.to_vec()))
                 .collect(),
-            help: "",
+            help: String::new(),
         }
     }
 

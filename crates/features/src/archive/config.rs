@@ -26,7 +26,7 @@ pub struct ArchiveConfig {
     pub max_messages: usize,
     /// Days to keep an undelivered (offline) message before it is dropped; 0 keeps it forever. The limit on the
     /// number of offline messages is in `[router]`.
-    pub max_owed_days: u32,
+    pub max_offline_days: u32,
     /// Messages per page when the client does not specify a page size.
     pub page: usize,
     /// Maximum number of messages per page, even if the client asks for more.
@@ -68,7 +68,7 @@ impl Default for ArchiveConfig {
             enabled: true,
             max_age_days: 365,
             max_messages: 1_000_000,
-            max_owed_days: 0,
+            max_offline_days: 0,
             page: limits.default_page,
             max_page: limits.largest_page,
             max_ids: limits.ids,
@@ -108,7 +108,7 @@ impl ArchiveConfig {
                 0 => usize::MAX,
                 rows => rows,
             },
-            max_undelivered_age_ms: days(self.max_owed_days),
+            max_undelivered_age_ms: days(self.max_offline_days),
         }
     }
 }

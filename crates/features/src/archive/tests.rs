@@ -421,7 +421,7 @@ async fn an_expired_offline_message_is_counted_as_lost() {
         MessageStoragePurpose::Delivery(Vec::new()),
     );
     let config = ArchiveConfig {
-        max_owed_days: 7,
+        max_offline_days: 7,
         ..ArchiveConfig::default()
     };
     let round = trimmer(&config, &log, &metrics).round().await.unwrap();

@@ -45,9 +45,9 @@ pub struct PushConfig {
     /// gets `not-acceptable`.
     pub max_options_bytes: usize,
     /// Whether notifications include the sender of the last message.
-    pub tell_sender: bool,
+    pub include_sender: bool,
     /// Whether notifications include the start of the last message, if it is not encrypted.
-    pub tell_body: bool,
+    pub include_body: bool,
     /// A fixed text, such as `New message`, sent when the real body is not included. Some iOS push services show an
     /// alert only for notifications with a body. If empty, no body is sent.
     pub placeholder_body: String,
@@ -123,8 +123,8 @@ impl Default for PushConfig {
         Self {
             max_services: 16,
             max_options_bytes: 4096,
-            tell_sender: false,
-            tell_body: false,
+            include_sender: false,
+            include_body: false,
             placeholder_body: String::new(),
         }
     }

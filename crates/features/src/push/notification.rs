@@ -178,12 +178,12 @@ pub(super) fn publish(
 pub(super) fn summary(message: UndeliveredMessage<'_>, config: &PushConfig) -> Element {
     let count = FormField::new("message-count").with_value(message.count.to_string());
     let mut form = DataForm::of_kind(FormType::Submit, SUMMARY).with_field(count);
-    if config.tell_sender
+    if config.include_sender
         && let Some(from) = &message.stanza.from
     {
         form = form.with_field(FormField::new("last-message-sender").with_value(from.to_string()));
     }
-    if config.tell_body
+    if config.include_body
         && MessageContentKind::of(message.stanza.names()) != MessageContentKind::Encrypted
         && let Ok(Some(body)) = message.stanza.child("body", ns::CLIENT)
     {

@@ -208,7 +208,7 @@ fn an_unreachable_service_stays_enabled_by_s7_1() {
 #[test]
 fn sender_and_body_are_included_if_configured_by_s9() {
     let mut config = FeaturesConfig::default();
-    (config.push.tell_sender, config.push.tell_body) = (true, true);
+    (config.push.include_sender, config.push.include_body) = (true, true);
     let fixture = TestHost::with_config(&config);
     submit(&fixture, ENABLE);
     let written = |message: &str| {

@@ -44,8 +44,8 @@ fn send_message(home: &mut TestLoadedRoom, name: &str, now: u64) {
 fn new_home() -> TestLoadedRoom {
     let rules = SharedRoomConfig {
         config: ReloadableSettings::new(MucConfig {
-            most_occupants: 100,
-            most_affiliations: 100,
+            max_occupants: 100,
+            max_affiliations: 100,
             ..MucConfig::default()
         }),
         secret: vec![7; 32],

@@ -137,7 +137,7 @@ impl Room {
         });
         let is_new = |account| self.affiliations.of(account) == Affiliation::None;
         let added = changes.iter().filter(|(it, _)| is_new(it)).count();
-        let limit = self.shared_config.config.get().most_affiliations;
+        let limit = self.shared_config.config.get().max_affiliations;
         if added > 0 && self.affiliations.len() + added > limit {
             return refuse(Condition::ResourceConstraint);
         }

@@ -166,7 +166,7 @@ impl Room {
             return bad_payload();
         };
         let has_changed = if command == RoomAdHocCommand::AssignHat {
-            if hat.wearers.len() >= self.shared_config.config.get().most_affiliations {
+            if hat.wearers.len() >= self.shared_config.config.get().max_affiliations {
                 return refuse(Condition::ResourceConstraint);
             }
             hat.wearers.insert(account.clone())

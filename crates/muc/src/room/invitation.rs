@@ -70,7 +70,7 @@ impl Room {
                 return refuse(Condition::Forbidden);
             }
             if is_members_only && self.affiliations.of(&account) == Affiliation::None {
-                if self.affiliations.len() >= self.shared_config.config.get().most_affiliations {
+                if self.affiliations.len() >= self.shared_config.config.get().max_affiliations {
                     return refuse(Condition::ResourceConstraint);
                 }
                 let member = AffiliationEntry {

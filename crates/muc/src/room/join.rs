@@ -163,7 +163,7 @@ impl Room {
             }
         }
         self.check_nick_available(&account, nick)?;
-        let most = self.shared_config.config.get().most_occupants;
+        let most = self.shared_config.config.get().max_occupants;
         let most = access.max_occupants.map_or(most, |it| it.min(most));
         let more = if affiliation >= Affiliation::Admin {
             EXTRA_ADMIN_SLOTS

@@ -178,7 +178,7 @@ impl Room {
         if other == Affiliation::Owner && affiliation != Affiliation::Owner && is_last {
             return refuse(Condition::Conflict); // §10.4
         }
-        if self.affiliations.len() >= self.shared_config.config.get().most_affiliations
+        if self.affiliations.len() >= self.shared_config.config.get().max_affiliations
             && other == Affiliation::None
         {
             return refuse(Condition::ResourceConstraint);

@@ -98,7 +98,7 @@ impl Room {
             return Ok(());
         }
         self.check_nick_available(&account, nick)?;
-        let is_full = self.affiliations.len() >= self.shared_config.config.get().most_affiliations;
+        let is_full = self.affiliations.len() >= self.shared_config.config.get().max_affiliations;
         if is_full && affiliation < Affiliation::Member {
             return refuse(Condition::ResourceConstraint);
         }

@@ -54,8 +54,8 @@ impl TestRoom {
     fn new() -> Self {
         let rules = SharedRoomConfig {
             config: rookery_lifecycle::ReloadableSettings::new(MucConfig {
-                most_occupants: 100,
-                most_affiliations: 100,
+                max_occupants: 100,
+                max_affiliations: 100,
                 ..MucConfig::default()
             }),
             secret: vec![7; 32],

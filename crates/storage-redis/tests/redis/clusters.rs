@@ -101,7 +101,7 @@ async fn appends_to_a_migrated_slot_wait_for_the_new_replica() {
     let config = RedisConfig {
         durability: RedisDurability::Wait,
         wait_ms: NonZeroU32::new(300).unwrap(),
-        patience_ms: NonZeroU32::new(60_000).unwrap(),
+        retry_timeout_ms: NonZeroU32::new(60_000).unwrap(),
         ..config(&servers)
     };
     let mut fixture = RedisFixture::open(&config, servers).await;

@@ -80,7 +80,7 @@ async fn killing_redis_during_appends_loses_and_duplicates_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_append_fails_without_the_replica_and_its_retry_is_deduplicated() {
-    let mut fixture = pair(|config| config.patience_ms = millis(5000)).await;
+    let mut fixture = pair(|config| config.retry_timeout_ms = millis(5000)).await;
     let romeo = account("romeo@montague.example");
     let first = append(&*fixture.store, message(&romeo, 1)).await.unwrap();
     fixture.servers[1].kill();
@@ -118,7 +118,7 @@ async fn slow_replicas_are_awaited_without_reconnecting() {
 /// Since Redis 7.2, `WAIT` covers another connection's write only if the waiting connection has written after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_duplicate_waits_for_replicas_even_if_memory_is_full() {
-    let fixture = pair(|config| config.patience_ms = millis(1000)).await;
+    let fixture = pair(|config| config.retry_timeout_ms = millis(1000)).await;
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
     fixture.servers[1].signal("-STOP");

@@ -11,7 +11,7 @@ async fn open(server: RedisProcess, durability: RedisDurability) -> RedisFixture
     let config = RedisConfig {
         urls: vec![server.url()],
         durability,
-        patience_ms: std::num::NonZeroU32::new(1000).unwrap(),
+        retry_timeout_ms: std::num::NonZeroU32::new(1000).unwrap(),
         wait_ms: std::num::NonZeroU32::new(200).unwrap(),
         ..RedisConfig::default()
     };

@@ -33,7 +33,7 @@ async fn confirmed_rows_survive_a_sentinel_failover() {
         urls: vec![gone.url(), sentinel.url()],
         sentinel_master: "rookery".to_owned(),
         wait_ms: NonZeroU32::new(300).unwrap(),
-        patience_ms: NonZeroU32::new(60_000).unwrap(),
+        retry_timeout_ms: NonZeroU32::new(60_000).unwrap(),
         ..RedisConfig::default()
     };
     let [first, second] = replicas;

@@ -476,7 +476,7 @@ fn a_client_with_csi_counts_as_active_until_it_indicates_otherwise_xep_0352() {
     server.now += 3_600_000;
     assert!(!is_pushed(&mut server, &recorder));
     server.rules.config.set(RouterConfig {
-        attention_seconds: 0,
+        active_client_seconds: 0,
         ..RouterConfig::default()
     });
     assert!(is_pushed(&mut server, &recorder), "always");
