@@ -153,6 +153,11 @@ pub(crate) async fn answer_here(
     if context.other_home(domain).is_some() || context.homes.is_stopping() {
         return None;
     }
+    // RFC 3261 §12.2.2: a `To` tag refers to a dialog, and the gateway has no dialogs for messages.
+    // Proxies forward such requests without authentication, so the sender could be anyone.
+    if request.method() == SipMethod::Message && request.tag("To").is_some() {
+        return Some(SipResponse::new(481));
+    }
     let (from, to) = match addresses(context, request) {
         Ok(addresses) => addresses,
         Err(response) => return Some(response),

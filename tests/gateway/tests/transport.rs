@@ -57,6 +57,12 @@ async fn requests_that_the_gateway_does_not_serve_are_refused() {
         ),
         (with("Require: 100rel\r\n"), 420),
         (with("Content-Type: message/imdn+xml\r\n"), 200),
+        (message().with("To", "<sip:juliet@localhost>;tag=1"), 481),
+        (
+            message().with("To", "<sip:juliet@localhost> ; TAG = 1"),
+            481,
+        ),
+        (message().with("To", "sip:juliet@localhost;tag=1"), 481),
         (SipText::request("INVITE", "juliet", "", ""), 405),
         (SipText::request("REGISTER", "juliet", "", ""), 405),
         (SipText::request("WOO", "juliet", "", ""), 501),
