@@ -19,7 +19,9 @@ pub enum SaslprepMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaslprepError {
     /// A control character, or another that RFC 4013 §2.3 prohibits.
-    #[error("SASLprep (RFC 4013) prohibits one of the characters")]
+    #[error(
+        "it contains a character that SASLprep (RFC 4013) prohibits, such as a control character"
+    )]
     Prohibited,
     /// Right-to-left and left-to-right text are mixed (RFC 4013 §2.4).
     #[error("SASLprep (RFC 4013) prohibits mixing right-to-left and left-to-right characters")]

@@ -103,7 +103,7 @@ impl<W: Write, P: FnMut(&BackupSummary)> BackupWriter<'_, W, P> {
     ///
     /// The account is read twice: before and after its messages and files. If its password salt has
     /// changed, the account may have been deleted and its name registered again, so this starts
-    /// over. Otherwise the new user could get the previous user's messages.
+    /// over. Without this check, the new user could get the previous user's messages.
     async fn account(&mut self, account: &BareJid) -> Result<(), BackupError> {
         for _ in 0..MAX_ATTEMPTS {
             let Some(before) = self.from.accounts.account(account).await? else {

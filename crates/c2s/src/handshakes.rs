@@ -81,7 +81,7 @@ impl HandshakeThrottle {
         Self {
             allowances: arbiters.iter().map(start).collect(),
             waits: registry.counter(
-                "newcomer_waits_total",
+                "unauthenticated_reads_postponed_total",
                 "Times that reading from an unauthenticated connection was postponed, because \
                  logins had used up their share of a worker thread's CPU time. This keeps a login \
                  storm from delaying logged-in clients.",

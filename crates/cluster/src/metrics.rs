@@ -269,7 +269,7 @@ impl LeaseMetrics {
                  0, no quorum has renewed the lease in time, and the node serves no clients.",
             ),
             declared_dead: registry.counter(
-                "cluster_nodes_given_up_total",
+                "cluster_nodes_declared_dead_total",
                 "Nodes that this node, as leader, declared dead.",
             ),
         }

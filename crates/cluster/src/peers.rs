@@ -62,9 +62,9 @@ pub(crate) struct PeerChannels {
 }
 
 /// The outgoing stream of batches. The newtype lets the compiler prove that it is `Send`.
-struct SendableBatchStream(BoxStream<'static, Batch>);
+struct OutgoingBatchStream(BoxStream<'static, Batch>);
 
-impl Stream for SendableBatchStream {
+impl Stream for OutgoingBatchStream {
     type Item = Batch;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Batch>> {
@@ -243,7 +243,7 @@ impl PeerRpcClient for PeerChannels {
         let channel = self.dial(address);
         let mut client = ForwardingClient::with_interceptor(channel, self.caller.clone());
         async move {
-            let answers = client.forward(SendableBatchStream(messages)).await?;
+            let answers = client.forward(OutgoingBatchStream(messages)).await?;
             Ok(answers.into_inner().boxed())
         }
         .boxed()

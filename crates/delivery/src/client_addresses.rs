@@ -13,7 +13,7 @@ pub struct ClientIpsByJid(Arc<Mutex<HashMap<Jid, SocketAddr>>>);
 
 /// Keeps one connection in [`ClientIpsByJid`] until it is dropped.
 #[derive(Debug)]
-pub struct ClientAddressGuard {
+pub struct ClientIpRegistration {
     addresses: ClientIpsByJid,
     jid: Jid,
     peer: SocketAddr,
@@ -21,10 +21,10 @@ pub struct ClientAddressGuard {
 
 impl ClientIpsByJid {
     /// Records the connection of a session. It replaces an earlier connection with the same JID.
-    pub fn insert(&self, jid: Jid, peer: SocketAddr) -> ClientAddressGuard {
+    pub fn insert(&self, jid: Jid, peer: SocketAddr) -> ClientIpRegistration {
         self.0.lock().insert(jid.clone(), peer);
         let addresses = self.clone();
-        ClientAddressGuard {
+        ClientIpRegistration {
             addresses,
             jid,
             peer,
@@ -37,7 +37,7 @@ impl ClientIpsByJid {
     }
 }
 
-impl Drop for ClientAddressGuard {
+impl Drop for ClientIpRegistration {
     fn drop(&mut self) {
         let mut addresses = self.addresses.0.lock();
         if addresses.get(&self.jid) == Some(&self.peer) {

@@ -30,7 +30,7 @@ mod session_transfer;
 
 pub use block_updates::FederationBlockUpdate;
 pub use budget::SessionQueueByteLimit;
-pub use client_addresses::{ClientAddressGuard, ClientIpsByJid};
+pub use client_addresses::{ClientIpRegistration, ClientIpsByJid};
 pub use credit::{
     FlowControlPermit, InFlightCounter, SenderCredit, StanzaAndByteCount, WeakInFlightCounter,
 };

@@ -164,7 +164,7 @@ impl DeliveryMetrics {
             limits: registry.counters(
                 "limits_exceeded_total",
                 "Refusals because a limit was exceeded. A label with a dot names the setting. \
-                 `router.waiting_parcel_bytes`: stanzas buffered for an overloaded worker thread. \
+                 `router.waiting_parcel_bytes` is the alias of `router.cross_thread_bytes`. \
                  `directed_presence`: recipients of one session's directed presence. `tasks`: \
                  background tasks, such as archive queries.",
             ),
@@ -177,7 +177,7 @@ impl DeliveryMetrics {
                 "messages_lost_total",
                 "Lost messages; should stay 0. `overflow`: an error message, which cannot be \
                  bounced, met a full queue. `decode`: a stored message was unreadable. `expired`: \
-                 no client fetched an offline message within `archive.max_owed_days`.",
+                 no client fetched an offline message within `archive.max_offline_days`.",
             ),
             queued: registry.gauge("session_queue_bytes", "Bytes queued for clients."),
         })

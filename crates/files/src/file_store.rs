@@ -57,7 +57,7 @@ pub enum FileStoreOpenError {
         source: io::Error,
     },
     /// The bucket settings are invalid.
-    #[error("uploads.bucket: {0}")]
+    #[error("the settings in uploads.bucket are invalid: {0}")]
     Bucket(object_store::Error),
     /// No access key is configured for the bucket, and the environment provides no AWS credentials.
     #[error(

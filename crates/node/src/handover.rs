@@ -155,12 +155,15 @@ impl NodeDrainCoordinator {
         let within = Duration::from_secs(self.settings.get().shutdown.timeout_seconds) / 2;
         self.drain_metrics.begin(sessions, within, &self.clock);
         let moved = || self.drain_metrics.record_moved();
-        let given = self
+        let transfer = self
             .peer_sessions
             .transfer_all(&*local_sessions, within, moved)
             .await;
-        let (gone, left) = (given.moved, given.remaining);
-        tracing::info!(gone, left, "sessions moved to other nodes");
+        tracing::info!(
+            moved = transfer.moved,
+            remaining = transfer.remaining,
+            "sessions moved to other nodes"
+        );
     }
 
     /// Waits until the other nodes have acknowledged all messages from this node, including those

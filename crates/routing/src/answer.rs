@@ -55,7 +55,7 @@ enum RouteChangeResultKindProto {
     #[prost(uint64, tag = "6")]
     Claimed(u64),
     #[prost(message, tag = "7")]
-    Elsewhere(RoomOwnerProto),
+    Elsewhere(RoomHomeNodeProto),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -67,7 +67,7 @@ struct SessionRefProto {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct RoomOwnerProto {
+struct RoomHomeNodeProto {
     #[prost(uint32, tag = "1")]
     owner: u32,
     #[prost(uint64, tag = "2")]
@@ -154,7 +154,7 @@ impl From<&RouteChangeOutcome> for ChangeOutcomeProto {
             RouteChangeOutcome::Unknown => RouteChangeResultKindProto::Unknown(()),
             RouteChangeOutcome::Claimed { epoch } => RouteChangeResultKindProto::Claimed(*epoch),
             RouteChangeOutcome::Elsewhere { owner, epoch } => {
-                RouteChangeResultKindProto::Elsewhere(RoomOwnerProto {
+                RouteChangeResultKindProto::Elsewhere(RoomHomeNodeProto {
                     owner: owner.0,
                     epoch: *epoch,
                 })
@@ -180,7 +180,7 @@ impl TryFrom<ChangeOutcomeProto> for RouteChangeOutcome {
             RouteChangeResultKindProto::Full(()) => Self::Full,
             RouteChangeResultKindProto::Unknown(()) => Self::Unknown,
             RouteChangeResultKindProto::Claimed(epoch) => Self::Claimed { epoch },
-            RouteChangeResultKindProto::Elsewhere(RoomOwnerProto { owner, epoch }) => {
+            RouteChangeResultKindProto::Elsewhere(RoomHomeNodeProto { owner, epoch }) => {
                 Self::Elsewhere {
                     owner: NodeProcessId(owner),
                     epoch,

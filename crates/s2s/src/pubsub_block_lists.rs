@@ -181,12 +181,12 @@ fn apply_items(list: &mut BlockList, items: &[Element]) {
     for item in items {
         let id = item.attribute("id").unwrap_or_default();
         let problem = match item.name() {
-            "item" if list.len() >= MAX_ENTRIES => "not added: the list is full",
-            "item" if !list.add(id) => "not added: it is malformed",
-            "retract" if !list.remove(id) => "not removed: it is not on the list",
+            "item" if list.len() >= MAX_ENTRIES => "the list is full",
+            "item" if !list.add(id) => "the added entry is malformed",
+            "retract" if !list.remove(id) => "the removed entry is not on the list",
             _ => continue,
         };
-        tracing::debug!(id, "pubsub block list entry {problem}");
+        tracing::debug!(id, "ignoring a change to a pubsub block list: {problem}");
     }
 }
 

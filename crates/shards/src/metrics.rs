@@ -76,7 +76,7 @@ label! {
 label! {
     /// The queue whose length is measured.
     pub(crate) enum QueueKindLabel("actor") {
-        /// Batches of stanzas in the mailboxes of the actors that run the accounts.
+        /// Batches of stanzas in the mailboxes of the account actors (one per worker thread).
         Shard = "account_shard",
         /// The accounts' input queues, in which inputs wait for the store. Sampled once a second.
         Account = "account",

@@ -28,7 +28,7 @@ pub enum StreamEffect {
     /// Emitted only for namespaces that
     /// [`StreamFeatureProvider::answers_before_login`](crate::StreamFeatureProvider::answers_before_login)
     /// accepts.
-    BeforeLogin(PreAuthRequest),
+    BeforeLogin(UnauthenticatedIq),
     /// The client has authenticated as this account. The connection may now move to another thread.
     ///
     /// To continue, the connection must call [`receive`](crate::StreamNegotiation::receive), even with no bytes.
@@ -60,7 +60,7 @@ pub enum StreamEffect {
 
 /// An IQ request before authentication. `Debug` hides the payload, which may contain a password.
 #[derive(Clone, PartialEq, Eq)]
-pub struct PreAuthRequest {
+pub struct UnauthenticatedIq {
     /// Whether the IQ type is `set` rather than `get`.
     pub is_set: bool,
     /// The child element of the IQ request.
@@ -156,7 +156,7 @@ pub enum StreamEndReason {
     NoTls,
 }
 
-impl fmt::Debug for PreAuthRequest {
+impl fmt::Debug for UnauthenticatedIq {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let method = if self.is_set { "Set" } else { "Get" };
         write!(f, "{method}({:?})", self.payload.namespace())

@@ -32,8 +32,8 @@ mod subprotocol;
 
 pub use config::{ClientStreamConfig, ClientStreamConfigError, StartTlsPolicy};
 pub use effect::{
-    Bind2Options, BindOptions, FastLoginOptions, PreAuthRequest, Sasl2Options, SaslRequest,
-    StreamEffect, StreamEndReason,
+    Bind2Options, BindOptions, FastLoginOptions, Sasl2Options, SaslRequest, StreamEffect,
+    StreamEndReason, UnauthenticatedIq,
 };
 pub use failure::stream_error;
 pub use features::{limits, write_features};

@@ -367,7 +367,7 @@ impl Handler<SessionToConnectionMessage> for SimulatedSocket {
         let connection = &mut *guard;
         match message {
             SessionToConnectionMessage::Bound(Ok(_)) => {
-                connection.release(ServerToClientItem::Bound)
+                connection.release(ServerToClientItem::Bound);
             }
             SessionToConnectionMessage::Bound(Err(_)) => {
                 connection.session = None;
@@ -382,11 +382,8 @@ impl Handler<SessionToConnectionMessage> for SimulatedSocket {
                 connection.give_back(batch, true);
             }
             SessionToConnectionMessage::Deliver(batch) => {
-                connection.send(
-                    batch
-                        .into_iter()
-                        .map(|one| ServerToClientItem::Stanza(one, false)),
-                );
+                let item = |stanza| ServerToClientItem::Stanza(stanza, false);
+                connection.send(batch.into_iter().map(item));
             }
             SessionToConnectionMessage::DeliverRetained(_)
             | SessionToConnectionMessage::Reply(_)
@@ -401,11 +398,8 @@ impl Handler<SessionToConnectionMessage> for SimulatedSocket {
                         batch.reverse();
                     }
                 }
-                connection.send(
-                    batch
-                        .into_iter()
-                        .map(|one| ServerToClientItem::Stanza(one, true)),
-                );
+                let item = |stanza| ServerToClientItem::Stanza(stanza, true);
+                connection.send(batch.into_iter().map(item));
             }
             SessionToConnectionMessage::Reply(bytes) => {
                 connection.send([ServerToClientItem::Nonza(bytes)].into_iter());

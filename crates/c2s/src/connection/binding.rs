@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use actix::{Addr, AsyncContext};
 use rookery_delivery::{
-    BindParams, BindRefused, ClientAddressGuard, SenderCredit, SessionCloseReason, SessionDelivery,
-    SessionId, SessionQueueByteLimit, StanzaAndByteCount,
+    BindParams, BindRefused, ClientIpRegistration, SenderCredit, SessionCloseReason,
+    SessionDelivery, SessionId, SessionQueueByteLimit, StanzaAndByteCount,
 };
 use rookery_session::{
     ConnectionClosed, ConnectionId, ResumedSessionGuard, SessionActor, SessionBindRequest,
@@ -35,7 +35,7 @@ pub(super) struct AttachedSession {
     pub(super) security_gauge: Option<SessionGaugeGuard>,
     /// Keeps the client's IP address in the node's table of connected clients. `None` if no service
     /// needs that table.
-    address_guard: Option<Box<ClientAddressGuard>>,
+    address_guard: Option<Box<ClientIpRegistration>>,
     /// Whether the session has been sent `ConnectionClosed` for this connection.
     pub(super) is_close_reported: bool,
     /// Output from the session that cannot be sent, because the resource is not bound yet or the

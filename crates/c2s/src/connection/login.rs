@@ -9,7 +9,7 @@ use rookery_auth::{LoginOrigin, LoginReply, LoginRequest, LoginStepResult, SaslL
 use rookery_delivery::ExceededLimit;
 use rookery_extension::IqMethod;
 use rookery_stanza::{Condition, IqType, StanzaError, StanzaType, StreamCondition, StreamError};
-use rookery_stream::{PreAuthRequest, SaslReply, SaslRequest, StreamInput};
+use rookery_stream::{SaslReply, SaslRequest, StreamInput, UnauthenticatedIq};
 use rookery_tls::{TlsHandshakeResult, TlsSession};
 use rookery_xml::Element;
 
@@ -129,10 +129,10 @@ impl C2sConnection {
     /// Handles an IQ request from an unauthenticated client. Reading pauses until it is answered.
     pub(super) fn before_login(
         &mut self,
-        request: PreAuthRequest,
+        request: UnauthenticatedIq,
         ctx: &mut ConnectionActorContext,
     ) {
-        let PreAuthRequest { is_set, payload } = request;
+        let UnauthenticatedIq { is_set, payload } = request;
         let method = if is_set { IqMethod::Set } else { IqMethod::Get };
         let (service, secure) = (&self.context.service, self.negotiation.tls().is_some());
         let host = service

@@ -105,9 +105,9 @@ impl ForwardingMetrics {
                 PEER_LABEL,
             ),
             unreadable: registry.dynamic_family(
-                "cluster_unreadable_letters_total",
-                "Stanzas and control messages (together called letters) from another node that \
-                 could not be decoded and were dropped.",
+                "cluster_undecodable_messages_total",
+                "Stanzas and control messages from another node that could not be decoded and \
+                 were dropped.",
                 PEER_LABEL,
             ),
             probes: registry.dynamic_family(

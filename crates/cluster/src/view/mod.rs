@@ -1,10 +1,12 @@
 //! The cluster as seen by this node's sessions and *homes* (the actors that each handle one account or room).
 //!
 //! * [`ClusterRouter`] connects homes to other nodes: it looks up homes in the routing table and queues peer messages;
-//! * [`ClusterSessionBinder`] connects sessions to homes: the log grants a resource before the home binds it, and frees it
-//!   after the home releases the session;
-//! * [`ClusterSessionTransfer`] moves sessions between nodes; `service` handles the peers' requests, `draining` moves all
-//!   sessions away, and `rebalancing` some;
+//! * [`ClusterSessionBinder`] connects sessions to homes: it reserves the XMPP resource in the Raft log before the home
+//!   binds it, and frees it after the home releases the session;
+//! * [`ClusterSessionTransfer`] moves sessions between nodes;
+//! * `service` handles the peers' requests to move a session;
+//! * `draining` moves all sessions off this node;
+//! * `rebalancing` moves some sessions to less loaded nodes;
 //! * `incoming` holds sessions that are moving here;
 //! * `events` handles the routing table's events.
 

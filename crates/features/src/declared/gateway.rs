@@ -58,7 +58,7 @@ pub(super) const SIP: FeatureSpec = FeatureSpec {
             "RFC 7572",
             "SIP and XMPP Interworking: Instant Messaging",
             Partial,
-            "Messages in `text/html` are refused. Each message gets its own Call-ID, which starts with its thread.",
+            "Messages in `text/html` are refused. Each message gets its own Call-ID, prefixed with the message's thread id.",
         ),
         rfc(
             "RFC 8048",

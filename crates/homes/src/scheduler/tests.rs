@@ -59,8 +59,8 @@ impl FakeSchedulerActor {
         self.work(Vec::new())
     }
 
-    /// Handles one batch of queued inputs, and returns the scheduler's next action. `None` if the
-    /// batch started a store job or could not begin.
+    /// Handles one batch of queued inputs, and returns the scheduler's next action. Returns `None`
+    /// if the home has to wait for a store job: one that was already running, or one for this batch.
     fn work(
         &mut self,
         steps: Vec<(StoreAccess, usize)>,

@@ -40,16 +40,7 @@ impl WorkerLocalAccounts {
             return;
         }
         if let AccountInput::Bind(_) = input {
-            let slot = self.remote.as_ref().zip(self.slots.of(account));
-            let former = slot.map(|(remote, slot)| remote.former_sessions(slot, &self.sessions));
-            for session in former.unwrap_or_default() {
-                let undelivered = Vec::new();
-                let unbound = AccountInput::Unbound {
-                    session,
-                    undelivered,
-                };
-                self.submit_input(account, unbound, InputSourceAndPermit::default());
-            }
+            self.unbind_former_sessions(account);
         }
         let Some(place) = self.slots.find(account) else {
             if !input.needs_offline_account() && !self.concerns_elsewhere(account, &input) {
@@ -91,6 +82,20 @@ impl WorkerLocalAccounts {
         slot.home.queue.push_back((input, cause));
         if !slot.home.scheduler.is_busy() || slot.admits_concurrent_inputs() {
             self.process_queue(place, None, EffectsAwaitingStoreWrite::new());
+        }
+    }
+
+    /// Unbinds the account's sessions on other nodes that the routing table no longer lists.
+    fn unbind_former_sessions(&mut self, account: &BareJid) {
+        let slot = self.remote.as_ref().zip(self.slots.of(account));
+        let former = slot.map(|(remote, slot)| remote.former_sessions(slot, &self.sessions));
+        for session in former.unwrap_or_default() {
+            let undelivered = Vec::new();
+            let unbound = AccountInput::Unbound {
+                session,
+                undelivered,
+            };
+            self.submit_input(account, unbound, InputSourceAndPermit::default());
         }
     }
 

@@ -9,7 +9,7 @@ use rookery_xml::Element;
 
 use super::binding::is_for_host;
 use super::{StreamNegotiation, StreamNegotiationState};
-use crate::effect::{PreAuthRequest, StreamEffect};
+use crate::effect::{StreamEffect, UnauthenticatedIq};
 
 /// How much a registration request extends the login timeout, so that the user has time to fill in
 /// the form (XEP-0077 §3.1).
@@ -34,7 +34,7 @@ impl StreamNegotiation {
         let Some((is_set, payload)) = self.parse_pre_auth_request(&request) else {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         };
-        effects.push(StreamEffect::BeforeLogin(PreAuthRequest {
+        effects.push(StreamEffect::BeforeLogin(UnauthenticatedIq {
             is_set,
             payload,
         }));

@@ -165,7 +165,7 @@ impl Simulator {
         while written.len() < count {
             match connection.borrow_mut().to_server.pop_front() {
                 Some(one @ (ClientToServerItem::Stanza(_) | ClientToServerItem::Nonza(_))) => {
-                    written.push(one)
+                    written.push(one);
                 }
                 other => {
                     next = other;

@@ -88,7 +88,7 @@ impl StanzaDispatcher {
 
     fn batch_refused(&mut self, index: usize, routed: Vec<RoutedStanzas>) {
         self.is_waiting = true;
-        let limit = self.env.config.get().waiting_parcel_bytes;
+        let limit = self.env.config.get().cross_thread_bytes;
         let (mut waiting, mut bytes) = (Vec::new(), 0_usize);
         for routed in routed {
             match routed.content {

@@ -275,8 +275,8 @@ impl AccountToNodeRouter<'_> {
         }
     }
 
-    /// Runs periodic maintenance: forgets remote accounts that are no longer in use, and retries
-    /// failed confirmation writes and deferred requests to close an account's sessions.
+    /// Runs periodic maintenance: drops unused entries for accounts on other nodes, retries storing
+    /// delivery confirmations, and resends deferred requests to close an account's sessions.
     pub(super) fn sweep_remote(&mut self) {
         let Some(remote) = &mut self.local.remote else {
             return;
