@@ -60,7 +60,7 @@ const FAILING: [(&str, &str, &str, &str); 8] = [
         "connection",
         "juliet's connection ends\n",
         "line 6: juliet: ",
-        "nothing came",
+        "timed out waiting for the server",
     ),
 ];
 
