@@ -246,7 +246,7 @@ fn user_commands_work_without_a_running_server() {
 fn invalid_accounts_are_refused_with_exit_code_3() {
     let workdir = WorkDir::with_fast_hashing();
     let add = |jid| workdir.run(&["user", "add", jid, "--password", "one"]);
-    assert!(add("alice").failed(3).contains("no part before an @"));
+    assert!(add("alice").failed(3).contains("no localpart"));
     assert!(
         add("alice@elsewhere.example")
             .failed(3)
