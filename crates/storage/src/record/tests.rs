@@ -97,7 +97,10 @@ fn a_record_of_a_newer_version_gives_a_helpful_error() {
     let Err(StoreError::Corrupt(reason)) = StoredClient::from_record(&newer) else {
         panic!("a newer record was read");
     };
-    assert!(reason.contains("client: it has version 2"), "{reason}");
+    assert!(
+        reason.contains("client: the stored record has version 2"),
+        "{reason}"
+    );
     assert!(reason.contains("a newer rookery wrote it"), "{reason}");
 }
 
