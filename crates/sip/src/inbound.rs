@@ -190,10 +190,9 @@ fn addresses(
     context: &SipGatewayContext,
     request: &SipRequest,
 ) -> Result<(Jid, BareJid), SipResponse> {
-    let unmappable = |error| status::from_mapping_error(error, pager::ACCEPT);
     let (uri, to) = (uri_to_jid(&request.uri), request.jid("To"));
     if [&uri, &to].contains(&&Err(SipMappingError::Scheme)) {
-        return Err(unmappable(SipMappingError::Scheme));
+        return Err(SipResponse::new(416));
     }
     // Prefer the Request-URI, and fall back to the `To` header. Within a SIP dialog, and behind
     // some proxies, the Request-URI holds this server's address instead of the recipient's.
@@ -201,7 +200,10 @@ fn addresses(
     let mut candidates = uri.into_iter().chain(to.ok());
     let to = candidates.find(|jid| context.hosts.contains(jid.domain()));
     let to = to.ok_or_else(|| SipResponse::new(404))?;
-    Ok((request.jid("From").map_err(unmappable)?, to.bare()))
+    Ok((
+        request.jid("From").map_err(status::from_sender_error)?,
+        to.bare(),
+    ))
 }
 
 /// Delivers a MESSAGE request. Answers only once the message is stored, delivered or bounced.

@@ -140,6 +140,10 @@ pub(crate) fn to_message(
     let child = |name, text: &str| Element::new(name, ns::CLIENT).with_text(text);
     let normal = |payload| Stanza::message(MessageType::Normal).with_payload(payload);
     let entity = request.entity()?;
+    let subject = request.text("Subject").filter(|it| !it.is_empty());
+    if entity.content.is_empty() && subject.is_none() {
+        return Err(SipMappingError::Malformed("Empty Message"));
+    }
     let mut message = if is_secured(&entity) {
         normal(wrap_secured(entity)?)
     } else if entity.content_type().is(CPIM) {
@@ -147,7 +151,6 @@ pub(crate) fn to_message(
     } else {
         normal(child("body", entity.text("text/plain")?))
     };
-    let subject = request.text("Subject").filter(|it| !it.is_empty());
     if let Some(subject) = subject.filter(|_| !message.has("subject", ns::CLIENT)) {
         message.append(child("subject", subject));
     }

@@ -29,7 +29,9 @@ pub(crate) fn to_stanza_error(response: &SipResponse) -> StanzaError {
         500..600 => Condition::InternalServerError,
     };
     let contact = response.list("Contact").first().copied();
-    let contact = contact.filter(|_| (300..400).contains(&response.status));
+    // Only `gone` and `redirect` can hold an address (RFC 6120 §8.3.3), and 380 maps to neither.
+    let contact =
+        contact.filter(|_| (300..400).contains(&response.status) && response.status != 380);
     let new_address =
         contact.and_then(|it| uri_to_jid(rookery_cpim::HeaderValue::parse(it).value).ok());
     let text = format!("SIP {} {}", response.status, shorten(&response.reason));
@@ -111,6 +113,14 @@ pub(crate) fn from_mapping_error(error: SipMappingError, accept: &str) -> SipRes
     }
 }
 
+/// Builds the SIP error response for a request whose `From` header has no usable address.
+pub(crate) fn from_sender_error(error: SipMappingError) -> SipResponse {
+    match error {
+        SipMappingError::Scheme => SipResponse::new(416),
+        _ => SipResponse::because(400, "Missing Or Invalid From Header"),
+    }
+}
+
 /// Builds the stanza error for a stanza that cannot be converted to a SIP request.
 pub(crate) fn unmappable_stanza(error: SipMappingError) -> StanzaError {
     let condition = match error {
@@ -159,13 +169,14 @@ mod tests {
     }
 
     #[test]
-    fn only_301_gives_gone_a_new_address() {
+    fn only_a_redirection_gives_a_new_address() {
         let address = |status| {
             let response = SipResponse::new(status).with("Contact", "<sip:o'neil@new.example>;q=1");
             to_stanza_error(&response).address
         };
         assert_eq!(address(301).as_deref(), Some("xmpp:o%5C27neil@new.example"));
-        assert_eq!(address(410), None);
+        assert_eq!(address(302), address(301));
+        assert_eq!((address(380), address(410)), (None, None));
     }
 
     #[test]

@@ -165,7 +165,7 @@ async fn failures_and_limits_bounce_the_message() {
     )
     .await;
     client.tell(ROMEO, &"x".repeat(1100)).await.unwrap();
-    stanza_with(&mut client, &["<policy-violation"]).await;
+    stanza_with(&mut client, &["<policy-violation", "Too Large"]).await;
     client.tell(ROMEO, "first").await.unwrap();
     assert_eq!(proxy.receive("MESSAGE").await.0.body(), "first");
     for text in ["second", "third"] {

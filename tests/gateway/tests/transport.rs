@@ -50,6 +50,7 @@ async fn requests_that_the_gateway_does_not_serve_are_refused() {
         (message().with("To", "<sips:juliet@localhost>"), 416),
         (message().with("Content-Length", "100"), 400),
         (message().replace("refused", "refuse\u{1}"), 400),
+        (SipText::message("juliet", ""), 400),
         (with("Content-Type: text/html\r\n"), 415),
         (
             with("Content-Type: text/plain\r\nContent-Encoding: gzip\r\n"),

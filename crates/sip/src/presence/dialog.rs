@@ -138,6 +138,15 @@ impl Dialog {
         fits
     }
 
+    /// Raises the `CSeq` number to one derived from the clock, as RFC 3261 §12.2.1.1 suggests for a first number.
+    ///
+    /// After a restore from a backup, the stored number is lower than the peer has seen. The peer refuses that with
+    /// status 500, but accepts a gap (RFC 3261 §12.2.2).
+    pub(super) fn skip_ahead(&mut self, unix_milliseconds: u64) {
+        let clock = u32::try_from(unix_milliseconds / 2000).unwrap_or_default();
+        self.local_sequence = self.local_sequence.max(clock);
+    }
+
     /// Builds the gateway's next request in this dialog (RFC 3261 §12.2.1.1).
     pub(super) fn request(&mut self, method: SipMethod) -> SipRequest {
         self.local_sequence += 1;

@@ -242,6 +242,9 @@ impl SipWatcherSubscriptions {
             .find(|it| it.dialog.is_latest(request))
         {
             watcher.awaited_until = None;
+            if response.status == 500 {
+                watcher.dialog.skip_ahead(actions.now);
+            }
             if (500..600).contains(&response.status) {
                 watcher.notify_at = Some(actions.in_seconds(RETRY_SECONDS));
             }

@@ -68,9 +68,9 @@ enum ProxySocket {
 /// Why a request has no response from the proxy.
 #[derive(Debug, PartialEq, Eq)]
 enum SipSendFailure {
-    /// The request was not sent, because it is invalid or too large. Holds the SIP status code to
-    /// report.
-    Unsent(u32),
+    /// The request was not sent, because it is invalid or too large. Holds the SIP status code and
+    /// the reason to report.
+    Unsent(u32, &'static str),
     Unreachable,
     Timeout,
 }
@@ -102,7 +102,9 @@ impl SipProxy {
                 let class = SipResponseClass::of(response.status);
                 (response, class)
             }
-            Err(SipSendFailure::Unsent(status)) => return SipResponse::new(status),
+            Err(SipSendFailure::Unsent(status, reason)) => {
+                return SipResponse::because(status, reason);
+            }
             Err(SipSendFailure::Timeout) => {
                 self.warn(
                     "a SIP request got no response; check that the proxy is running and reachable",
@@ -148,12 +150,15 @@ impl SipProxy {
             "SIP/2.0/{transport} {};rport;branch=z9hG4bK{branch}{}",
             link.local, request.branch_suffix
         );
-        let request = convert::to_request(request, via).ok_or(SipSendFailure::Unsent(416))?;
+        let request = convert::to_request(request, via).ok_or(SipSendFailure::Unsent(
+            416,
+            "Address Is Not A Valid SIP URI",
+        ))?;
         if is_message && request.to_bytes().len() > self.config.max_message_bytes {
-            return Err(SipSendFailure::Unsent(513));
+            return Err(SipSendFailure::Unsent(513, "Message Too Large"));
         }
         let key = TransactionKey::from_request(&request, TransactionRole::Client);
-        let key = key.map_err(|_| SipSendFailure::Unsent(400))?;
+        let key = key.map_err(|_| SipSendFailure::Unsent(400, "Malformed Request"))?;
         let library = Arc::clone(&self.endpoint.transactions);
         let mut transaction = Transaction::new_client(key, request, library, None);
         transaction.destination = Some(link.proxy.into());

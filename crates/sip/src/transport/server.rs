@@ -252,9 +252,7 @@ fn check_sender(
     request: &SipRequest,
     source: SocketAddr,
 ) -> Result<BareJid, SipResponse> {
-    let from = request
-        .jid("From")
-        .map_err(|error| status::from_mapping_error(error, pager::ACCEPT))?;
+    let from = request.jid("From").map_err(status::from_sender_error)?;
     let proxy = context.proxies.get_key_value(from.domain());
     let trusted = proxy.filter(|(_, proxy)| proxy.config.trusts(source.ip()));
     trusted.map(|(domain, _)| domain.clone()).ok_or_else(|| {

@@ -224,6 +224,27 @@ fn after_a_restart_the_dialog_continues_with_a_higher_sequence_number() {
 }
 
 #[test]
+fn after_a_restore_a_refused_notify_is_repeated_with_a_higher_number_rfc3261_12_2_2() {
+    let (mut fixture, _) = active();
+    let backup = fixture.store.clone();
+    // The highest number that the watcher has seen. It is above the stored one.
+    let mut seen = 300;
+    for _ in 0..2 {
+        fixture.store.clone_from(&backup);
+        fixture.restart();
+        fixture.send("/balcony", "", "<show>away</show>");
+        let stale = fixture.take_request();
+        assert!(stale.number("CSeq").unwrap() < seen);
+        fixture.respond(&stale, &SipResponse::new(500));
+        fixture.wait(5);
+        let repeated = fixture.take_request();
+        assert_eq!(repeated.body, stale.body);
+        assert!(repeated.number("CSeq").unwrap() > seen);
+        seen = repeated.number("CSeq").unwrap();
+    }
+}
+
+#[test]
 fn other_event_packages_formats_and_incomplete_requests_are_refused() {
     let mut fixture = Fixture::new();
     let without = |name: &str| {
