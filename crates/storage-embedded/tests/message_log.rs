@@ -547,7 +547,8 @@ async fn erasing_a_log_wipes_payloads_that_no_other_account_shares() {
 
     log.erase(&romeo()).await.unwrap();
     until(|| !is_on_disk(log.folder.path(), "wherefore")).await;
-    assert_eq!(log.segments(), segments);
+    // No segment was deleted. One may have been preallocated meanwhile.
+    assert!(log.segments().starts_with(&segments));
     assert!(is_on_disk(log.folder.path(), "parting"));
     log.reopen(|folder| {
         assert!(check_log(folder).unwrap().is_intact());
@@ -666,7 +667,8 @@ async fn an_interrupted_repair_is_safe_and_can_be_rerun() {
         folder.join(name)
     };
     log.reopen(|folder| {
-        damage(folder, &[b"0000045", b"0000120", b"0000201"]);
+        // Only the first 40 rows are sure to be in the first segment: it ends as soon as the next one is preallocated.
+        damage(folder, &[b"0000035", b"0000120", b"0000201"]);
         // Make the repair fail after the first segment: dangling symlinks block the `.damaged` names of the others.
         let taken = segments.iter().map(|number| damaged(folder, *number));
         for taken in taken.skip(1) {
@@ -679,7 +681,7 @@ async fn an_interrupted_repair_is_safe_and_can_be_rerun() {
         );
     })
     .await;
-    let lost = [ids[45], ids[120], ids[201]];
+    let lost = [ids[35], ids[120], ids[201]];
     let left: Vec<StoredMessageId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
     assert_eq!(self::ids(&archive(&log).await), left);
     log.reopen(|folder| {
