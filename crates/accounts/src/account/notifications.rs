@@ -55,7 +55,12 @@ impl Account {
             rows.extend(*row);
         }
         for (stanza, row) in readable {
-            let is_handed = |row| self.sessions.iter().any(|it| it.unconfirmed.contains(row));
+            // A client in active use that has the message returns it when its session ends. One that is still reading
+            // older messages does not, even if a disconnected session has the message already.
+            let is_handed = |row| {
+                let mut attended = self.sessions.iter().filter(|it| it.is_attended(cx));
+                attended.any(|it| it.unconfirmed.contains(row))
+            };
             let is_expected = || self.owed.expected.iter().any(|(_, it)| it == row);
             if row.is_some_and(|row| !is_handed(row) && self.reaches_attended_client(row, cx))
                 && !is_expected()

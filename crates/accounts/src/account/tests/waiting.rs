@@ -13,6 +13,7 @@ use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaError, StoredMessageId};
 
 use super::server::TestServer;
+use crate::account::backlog::PAGE_ROWS;
 use crate::config::RouterConfig;
 
 const ROMEO: &str = "romeo@example.com/orchard";
@@ -181,6 +182,26 @@ fn a_message_returned_by_two_sessions_is_reported_once() {
     assert_eq!(recorder.reported(), [""; 0]);
     server.disconnect(GARDEN, Vec::new());
     assert_eq!(recorder.reported(), ["1 of 1"]);
+}
+
+#[test]
+fn a_message_for_a_detached_session_is_reported_when_an_active_one_ends_in_its_backlog() {
+    let (mut server, recorder) = recording_server();
+    for number in 0..=PAGE_ROWS {
+        server.send(ROMEO, &message(&number.to_string()));
+    }
+    // The active client does not confirm its first page of offline messages, so new ones wait in its backlog.
+    server.login_and_keep(CHAMBER);
+    server.indicate(CHAMBER, ClientState::Active);
+    let first_page = server.deliveries(CHAMBER);
+    server.login(JULIET);
+    server.detach(JULIET, vec![]);
+    recorder.reported();
+    send_to_detached(&mut server, JULIET, "new");
+    assert_eq!(rows(&server.deliveries(CHAMBER)), []);
+    assert_eq!(recorder.reported(), [""; 0]);
+    server.disconnect(CHAMBER, first_page);
+    assert!(recorder.reported().iter().any(|it| it.contains("new")));
 }
 
 #[test]
