@@ -87,15 +87,16 @@ impl Account {
         if to_bare && kind == MessageType::Headline {
             return step.next_effects().ignore(&stanza);
         }
-        // Drop a groupchat message if a new session has the same JID. That session gets the room's history when it
-        // joins, and a bounce would make the room kick the new session.
+        // A new session with the same JID does not inherit these two kinds. It gets a room's history when it joins, and
+        // a bounce would make the room kick it. A headline, such as a pubsub notification, could arrive after a newer
+        // one; it is ignored, as for an unavailable resource (XEP-0198 §4; RFC 6121 §8.5.3.2.1).
         let has_successor = || {
             stanza
                 .to
                 .as_ref()
                 .is_some_and(|to| self.sessions.at(to).is_some())
         };
-        if kind == MessageType::Groupchat && has_successor() {
+        if matches!(kind, MessageType::Groupchat | MessageType::Headline) && has_successor() {
             return step.next_effects().ignore(&stanza);
         }
         self.add_delay_stamp(&mut stanza, cx.now);

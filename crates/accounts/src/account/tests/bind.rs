@@ -51,12 +51,12 @@ fn conflict_ends_the_old_session_first_by_s7_7_2_2() {
 }
 
 #[test]
-fn a_new_session_inherits_unread_chats_but_not_room_messages() {
+fn a_new_session_inherits_unread_chats_but_not_room_messages_or_headlines() {
     let balcony = "juliet@example.com/balcony";
     let mut server = with(BindConflictPolicy::TerminateOld);
     server.connect(balcony);
     let new = server.bind("juliet@example.com", Some("balcony"));
-    let unread = ["groupchat", "chat"].map(|kind| {
+    let unread = ["groupchat", "headline", "chat"].map(|kind| {
         let xml = format!("<message from='hall@rooms.example/romeo' to='{balcony}' type='{kind}'><body>b</body></message>");
         parse(&xml).into()
     });
