@@ -160,6 +160,14 @@ impl InputQueue {
         std::mem::take(self).list
     }
 
+    /// Removes and returns the inputs from this index on.
+    pub fn split_off(&mut self, at: usize) -> VecDeque<QueuedInput> {
+        let later = self.list.split_off(at);
+        self.redo_count = self.redo_count.min(at);
+        self.bytes = self.list.iter().map(|(input, _)| input.size()).sum();
+        later
+    }
+
     /// Removes and returns the stanzas that have been queued too long and may be bounced. `before` gives the cutoff
     /// time for each source of stanzas.
     pub fn take_overdue(

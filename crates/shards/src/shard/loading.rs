@@ -47,9 +47,45 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Handles a failed load of an account. Queued inputs get an error if they allow one; the others are handled with
-    /// the state in memory. The next input retries the load.
+    /// Handles a failed load of an account. The next input retries the load.
     fn load_failed(&mut self, account: &BareJid, place: AccountSlotIndex) {
+        let Some(slot) = self.slots.get_mut(place) else {
+            return;
+        };
+        if slot.is_leaving() {
+            // The account is moving to another node, which will load it and handle the queued
+            // stanzas and events.
+            return;
+        }
+        let is_suspend = |input: &AccountInput| matches!(input, AccountInput::Suspend(_));
+        let move_request = slot.home.queue.find(is_suspend).map(|(at, _)| at);
+        let move_request = move_request.filter(|_| self.remote.is_some());
+        if move_request.is_some() && slot.is_persisting_confirmations() {
+            // A session is waiting to move to another node, and the account may follow it. Wait
+            // until the pending delivery confirmations are written, or the new node would deliver
+            // those messages again. Then retry loading the account.
+            return self.store.resume_after_confirmations(slot);
+        }
+        // The move must also wait for confirmations that are still queued ahead of its request. Start their writes.
+        let is_confirmed = |input: &AccountInput| matches!(input, AccountInput::Confirmed { .. });
+        let confirmation = slot.home.queue.find(is_confirmed).map(|(at, _)| at);
+        let must_wait = |at: &usize| confirmation.is_some_and(|first| first < *at);
+        let Some(at) = move_request.filter(|at| slot.home.account.is_loaded() && must_wait(at))
+        else {
+            return self.process_without_store(account, place);
+        };
+        let later = slot.home.queue.split_off(at);
+        self.process_without_store(account, place);
+        if let Some(slot) = self.slots.get_mut(place) {
+            for input in later {
+                slot.home.queue.push_back(input);
+            }
+            self.load_failed(account, place);
+        }
+    }
+
+    /// Refuses the account's queued inputs that allow an error, and handles the others with the state in memory.
+    fn process_without_store(&mut self, account: &BareJid, place: AccountSlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
@@ -59,19 +95,6 @@ impl WorkerLocalAccounts {
             must_be_durable: true,
             is_only_home: self.remote.is_none(),
         };
-        if slot.is_leaving() {
-            // The account is moving to another node, which will load it and handle the queued
-            // stanzas and events.
-            return;
-        }
-        let is_suspend = |input: &AccountInput| matches!(input, AccountInput::Suspend(_));
-        let is_moving = self.remote.is_some() && slot.home.queue.find(is_suspend).is_some();
-        if is_moving && slot.is_persisting_confirmations() {
-            // A session is waiting to move to another node, and the account may follow it. Wait
-            // until the pending delivery confirmations are written, or the new node would deliver
-            // those messages again. Then retry loading the account.
-            return self.store.resume_after_confirmations(slot);
-        }
         if self.remote.is_some() && !slot.home.account.is_loaded() {
             self.failed_loads.insert(account.clone());
         }

@@ -87,6 +87,11 @@ impl Simulator {
         self.clients[client].is_stalled = true;
     }
 
+    /// Lets a stalled client read again.
+    pub(crate) fn unstall(&mut self, client: usize) {
+        self.clients[client].is_stalled = false;
+    }
+
     /// Freezes a node for some milliseconds.
     pub(crate) fn pause(&mut self, node: usize, millis: u64) {
         self.nodes[node].process.set(ProcessState::Frozen);
