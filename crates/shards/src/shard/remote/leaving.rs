@@ -7,7 +7,7 @@ use rookery_accounts::{AccountInput, InputSourceAndPermit, QueuedInput};
 use rookery_delivery::{FlowControlPermit, SessionDelivery, SessionId, StanzaSourceNode};
 use rookery_stanza::{BareJid, StanzaType};
 
-use super::super::sessions::ShardSessions;
+use super::super::sessions::{SessionDeliveryState, ShardSessions};
 use super::super::slot::LoadedAccount;
 use super::super::slots::LoadedAccountTable;
 use super::AccountToNodeRouter;
@@ -219,6 +219,20 @@ impl AccountToNodeRouter<'_> {
         true
     }
 
+    /// The account's sessions on this node.
+    ///
+    /// The routing table lists a moving session before it arrives. Until then its deliveries go to its former node, and
+    /// it must not be registered: it registers itself on arrival.
+    fn arrived_sessions(&self, account: &BareJid) -> BTreeSet<SessionId> {
+        let remote = self.local.remote.as_ref();
+        let mut listed = remote
+            .map(|it| it.sessions_here(account))
+            .unwrap_or_default();
+        let ports = &self.local.sessions.ports;
+        listed.retain(|id| ports.get(id).is_none_or(SessionDeliveryState::is_local));
+        listed
+    }
+
     /// Unloads an account, and registers its local sessions with the account's next node.
     fn close_home(&mut self, account: &BareJid) {
         let Some(place) = self.local.slots.find(account) else {
@@ -246,12 +260,7 @@ impl AccountToNodeRouter<'_> {
             .moves
             .of(AccountMigrationOutcome::Left)
             .increment();
-        let here = self
-            .local
-            .remote
-            .as_ref()
-            .map(|it| it.sessions_here(account));
-        let here = here.unwrap_or_default();
+        let here = self.arrived_sessions(account);
         let (mut sessions, mut late) = (Vec::new(), Vec::new());
         for (id, (state, rows)) in states {
             if let Some((account, batch)) = self.local.try_flush_session(id) {
