@@ -16,6 +16,21 @@ use crate::metrics::AccountMigrationOutcome;
 /// in milliseconds.
 const ARRIVAL_TIMEOUT: u64 = 20_000;
 
+// === impl AwaitedSessionRegistrations ===
+
+impl AwaitedSessionRegistrations {
+    /// How the wait ends, or `None` if it continues. `moving` lists the sessions that are moving between nodes.
+    fn outcome(&self, moving: &[SessionId], now: u64) -> Option<AccountMigrationOutcome> {
+        if !self.nodes.is_empty() {
+            None
+        } else if moving.iter().all(|it| self.registered.contains(it)) {
+            Some(AccountMigrationOutcome::Arrived)
+        } else {
+            (self.since + ARRIVAL_TIMEOUT < now).then_some(AccountMigrationOutcome::TimedOut)
+        }
+    }
+}
+
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
@@ -33,30 +48,23 @@ impl ShardClusterState {
             // registers its sessions, so wait for it separately.
             let mut moved = self.nodes.moved_sessions(account);
             moved.retain(|id| slot.home.queue.find(|it| it.ends(*id)).is_none());
-            let Some(gathering) = &mut slot.shared().pending_registrations else {
+            let Some(awaited) = &mut slot.shared().pending_registrations else {
                 return false;
             };
-            gathering.nodes.retain(|node| {
+            awaited.nodes.retain(|node| {
                 if *node == own {
                     return self.homes.contains_key(account);
                 }
                 let is_there = there.iter().any(|(_, it)| it == node);
                 is_there && !self.down_nodes.contains(node)
             });
-            let have_arrived = moved.iter().all(|it| gathering.registered.contains(it));
-            let is_overdue = gathering.since + ARRIVAL_TIMEOUT < now;
-            let is_complete = gathering.nodes.is_empty() && (have_arrived || is_overdue);
-            if is_complete {
-                let outcome = if have_arrived {
-                    AccountMigrationOutcome::Arrived
-                } else {
-                    AccountMigrationOutcome::TimedOut
-                };
-                self.metrics.moves.of(outcome).increment();
-                slot.shared().pending_registrations = None;
-                complete.push(account.clone());
-            }
-            !is_complete
+            let Some(outcome) = awaited.outcome(&moved, now) else {
+                return true;
+            };
+            self.metrics.moves.of(outcome).increment();
+            slot.shared().pending_registrations = None;
+            complete.push(account.clone());
+            false
         });
         complete
     }
@@ -217,12 +225,12 @@ impl AccountToNodeRouter<'_> {
             |it: &ShardClusterState| from == it.nodes.own_id() && it.homes.contains_key(account);
         let is_first = self.local.remote.as_deref().is_some_and(is_first);
         if let Some(slot) = self.local.slots.of(account) {
-            if let Some(gathering) = &mut slot.shared().pending_registrations {
-                gathering
+            if let Some(awaited) = &mut slot.shared().pending_registrations {
+                awaited
                     .registered
                     .extend(sessions.iter().map(|it| it.key.id));
                 if !is_first {
-                    gathering.nodes.remove(&from);
+                    awaited.nodes.remove(&from);
                 }
             }
             if !sessions.is_empty() {
@@ -242,5 +250,28 @@ impl AccountToNodeRouter<'_> {
         for account in complete.unwrap_or_default() {
             self.local.resume_account(&account);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_for_a_moving_session_times_out_but_not_the_wait_for_a_node() {
+        let mut awaited = AwaitedSessionRegistrations {
+            nodes: BTreeSet::from([NodeId(2)]),
+            registered: BTreeSet::new(),
+            since: 0,
+        };
+        let (moving, late) = ([SessionId(7)], ARRIVAL_TIMEOUT + 1);
+        assert_eq!(awaited.outcome(&moving, late), None);
+        awaited.nodes.clear();
+        assert_eq!(awaited.outcome(&moving, ARRIVAL_TIMEOUT), None);
+        let timed_out = Some(AccountMigrationOutcome::TimedOut);
+        assert_eq!(awaited.outcome(&moving, late), timed_out);
+        awaited.registered.extend(moving);
+        let arrived = Some(AccountMigrationOutcome::Arrived);
+        assert_eq!(awaited.outcome(&moving, late), arrived);
     }
 }
