@@ -4,28 +4,31 @@ use std::fmt;
 use std::net::IpAddr;
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use rookery_stanza::{BareJid, date};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use crate::metrics::AdminOperationKind;
+use crate::operation::OperationSpec;
 
 /// Minimum token length; a shorter one could be guessed.
 const MIN_TOKEN_LENGTH: usize = 32;
 
-/// A caller's permissions. Each role includes the ones before it.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+/// A caller's permissions. Every role may view the status of the server and the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AdminRole {
     /// View server and cluster status.
     #[default]
     Read,
-    /// Move work between nodes.
+    /// Also move work between nodes.
     Operate,
-    /// Everything, including accounts and cluster membership.
+    /// Also view accounts, sessions and rooms.
+    Viewer,
+    /// As `viewer`, and help users: passwords, bans, sessions, rosters and moderation.
+    Support,
+    /// Everything.
     Admin,
 }
 
@@ -37,8 +40,13 @@ pub struct AdminTokenConfig {
     /// The token's owner, as logged with each operation.
     pub name: String,
     /// `read`: view server and cluster status. `operate`: also drain nodes, transfer leadership, and compare the
-    /// running settings with the file. `admin`: also manage accounts and remove nodes.
+    /// running settings with the file. `viewer`: view status, accounts, sessions and rooms. `support`: also set
+    /// passwords, ban, disconnect, change users' data and moderate rooms. `admin`: everything.
     pub role: AdminRole,
+    /// Limits the token to the accounts of this host, and to the rooms of its subdomains.
+    pub host: Option<String>,
+    /// When the token stops working, such as `"2030-01-31T00:00:00Z"`.
+    pub expires: Option<String>,
     /// The SHA-256 hash of the token, in hexadecimal. The server never stores the token itself.
     pub sha256: String,
 }
@@ -50,6 +58,8 @@ pub struct AdminCaller {
     pub name: String,
     /// The caller's role.
     pub role: AdminRole,
+    /// The only host that the caller may administer; `None` for the whole server.
+    pub host: Option<String>,
     /// The caller's IP address; `None` on the local socket.
     pub from: Option<IpAddr>,
 }
@@ -57,8 +67,19 @@ pub struct AdminCaller {
 /// The bearer tokens that are configured for the administration API.
 #[derive(Clone, Debug, Default)]
 pub struct AdminTokens {
-    known: Vec<([u8; 32], AdminTokenConfig)>,
+    known: Vec<KnownToken>,
 }
+
+#[derive(Clone, Debug)]
+struct KnownToken {
+    hash: TokenHash,
+    caller: AdminCaller,
+    /// In Unix milliseconds.
+    expires: Option<u64>,
+}
+
+/// The SHA-256 hash of a token.
+pub(crate) type TokenHash = [u8; 32];
 
 /// An invalid `[[admin.token]]` entry in the configuration. Holds the entry's zero-based index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,52 +92,12 @@ pub enum AdminTokenError {
         "admin.token.{0}.sha256 must be 64 hexadecimal digits; `rookery admin token` creates a token and its hash"
     )]
     Hash(usize),
-}
-
-// === impl AdminOperationKind ===
-
-impl AdminOperationKind {
-    /// The minimum role for this operation.
-    pub(crate) fn role(self) -> AdminRole {
-        match self {
-            Self::ClusterStatus | Self::ListHosts => AdminRole::Read,
-            Self::CompareSettings
-            | Self::ListStreams
-            | Self::CloseStreams
-            | Self::DrainNode
-            | Self::UndrainNode
-            | Self::Rebalance
-            | Self::TransferLeader => AdminRole::Operate,
-            Self::AddUser
-            | Self::DeleteUser
-            | Self::SetPassword
-            | Self::UserExists
-            | Self::ListUsers
-            | Self::ImportUsers
-            | Self::ListRooms
-            | Self::ShowRoom
-            | Self::CreateRoom
-            | Self::DestroyRoom
-            | Self::SetAffiliation
-            | Self::EraseMessages
-            | Self::RemoveNode => AdminRole::Admin,
-        }
-    }
-
-    /// Whether the operation changes the server's state.
-    pub(crate) fn is_mutating(self) -> bool {
-        !matches!(
-            self,
-            Self::ClusterStatus
-                | Self::CompareSettings
-                | Self::ListStreams
-                | Self::ListHosts
-                | Self::ListUsers
-                | Self::UserExists
-                | Self::ListRooms
-                | Self::ShowRoom
-        )
-    }
+    /// The host is not a domain.
+    #[error("admin.token.{0}.host must be a domain, such as \"example.org\"")]
+    Host(usize),
+    /// The expiry is not a time.
+    #[error("admin.token.{0}.expires must be a time in quotes, such as \"2030-01-31T00:00:00Z\"")]
+    Expiry(usize),
 }
 
 // === impl AdminCaller ===
@@ -128,8 +109,15 @@ impl AdminCaller {
         Self {
             name: "local".to_owned(),
             role: AdminRole::Admin,
+            host: None,
             from: None,
         }
+    }
+
+    /// Whether the caller may use the operation, at least for its own host.
+    pub fn may_use(&self, spec: &OperationSpec) -> bool {
+        let has_role = self.role == AdminRole::Admin || spec.roles.contains(&self.role);
+        has_role && (self.host.is_none() || spec.host_field.is_some())
     }
 }
 
@@ -147,6 +135,8 @@ impl fmt::Display for AdminRole {
         f.write_str(match self {
             Self::Read => "read",
             Self::Operate => "operate",
+            Self::Viewer => "viewer",
+            Self::Support => "support",
             Self::Admin => "admin",
         })
     }
@@ -167,7 +157,26 @@ impl AdminTokens {
             let hash = HEXLOWER_PERMISSIVE.decode(token.sha256.as_bytes()).ok();
             let hash = hash.and_then(|hash| hash.try_into().ok());
             let hash = hash.ok_or(AdminTokenError::Hash(index))?;
-            Ok((hash, token.clone()))
+            let host = token.host.as_deref().map(|host| {
+                let host = BareJid::parse(host).ok().filter(|it| it.local().is_none());
+                host.map(|it| it.to_string())
+                    .ok_or(AdminTokenError::Host(index))
+            });
+            let expires = token.expires.as_deref().map(|time| {
+                let time = date::parse(time).and_then(|it| u64::try_from(it).ok());
+                time.ok_or(AdminTokenError::Expiry(index))
+            });
+            let caller = AdminCaller {
+                name: token.name.clone(),
+                role: token.role,
+                host: host.transpose()?,
+                from: None,
+            };
+            Ok(KnownToken {
+                hash,
+                caller,
+                expires: expires.transpose()?,
+            })
         };
         let known = tokens.iter().enumerate().map(read);
         let known = known.collect::<Result<_, _>>()?;
@@ -179,20 +188,28 @@ impl AdminTokens {
         self.known.is_empty()
     }
 
-    /// Authenticates a token presented from address `from`. Compares in constant time.
-    pub fn authenticate(&self, token: &str, from: Option<IpAddr>) -> Option<AdminCaller> {
+    /// Authenticates a token presented from address `from`, at the Unix time `now` in milliseconds. Compares in
+    /// constant time.
+    pub fn authenticate(&self, token: &str, from: Option<IpAddr>, now: u64) -> Option<AdminCaller> {
         let hash = hash(token);
-        let mut found = None;
-        for (known, owner) in &self.known {
-            if known.ct_eq(&hash).into() {
-                found = Some(owner);
-            }
-        }
-        let owner = found.filter(|_| token.len() >= MIN_TOKEN_LENGTH)?;
+        let found = self.find(|known| known.ct_eq(&hash).into(), from, now);
+        found.filter(|_| token.len() >= MIN_TOKEN_LENGTH)
+    }
+
+    /// Finds the owner of an unexpired token. Tests every token, so that the time taken reveals nothing.
+    pub(crate) fn find(
+        &self,
+        is_it: impl Fn(&TokenHash) -> bool,
+        from: Option<IpAddr>,
+        now: u64,
+    ) -> Option<AdminCaller> {
+        let matching: Vec<_> = self.known.iter().filter(|it| is_it(&it.hash)).collect();
+        let found = matching
+            .last()
+            .filter(|it| it.expires.is_none_or(|expires| now < expires))?;
         Some(AdminCaller {
-            name: owner.name.clone(),
-            role: owner.role,
             from,
+            ..found.caller.clone()
         })
     }
 }
@@ -209,32 +226,35 @@ pub fn new_token() -> Result<(String, String), getrandom::Error> {
     Ok((token, hash))
 }
 
-fn hash(token: &str) -> [u8; 32] {
+pub(crate) fn hash(token: &str) -> TokenHash {
     Sha256::digest(token).into()
 }
 
 #[cfg(test)]
 mod tests {
-    use rookery_telemetry::MetricLabel;
-
     use super::*;
 
     fn token(name: &str, role: AdminRole, sha256: String) -> AdminTokenConfig {
         let name = name.to_owned();
-        AdminTokenConfig { name, role, sha256 }
+        AdminTokenConfig {
+            name,
+            role,
+            sha256,
+            ..AdminTokenConfig::default()
+        }
     }
 
     #[test]
     fn a_token_is_looked_up_by_its_hash() {
         let (secret, hash) = new_token().unwrap();
         let tokens = AdminTokens::new(&[token("monitoring", AdminRole::Read, hash)]).unwrap();
-        let found = tokens.authenticate(&secret, None).unwrap();
+        let found = tokens.authenticate(&secret, None, 0).unwrap();
         assert_eq!(
             (found.name.as_str(), found.role),
             ("monitoring", AdminRole::Read)
         );
-        assert_eq!(tokens.authenticate(&format!("{secret}0"), None), None);
-        assert_eq!(tokens.authenticate("", None), None);
+        assert_eq!(tokens.authenticate(&format!("{secret}0"), None, 0), None);
+        assert_eq!(tokens.authenticate("", None, 0), None);
     }
 
     #[test]
@@ -245,7 +265,7 @@ mod tests {
             HEXLOWER.encode(&hash("secret")),
         )])
         .unwrap();
-        assert_eq!(tokens.authenticate("secret", None), None);
+        assert_eq!(tokens.authenticate("secret", None, 0), None);
     }
 
     #[test]
@@ -265,13 +285,16 @@ mod tests {
     }
 
     #[test]
-    fn the_read_role_has_no_write_or_account_operations() {
-        for method in AdminOperationKind::VALUES
-            .iter()
-            .filter(|method| method.role() == AdminRole::Read)
-        {
-            assert!(!method.is_mutating(), "{method:?}");
-            assert!(!method.value().contains("user"), "{method:?}");
-        }
+    fn a_token_and_its_console_session_end_at_the_expiry() {
+        let (secret, hash) = new_token().unwrap();
+        let expires = Some("1970-01-01T00:00:01Z".to_owned());
+        let config = AdminTokenConfig {
+            expires,
+            ..token("a", AdminRole::Admin, hash)
+        };
+        let tokens = AdminTokens::new(&[config]).unwrap();
+        assert!(tokens.authenticate(&secret, None, 999).is_some());
+        assert_eq!(tokens.authenticate(&secret, None, 1000), None);
+        assert_eq!(tokens.find(|_| true, None, 1000), None);
     }
 }

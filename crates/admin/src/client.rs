@@ -6,8 +6,10 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::http::PATH_PREFIX;
-use crate::request::{Request, Response};
+use serde_json::Value;
+
+use crate::error::AdminError;
+use crate::operation::{JsonFields, OperationSpec, PATH_PREFIX};
 
 /// Timeout of one request. It must cover the slowest request, an import of many accounts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -84,21 +86,29 @@ impl AdminClient {
         }))
     }
 
-    /// Sends a request and waits for the response.
-    pub fn request(&mut self, request: &Request) -> Result<Response, AdminClientError> {
-        let message = encode_request(request)?;
+    /// Sends a request, and waits for the operation's answer or error.
+    pub fn request(
+        &mut self,
+        spec: &OperationSpec,
+        fields: JsonFields,
+    ) -> Result<Result<JsonFields, AdminError>, AdminClientError> {
+        let message = encode_request(spec, fields)?;
         let exchanged = self.stream.get_mut().write_all(&message);
         let answer = exchanged.and_then(|()| read_response_body(&mut self.stream));
         let answer = answer.map_err(|error| AdminClientError::from_io(&self.path, error))?;
-        Ok(serde_json::from_slice(&answer)?)
+        let answer: JsonFields = serde_json::from_slice(&answer)?;
+        if answer.get("answer").is_some_and(|kind| kind == spec.answer) {
+            return Ok(Ok(answer));
+        }
+        Ok(Err(serde_json::from_value(Value::Object(answer))?))
     }
 }
 
 /// Encodes a request as HTTP.
-fn encode_request(request: &Request) -> serde_json::Result<Vec<u8>> {
-    let (operation, fields) = request.parts()?;
-    let name = operation.name();
-    if !operation.is_mutating() {
+fn encode_request(spec: &OperationSpec, mut fields: JsonFields) -> serde_json::Result<Vec<u8>> {
+    fields.retain(|_, value| !value.is_null());
+    let name = spec.name;
+    if !spec.is_mutating {
         let query = serde_urlencoded::to_string(&fields).map_err(serde::ser::Error::custom)?;
         let head = format!("GET {PATH_PREFIX}{name}?{query} HTTP/1.1\r\nHost: localhost\r\n\r\n");
         return Ok(head.into_bytes());

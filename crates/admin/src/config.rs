@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use rookery_stanza::BareJid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,29 @@ pub struct AdminConfig {
     /// The socket; only the server's own user, and root, can use it. A path has at most 107 bytes.
     /// The default is `admin.sock` in `data_dir`.
     pub socket: Option<PathBuf>,
+    /// The accounts that may administer their own host from an XMPP client (XEP-0133), with the role `admin`. Remove an
+    /// account from this list before you delete it, or whoever registers its name becomes an administrator.
+    #[schemars(extend("x-reload" = true))]
+    pub accounts: Vec<String>,
     /// The bearer tokens that the administration API accepts.
     pub token: Vec<AdminTokenConfig>,
+}
+
+/// An entry of `admin.accounts` that is not the JID of an account.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("admin.accounts must list accounts, such as \"alice@example.org\", but has \"{0}\"")]
+pub struct InvalidAdminAccount(String);
+
+impl AdminConfig {
+    /// Parses the setting `accounts`.
+    ///
+    /// # Errors
+    /// The first invalid entry.
+    pub fn parse_accounts(&self) -> Result<Vec<BareJid>, InvalidAdminAccount> {
+        let parse = |text: &String| {
+            let account = BareJid::parse(text).ok().filter(|it| it.local().is_some());
+            account.ok_or_else(|| InvalidAdminAccount(text.clone()))
+        };
+        self.accounts.iter().map(parse).collect()
+    }
 }

@@ -1,33 +1,47 @@
-//! Administrative operations, defined once and offered by HTTP and on the command line.
+//! Administrative operations, defined once and offered by HTTP, on the command line and in the console.
 //!
-//! * [`Request`] and [`Response`] define the API; [`http`] maps it to HTTP, and [`openapi`] describes it;
-//! * [`AdminOperations`] executes requests on the account store. It reaches the cluster, rooms, server-to-server
-//!   streams and settings through [`ClusterControl`], [`RoomControl`], [`FederationControl`] and [`SettingsComparer`];
-//! * [`access`] has the roles and tokens;
+//! * [`operations`] has one type for each operation, which implements [`Operation`].
+//! * [`AnyOperation`] lists them. From it derive the HTTP routes, [`openapi`], the commands and the [`console`].
+//! * [`AdminOperations`] checks the caller's [`access`], runs an operation and writes the audit log.
+//! * [`AdminServices`] is what operations act on, mostly through traits that the node implements.
+//! * [`ServiceAdministration`] offers operations to XMPP clients (XEP-0133).
 //! * [`AdminClient`] sends requests to a server on this machine.
-//!
-//! This crate knows nothing of the command line or of sessions: it ends the sessions of an
-//! account through the trait [`SessionControl`].
 
 pub mod access;
+mod ad_hoc;
 mod client;
 pub mod cluster;
 mod config;
-pub mod http;
+pub mod console;
+mod error;
+mod executor;
+pub mod fields;
 mod metrics;
+mod node_queries;
 pub mod openapi;
-mod operations;
-mod request;
+mod operation;
+pub mod operations;
 pub mod rooms;
+mod services;
 mod settings;
 pub mod streams;
+mod user_session;
+mod values;
 
 pub use access::{AdminCaller, AdminRole, AdminTokenError, AdminTokens};
+pub use ad_hoc::ServiceAdministration;
 pub use client::{AdminClient, AdminClientError};
 pub use cluster::ClusterControl;
-pub use config::AdminConfig;
-pub use operations::{AdminOperations, SessionControl};
-pub use request::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
+pub use config::{AdminConfig, InvalidAdminAccount};
+pub use error::{AdminError, AdminResult};
+pub use executor::AdminOperations;
+pub use operation::{
+    AnyOperation, JsonFields, MAX_BODY_BYTES, Operation, OperationSpec, PATH_PREFIX, to_fields,
+};
 pub use rooms::RoomControl;
+pub use services::{
+    AdminServices, HealthReporter, LastLogoutReader, LocalNode, OperationContext, SessionControl,
+};
 pub use settings::{Difference, SettingsComparer};
 pub use streams::FederationControl;
+pub use values::Secret;

@@ -1,15 +1,31 @@
-//! The OpenAPI 3.1 document of the HTTP API, generated from the request and response types.
+//! The OpenAPI 3.1 document of the HTTP API, generated from the operations.
 
+use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use crate::http::{AdminHttpOperation, PATH_PREFIX};
-use crate::request::{Request, Response};
+use crate::error::AdminError;
+use crate::operation::{AnyOperation, JsonFields, PATH_PREFIX};
 
 const ABOUT: &str = "\
-The API that the `rookery` commands use, open to other tools too: on the server's local socket, `admin.sock` in its \
-`data_dir`, without a token; on `[listener.ops]` with one of `[[admin.token]]`. Every response is an object \
-whose `answer` field names the kind of `Response`.";
+The API that the `rookery` commands and the console use. It is served on the local socket `admin.sock` in `data_dir`, \
+without a token, and on `[listener.ops]`, with a token from `[[admin.token]]`. Every response is an object whose field \
+`answer` names its kind. If a response has the field `next`, repeat the request with that value as `after`.";
+
+const ERRORS: [(&str, &str); 6] = [
+    ("400", "`refused`: a field is missing or invalid."),
+    (
+        "401",
+        "`forbidden`: the token is missing, unknown or expired.",
+    ),
+    (
+        "403",
+        "`forbidden`: the token has another role, or is for another host.",
+    ),
+    ("409", "`refused`: a retry will not help."),
+    ("428", "`unconfirmed`: repeat the request with `confirmed`."),
+    ("503", "`failed`: a retry may succeed."),
+];
 
 /// Builds the OpenAPI document.
 pub fn document() -> Value {
@@ -18,89 +34,77 @@ pub fn document() -> Value {
         settings.meta_schema = None;
     });
     let mut generator = settings.into_generator();
-    generator.subschema_for::<Request>();
-    generator.subschema_for::<Response>();
-    let mut schemas = generator.take_definitions(true);
-    let requests = schemas.remove("Request").unwrap_or_default();
-    let paths: Map<String, Value> = AdminHttpOperation::all()
-        .map(|operation| {
-            let path = format!("{PATH_PREFIX}{}", operation.name());
-            (path, path_item(operation, fields(&requests, operation)))
-        })
-        .collect();
+    let error = generator.subschema_for::<AdminError>().to_value();
+    let errors = ERRORS.map(|(status, text)| (status.to_owned(), response(text, error.clone())));
+    let path = |it: AnyOperation| {
+        (
+            format!("{PATH_PREFIX}{}", it.spec.name),
+            path_item(it, &mut generator),
+        )
+    };
+    let paths: JsonFields = AnyOperation::all().map(path).collect();
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Rookery's administration", "version": "1", "description": ABOUT },
         "security": [{ "token": [] }],
         "paths": paths,
         "components": {
-            "schemas": schemas,
+            "schemas": generator.take_definitions(true),
+            "responses": JsonFields::from_iter(errors),
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } }
         }
     })
 }
 
-/// Returns the JSON schema of one operation's request fields.
-fn fields(requests: &Value, operation: AdminHttpOperation) -> Value {
-    let all = requests.get("oneOf").and_then(Value::as_array);
-    let is_it = |schema: &&Value| {
-        let name = schema.pointer("/properties/operation/const");
-        name.and_then(Value::as_str) == Some(operation.name())
-    };
-    let mut schema = all.and_then(|all| all.iter().find(is_it)).cloned();
-    // Remove the `operation` field from the schema: over HTTP, the URL path names the operation.
-    if let Some(properties) = schema.as_mut().and_then(|it| it.pointer_mut("/properties")) {
-        properties.as_object_mut().map(|it| it.remove("operation"));
-    }
-    if let Some(Value::Array(required)) = schema.as_mut().and_then(|it| it.get_mut("required")) {
-        required.retain(|name| name != "operation");
-    }
-    schema.unwrap_or_default()
+fn response(description: &str, schema: Value) -> Value {
+    json!({ "description": description, "content": { "application/json": { "schema": schema } } })
 }
 
-fn path_item(operation: AdminHttpOperation, mut fields: Value) -> Value {
-    let text = fields
-        .as_object_mut()
-        .and_then(|it| it.remove("description"));
-    let answer = |text: &str| {
-        let schema = json!({ "$ref": "#/components/schemas/Response" });
-        json!({ "description": text, "content": { "application/json": { "schema": schema } } })
-    };
-    let mut described = json!({
-        "operationId": operation.name(),
-        "summary": text,
-        "description": format!("Needs the role `{}`.", operation.role()),
-        "responses": {
-            "200": answer("Success."),
-            "401": answer("`forbidden`: there is no token, or an unknown one."),
-            "403": answer("`forbidden`: the token's role does not suffice."),
-            "409": answer("`refused`: a retry will not help."),
-            "428": answer("`unconfirmed`: repeat the request with `confirmed`."),
-            "503": answer("`failed`: a retry may succeed."),
-        }
-    });
-    let (method, key, value) = if operation.is_mutating() {
-        let body =
-            json!({ "required": true, "content": { "application/json": { "schema": fields } } });
-        ("post", "requestBody", body)
+fn path_item(operation: AnyOperation, generator: &mut SchemaGenerator) -> Value {
+    let (spec, request) = (operation.spec, operation.describe());
+    let kind =
+        json!({ "required": ["answer"], "properties": { "answer": { "const": spec.answer } } });
+    let answer = json!({ "allOf": [kind, (operation.answer_schema)(generator)] });
+    let mut responses = JsonFields::from_iter([("200".to_owned(), response("Success.", answer))]);
+    responses.extend(ERRORS.map(|(status, _)| {
+        (
+            status.to_owned(),
+            json!({ "$ref": format!("#/components/responses/{status}") }),
+        )
+    }));
+    let mut schema = operation.inline_request_schema();
+    let (method, key, input) = if spec.is_mutating {
+        schema
+            .as_object_mut()
+            .map(|it| it.shift_remove("description"));
+        (
+            "post",
+            "requestBody",
+            json!({ "required": true, "content": { "application/json": { "schema": schema } } }),
+        )
     } else {
-        ("get", "parameters", parameters(&fields))
+        let parameters = request.fields.iter().map(|field| {
+            let mut schema = schema.pointer(&format!("/properties/{}", field.name)).cloned().unwrap_or_default();
+            // A query string has no null.
+            if let (Some(kind), Some(fields)) = (schema.pointer("/type/0").cloned(), schema.as_object_mut()) {
+                fields.insert("type".to_owned(), kind);
+            }
+            json!({ "name": field.name, "in": "query", "required": field.is_required, "schema": schema })
+        });
+        ("get", "parameters", parameters.collect())
     };
-    if let Some(described) = described.as_object_mut() {
-        described.insert(key.to_owned(), value);
-    }
-    json!({ method: described })
-}
-
-/// Converts the fields of a read-only operation to query parameters.
-fn parameters(fields: &Value) -> Value {
-    let required = fields.get("required").and_then(Value::as_array);
-    let properties = fields.get("properties").and_then(Value::as_object);
-    let parameter = |(name, schema): (&String, &Value)| {
-        let is_required = required.is_some_and(|all| all.iter().any(|it| it == name));
-        json!({ "name": name, "in": "query", "required": is_required, "schema": schema })
+    let hosts = if spec.host_field.is_some() {
+        ""
+    } else {
+        " A token for one host may not use it."
     };
-    properties.into_iter().flatten().map(parameter).collect()
+    json!({ method: {
+        "operationId": spec.name,
+        "summary": request.summary,
+        "description": format!("{}\n\nNeeds the role {}.{hosts}", request.description, spec.role_names()),
+        key: input,
+        "responses": responses,
+    }})
 }
 
 #[cfg(test)]
@@ -108,38 +112,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_operation_is_described_with_its_fields() {
+    fn requests_are_described_with_their_fields() {
         let document = document();
-        let at = |path: &str| {
-            document
-                .pointer(path)
-                .unwrap_or_else(|| panic!("{path}: {document:#}"))
-        };
-        for operation in AdminHttpOperation::all() {
-            let method = if operation.is_mutating() {
-                "post"
-            } else {
-                "get"
-            };
-            let summary = at(&format!(
-                "/paths/~1admin~1v1~1{}/{method}/summary",
-                operation.name()
-            ));
-            assert!(
-                summary.as_str().is_some_and(|text| text.contains('`')),
-                "{summary}"
-            );
-        }
+        let at = |path: &str| document.pointer(path).unwrap_or_else(|| panic!("{path}"));
         let body = "post/requestBody/content/application~1json/schema";
-        let drain = at(&format!("/paths/~1admin~1v1~1drain_node/{body}"));
-        assert_eq!(drain["required"], json!(["node"]));
+        assert_eq!(
+            at(&format!("/paths/~1admin~1v1~1drain_node/{body}"))["required"],
+            json!(["node"])
+        );
         let list = at("/paths/~1admin~1v1~1list_users/get/parameters");
-        let is_required = |name: &str| {
-            let mut all = list.as_array().into_iter().flatten();
-            all.find(|it| it["name"] == name).map(|it| &it["required"])
-        };
-        assert_eq!(is_required("host"), Some(&json!(true)));
-        assert_eq!(is_required("after"), Some(&json!(false)));
+        assert_eq!(
+            (&list[0]["name"], &list[0]["required"]),
+            (&json!("host"), &json!(true))
+        );
+        assert_eq!(
+            (&list[1]["schema"]["type"], &list[1]["required"]),
+            (&json!("string"), &json!(false))
+        );
         at("/components/schemas/Cluster/properties/nodes");
     }
 }

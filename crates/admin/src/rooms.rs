@@ -3,53 +3,56 @@
 use std::fmt;
 
 use async_trait::async_trait;
+use rookery_stanza::BareJid;
+use rookery_stanza::payload::data_form::DataForm;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::request::{Request, Response};
+use crate::error::AdminError;
 
-/// The maximum number of rooms in one [`Response::Rooms`].
+/// The maximum number of rooms in one page.
 pub const MAX_ROOMS_PER_PAGE: usize = 512;
 
-/// Administration of the rooms of a server or cluster. Errors carry a reason for the caller.
+/// Administration of the rooms of a server or cluster.
 #[async_trait]
 pub trait RoomControl: Send + Sync + fmt::Debug {
-    /// Lists the JIDs of up to 512 rooms in order, starting after the room `after`.
-    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, RoomOperationError>;
+    /// Lists the JIDs of up to 512 rooms in order, starting after the room `after`. With `host`, lists only the
+    /// rooms at its direct subdomains.
+    async fn list(
+        &self,
+        host: Option<&str>,
+        after: Option<&str>,
+    ) -> Result<Vec<String>, AdminError>;
 
     /// Returns a room's settings, occupants and affiliations.
-    async fn show(&self, room: &str) -> Result<Room, RoomOperationError>;
+    async fn show(&self, room: &str) -> Result<Room, AdminError>;
 
     /// Creates a persistent room.
-    async fn create(
-        &self,
-        room: &str,
-        owner: &str,
-        name: Option<String>,
-    ) -> Result<(), RoomOperationError>;
+    async fn create(&self, room: &str, owner: &str, name: Option<String>)
+    -> Result<(), AdminError>;
 
     /// Removes all occupants and destroys the room.
-    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), RoomOperationError>;
+    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), AdminError>;
 
     /// Gives an account an affiliation with a room.
-    async fn affiliate(
-        &self,
-        room: &str,
-        user: &str,
-        affiliation: &str,
-    ) -> Result<(), RoomOperationError>;
+    async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), AdminError>;
 
     /// Erases all of an account's messages in a room, and returns their number.
-    async fn erase(&self, room: &str, user: &str) -> Result<usize, RoomOperationError>;
-}
+    async fn erase(&self, room: &str, user: &str) -> Result<usize, AdminError>;
 
-/// Why a room operation failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RoomOperationError {
-    /// The operation is not allowed or not needed; a retry will not help.
-    Permanent(String),
-    /// The operation failed; a retry may succeed.
-    Temporary(String),
+    /// Removes the occupant with this nickname.
+    async fn kick(
+        &self,
+        room: &BareJid,
+        nick: &str,
+        reason: Option<String>,
+    ) -> Result<(), AdminError>;
+
+    /// Returns a room's configuration form (XEP-0045 §10.2).
+    async fn configuration(&self, room: &BareJid) -> Result<DataForm, AdminError>;
+
+    /// Submits a configuration form, and waits until the room has stored it.
+    async fn configure(&self, room: &BareJid, form: DataForm) -> Result<(), AdminError>;
 }
 
 /// A room with its settings, occupants and affiliations.
@@ -87,41 +90,4 @@ pub struct Affiliation {
     pub jid: String,
     /// The account's affiliation: `owner`, `admin`, `member` or `outcast`.
     pub affiliation: String,
-}
-
-/// Executes a request about rooms.
-pub(crate) async fn execute(rooms: &dyn RoomControl, request: Request) -> Response {
-    let done = match request {
-        Request::ListRooms { after } => {
-            let rooms = rooms.list(after.as_deref()).await;
-            rooms.map(|rooms| Response::Rooms { rooms })
-        }
-        Request::ShowRoom { jid } => rooms.show(&jid).await.map(Response::Room),
-        Request::CreateRoom { jid, owner, name } => {
-            let created = rooms.create(&jid, &owner, name).await;
-            created.map(|()| Response::Done)
-        }
-        Request::DestroyRoom { jid, reason } => {
-            rooms.destroy(&jid, reason).await.map(|()| Response::Done)
-        }
-        Request::SetAffiliation {
-            jid,
-            user,
-            affiliation,
-        } => {
-            let set = rooms.affiliate(&jid, &user, &affiliation).await;
-            set.map(|()| Response::Done)
-        }
-        Request::EraseMessages { jid, user } => {
-            let erased = rooms.erase(&jid, &user).await;
-            erased.map(|messages| Response::Erased { messages })
-        }
-        _ => Err(RoomOperationError::Permanent(
-            "not a room operation".to_owned(),
-        )),
-    };
-    done.unwrap_or_else(|refused| match refused {
-        RoomOperationError::Permanent(reason) => Response::Refused { reason },
-        RoomOperationError::Temporary(reason) => Response::Failed { reason },
-    })
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of streams in one [`Response::Streams`](crate::Response::Streams).
+/// The maximum number of streams in one answer.
 pub const MAX_LISTED_STREAMS: usize = 512;
 
 /// Administration of server-to-server streams.

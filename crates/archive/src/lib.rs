@@ -3,15 +3,17 @@
 //! * [`classification`]: the single table of which messages are archived, stored offline, carbon-copied and pushed;
 //! * [`copied`]: which errors are carbon-copied (XEP-0280);
 //! * [`query`]: archive queries (XEP-0313);
+//! * [`reader`]: the message log reads of those queries;
 //! * [`tombstone`]: placeholders for retracted messages (XEP-0424);
 //! * [`preferences`]: which of an account's conversations are archived (XEP-0441).
 //!
-//! This crate only makes decisions. It has no session state and does no I/O.
+//! This crate has no session state. Only [`reader`] does I/O, through the storage traits.
 
 pub mod classification;
 pub mod copied;
 pub mod preferences;
 pub mod query;
+pub mod reader;
 pub mod tombstone;
 
 pub use classification::{

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use rookery_lifecycle::Clock;
 use rookery_stanza::jid::{JidError, enforce_localpart};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
@@ -17,6 +18,7 @@ use zeroize::Zeroizing;
 use crate::clients::ClientRegistry;
 use crate::hashing::{PasswordHashingError, PasswordHashingPool};
 use crate::password::{PasswordError, ScramSalts, derive};
+use crate::status::{AccountBan, AccountStatus, StatusChange};
 use crate::stored_keys::{self, InvalidScramKeys};
 
 /// Number of accounts per store write during an import.
@@ -42,6 +44,7 @@ pub struct AccountManager {
     parallel_hash_jobs: usize,
     clients: Option<ClientRegistry>,
     lists: AccountReferenceLocations,
+    clock: Clock,
 }
 
 /// Where to look for references to a removed account, such as the affiliation lists of rooms.
@@ -136,6 +139,7 @@ impl AccountManager {
             parallel_hash_jobs: config.hashers(),
             clients: None,
             lists: AccountReferenceLocations::default(),
+            clock: Clock::system(),
         }
     }
 
@@ -183,7 +187,26 @@ impl AccountManager {
             .store
             .create_accounts(vec![(account.clone(), credentials)])
             .await?;
-        creation_result(account, created.first())
+        let account = creation_result(account, created.first())?;
+        let now = StatusChange::Created(self.clock.unix_millis());
+        if let Err(error) = now.write(&*self.store, account.clone()).await {
+            tracing::warn!(%account, %error, "the account was created, but the time of its creation is not stored");
+        }
+        Ok(account)
+    }
+
+    /// Reads when an account was created and last logged in, and its ban.
+    pub async fn status(&self, account: &BareJid) -> Result<AccountStatus, StoreError> {
+        AccountStatus::read(&*self.store, account, self.clock.unix_millis()).await
+    }
+
+    /// Bans an account from logging in, or lifts its ban. Ends no sessions.
+    pub async fn set_ban(
+        &self,
+        account: BareJid,
+        ban: Option<AccountBan>,
+    ) -> Result<(), AccountError> {
+        require_account_existed(StatusChange::Ban(ban).write(&*self.store, account).await?)
     }
 
     /// Creates accounts in batches. Returns the results in input order.

@@ -21,6 +21,7 @@ mod config;
 mod decoy;
 mod exchange;
 mod external;
+mod failed_logins;
 mod hashed_token;
 mod hashing;
 mod identity;
@@ -33,6 +34,7 @@ mod plain;
 mod sasl2;
 mod saslprep;
 pub mod scram;
+mod status;
 mod stored_keys;
 #[cfg(test)]
 mod tests;
@@ -48,6 +50,7 @@ pub use exchange::{
     PasswordCheck, SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslStepOutcome,
     SaslSuccess, ScramKeyLookupResult, ScramKeyRequest,
 };
+pub use failed_logins::{FailedLogin, FailedLogins};
 pub use hashing::{PasswordHashingError, PasswordHashingPool};
 pub use identity::ClaimedIdentity;
 pub use login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin};
@@ -56,4 +59,5 @@ pub use metrics::{LoginMetricGuard, LoginTransport, MechanismLabel, SaslProfile}
 pub use offer::{ChannelBinding, SaslOffer, TlsAuthCapabilities, TlsAuthDetails};
 pub use password::{PasswordError, ScramSalts, derive, verify};
 pub use saslprep::{SaslprepError, SaslprepMode, saslprep};
+pub use status::{AccountBan, AccountStatus};
 pub use stored_keys::InvalidScramKeys;

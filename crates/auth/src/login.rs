@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use rookery_stanza::BareJid;
 use rookery_storage::ScramHash;
 use rookery_stream::{Sasl2Options, SaslCondition};
 use rookery_xml::Element;
@@ -10,6 +11,7 @@ use crate::exchange::{SaslContext, SaslExchange, SaslStepOutcome, SaslSuccess};
 use crate::mechanism::SaslMechanism;
 use crate::metrics::{LoginTransport, SaslProfile};
 use crate::offer::SaslOffer;
+use crate::status::AccountStatus;
 use crate::upgrade::ScramUpgradeTask;
 
 /// SASL state of one stream, from the offer of mechanisms until the client has authenticated. Cheap to move.
@@ -37,6 +39,28 @@ struct SaslLoginState {
     stored_key_info: StoredScramKeyInfo,
     /// The SCRAM key upgrades (XEP-0480) that the client must complete after the SASL exchange.
     tasks: Option<PendingScramUpgrades>,
+    claimed: ClaimedAccount,
+}
+
+/// The account that a client claims, and what the store says about it.
+#[derive(Debug, Default)]
+pub(crate) struct ClaimedAccount {
+    /// `None` until the client has sent a valid user name.
+    pub(crate) account: Option<BareJid>,
+    pub(crate) status: AccountStatus,
+    /// Whether the store was asked for SCRAM keys.
+    pub(crate) is_looked_up: bool,
+    /// Whether the account has SCRAM keys for the client's mechanism.
+    pub(crate) has_keys: bool,
+}
+
+impl ClaimedAccount {
+    pub(crate) fn named(account: Option<&BareJid>) -> Self {
+        Self {
+            account: account.cloned(),
+            ..Self::default()
+        }
+    }
 }
 
 /// An account's password salt, and which of its SCRAM keys need an upgrade, as read at login.
@@ -103,7 +127,7 @@ pub enum LoginReply {
         /// The SASL error condition (RFC 6120 §6.5).
         condition: SaslCondition,
         /// Human-readable error text.
-        text: Option<&'static str>,
+        text: Option<String>,
         /// Whether to close the stream after the failure instead of allowing a retry (RFC 6120 §6.4.5).
         close: bool,
     },
@@ -120,6 +144,7 @@ impl SaslLogin {
             sasl2_options: None,
             stored_key_info: StoredScramKeyInfo::default(),
             tasks: None,
+            claimed: ClaimedAccount::default(),
         }))
     }
 
@@ -168,6 +193,19 @@ impl SaslLogin {
     }
 
     /// Takes the pending SCRAM upgrade tasks out of the login. The caller puts them back if they are not finished.
+    pub(crate) fn claimed(&self) -> &ClaimedAccount {
+        &self.0.claimed
+    }
+
+    pub(crate) fn set_claimed(&mut self, claimed: ClaimedAccount) {
+        self.0.claimed = claimed;
+    }
+
+    /// The software that a SASL2 client has named (XEP-0388).
+    pub fn software(&self) -> Option<&str> {
+        self.sasl2_options()?.software.as_deref()
+    }
+
     pub(crate) fn take_tasks(&mut self) -> Option<PendingScramUpgrades> {
         self.0.tasks.take()
     }

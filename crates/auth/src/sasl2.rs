@@ -5,12 +5,12 @@ use rookery_storage::{ScramHash, ScramKeys, StoreError};
 use rookery_stream::SaslCondition;
 use rookery_xml::Element;
 
-use crate::authenticator::{Authenticator, LoginFailure};
+use crate::authenticator::{Authenticator, LoginFailure, refuse_if_banned};
 use crate::clients::tokens::FastTokenRejection;
 use crate::clients::{FastLoginError, LoginWithoutFastToken};
 use crate::exchange::{SaslStepOutcome, SaslSuccess};
 use crate::identity::ClaimedIdentity;
-use crate::login::{PendingScramUpgrades, SaslLogin};
+use crate::login::{ClaimedAccount, PendingScramUpgrades, SaslLogin};
 use crate::mechanism::SaslMechanism;
 use crate::metrics::LoginResult;
 use crate::password::ScramSalts;
@@ -34,6 +34,7 @@ impl Authenticator {
         };
         let nobody = BareJid::from_prepared(login.host());
         let account = claim.account().unwrap_or(&nobody);
+        login.set_claimed(ClaimedAccount::named(claim.account()));
         check_from(login, account)?;
         let clients = &self.inner.clients;
         let held = clients
@@ -51,6 +52,12 @@ impl Authenticator {
         let (SaslStepOutcome::Success(mut success), Some(slot)) = (outcome, slot) else {
             return Err(SaslCondition::CredentialsExpired.into());
         };
+        let status = self.read_status(claim.account()).await;
+        login.set_claimed(ClaimedAccount {
+            status: status.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?,
+            ..ClaimedAccount::named(claim.account())
+        });
+        refuse_if_banned(login)?;
         let wanted = requested_token_mechanism(login);
         let granted = clients
             .record_token_login(held, slot, &wishes, wanted.as_deref())
@@ -79,6 +86,7 @@ impl Authenticator {
         if login.sasl2_options().is_none() {
             return Ok(SaslStepOutcome::Success(success));
         }
+        refuse_if_banned(login)?;
         check_from(login, &success.account)?;
         let later = requested_upgrades(login, success.mechanism);
         if !later.is_empty() {

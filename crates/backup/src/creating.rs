@@ -17,7 +17,7 @@ use crate::record::{BackupHeader, BackupRecord};
 use crate::summary::{BackupHostTotals, BackupSummary};
 
 /// Number of accounts listed per page.
-const ACCOUNTS_PER_PAGE: usize = 512;
+pub(crate) const ACCOUNTS_PER_PAGE: usize = 512;
 /// Maximum attempts to back up one account. The backup of an account starts over if its password
 /// changes during the attempt, because the account may have been deleted and recreated.
 const MAX_ATTEMPTS: usize = 8;

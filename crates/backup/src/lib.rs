@@ -3,6 +3,7 @@
 //! * [`create`] writes the stream, account by account, while a server is running;
 //! * [`BackupReader`] reads and verifies a stream;
 //! * [`restore`] imports accounts into any store;
+//! * [`copy`] and [`compare`] move accounts from one store to another without a file;
 //! * [`AtomicFile`] creates a file atomically.
 //!
 //! A backup starts with a text line that names the format and its version. Compressed, checksummed
@@ -12,6 +13,7 @@
 //! This crate depends only on the traits of `rookery_storage`, not on a specific store.
 
 mod block;
+mod copying;
 mod creating;
 mod error;
 mod file;
@@ -24,6 +26,7 @@ mod tests;
 #[cfg(test)]
 mod upload_tests;
 
+pub use copying::{ComparisonReport, CopyProgress, compare, copy};
 pub use creating::{BackupSource, create};
 pub use error::BackupError;
 pub use file::AtomicFile;

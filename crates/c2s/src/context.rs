@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use actix::ArbiterHandle;
 use rookery_auth::Authenticator;
-use rookery_delivery::{AccountActors, ClientIpsByJid};
+use rookery_delivery::AccountActors;
 use rookery_lifecycle::{Clock, DrainSignal, Lease, ReloadableSettings};
 use rookery_stanza::{Condition, StanzaType};
 use rookery_stream::StartTlsPolicy;
@@ -25,7 +25,6 @@ pub(crate) struct ClientConnectionContext {
     pub(crate) admission: ClientConnectionLimiter,
     pub(crate) login_limit: ConcurrentLoginLimit,
     pub(crate) authenticator: Authenticator,
-    pub(crate) client_addresses: Option<ClientIpsByJid>,
     pub(crate) clock: Clock,
     /// Signals that the node is draining.
     pub(crate) drain: DrainSignal,

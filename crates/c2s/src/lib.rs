@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use actix::ArbiterHandle;
 use rookery_auth::Authenticator;
-use rookery_delivery::{AccountActors, ClientIpsByJid, LocalSessions, SessionTransfer};
+use rookery_delivery::{AccountActors, LocalSessions, SessionRegistry, SessionTransfer};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_lifecycle::{Clock, DrainSignal, Lease, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_telemetry::MetricRegistry;
@@ -73,9 +73,8 @@ pub struct C2sDependencies {
     pub authenticator: Authenticator,
     /// The TLS certificates of the served hosts.
     pub certificates: Arc<CertificateStore>,
-    /// The table in which to record each connected client's IP address; `None` if no service needs
-    /// it.
-    pub client_addresses: Option<ClientIpsByJid>,
+    /// The registry in which sessions list themselves.
+    pub sessions: SessionRegistry,
     /// Time source for timeouts and rate limits.
     pub clock: Clock,
     /// The enabled protocol extensions, which add their own entries to `<stream:features/>`.
@@ -194,6 +193,7 @@ pub fn listen(
     let sessions = rookery_session::SessionContext::new(
         Arc::clone(&services.homes),
         services.session_transfer,
+        services.sessions,
         config.session,
         services.clock.clone(),
         &services.registry,
@@ -204,7 +204,6 @@ pub fn listen(
         admission: ClientConnectionLimiter::new(limits.clone()),
         login_limit,
         authenticator,
-        client_addresses: services.client_addresses,
         clock: services.clock,
         drain: services.drain,
         homes: services.homes,

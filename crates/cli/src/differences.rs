@@ -1,25 +1,24 @@
 //! `rookery config diff`: compares the running settings with the file.
 
-use rookery_admin::{Difference, Request, Response};
+use rookery_admin::Difference;
+use rookery_admin::operations::CompareSettings;
 
-use crate::cluster::{NodeAdminClient, OutputFormat};
 use crate::exit::CliError;
-use crate::user::unexpected;
+use crate::format::OutputFormat;
+use crate::target::AdminRequestTarget;
 use rookery_config::RookeryConfig;
 
 pub(crate) fn print(form: OutputFormat, config: &RookeryConfig) -> Result<(), CliError> {
-    let mut server = NodeAdminClient::connect(config)?;
-    let differences = match server.request(&Request::CompareSettings)? {
-        Response::Settings { differences } => differences,
-        other => return Err(unexpected(other)),
-    };
+    let differences = AdminRequestTarget::connect(config)?
+        .call(&CompareSettings {})?
+        .differences;
     form.print(&differences, |differences| text(differences))?;
     if differences.is_empty() {
         return Ok(());
     }
     let pending = differences.iter().filter(|it| it.needs_restart).count();
     Err(CliError::Refused(format!(
-        "the running server differs from its file: {} in all, {pending} until it restarts",
+        "the running server differs from its file; settings that differ: {}, of which a restart is needed for {pending}",
         differences.len()
     )))
 }

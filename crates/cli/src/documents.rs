@@ -31,7 +31,8 @@ hosts, further ones share the value `other`.
 Some metrics exist only in some setups:
 
 - in a [cluster](cluster.md): those that begin with `rookery_raft_`, `rookery_cluster_`, `rookery_routing_` or `rookery_rebalance_`;
-- with [Redis](redis.md): `rookery_store_reconnects_total` and `rookery_store_degraded_writes_total`;
+- with [PostgreSQL](postgres.md) or [Redis](redis.md): `rookery_store_reconnects_total` and `rookery_store_degraded_writes_total`;
+- with PostgreSQL: those that begin with `rookery_postgres_`;
 - with the embedded store: most of those that begin with `rookery_message_log_`.
 
 The *store* is the database. A node *drains* when it hands its sessions to other nodes, usually before it stops. In metric names, `sm` stands
@@ -170,7 +171,11 @@ fn features() -> Result<InstalledFeatures, NodeError> {
         hosts: VirtualHosts::default(),
         metrics,
     };
-    rookery_node::features(&ReloadableSettings::new(config.features), &parts)
+    rookery_node::features(
+        &ReloadableSettings::new(config.features),
+        &parts,
+        rookery_admin::ServiceAdministration::default(),
+    )
 }
 
 /// All metrics, in the order of their names.

@@ -3,7 +3,7 @@
 use std::io;
 use std::process::ExitCode;
 
-use rookery_admin::AdminClientError;
+use rookery_admin::{AdminClientError, AdminError};
 
 use rookery_config::ConfigProblems;
 use rookery_node::NodeError;
@@ -82,6 +82,28 @@ impl From<CliExitCode> for ExitCode {
 }
 
 // === impl CliError ===
+
+impl From<AdminError> for CliError {
+    fn from(error: AdminError) -> Self {
+        let text = error.to_string();
+        match error {
+            AdminError::Refused { field: Some(_), .. } => Self::Usage(text),
+            AdminError::Refused { .. } | AdminError::Forbidden { .. } => Self::Refused(text),
+            AdminError::Unconfirmed { .. } => Self::RefusedWithDetails(vec![
+                format!("{text}."),
+                "To confirm, add --yes".to_owned(),
+            ]),
+            AdminError::Failed { .. } => Self::Failed(text),
+            AdminError::NoServer => Self::NoServer(text),
+        }
+    }
+}
+
+impl From<serde_json::Error> for CliError {
+    fn from(error: serde_json::Error) -> Self {
+        AdminError::from(error).into()
+    }
+}
 
 impl CliError {
     /// Splits the error message into lines. Only `Config`, `Start` and `RefusedWithDetails` errors

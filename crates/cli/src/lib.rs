@@ -8,6 +8,8 @@ mod cluster;
 mod differences;
 mod documents;
 mod exit;
+mod format;
+mod generated;
 mod import;
 mod log;
 mod node;
@@ -18,16 +20,18 @@ mod rebalance;
 mod reform;
 mod room;
 mod s2s;
+mod store;
 mod target;
 mod user;
 
 use std::path::PathBuf;
 
-use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{ArgMatches, CommandFactory, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
 pub use exit::{CliError, CliExitCode};
 
+use crate::format::{JsonFlag, OutputFormat};
 use rookery_config::{self as config, ConfigSources, LoadedConfig, example, reference};
 use rookery_node::build;
 
@@ -47,8 +51,24 @@ Exit codes:
 #[command(name = "rookery", version = build::VERSION, after_help = AFTER_HELP)]
 struct Cli {
     /// The configuration file; by default rookery.toml in the working directory, if it exists
-    #[arg(long, global = true, value_name = "FILE", env = "ROOKERY_CONFIG")]
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "ROOKERY_CONFIG",
+        display_order = 900
+    )]
     config: Option<PathBuf>,
+    /// How commands that administer the server print their results
+    #[arg(
+        long,
+        global = true,
+        value_enum,
+        default_value_t,
+        value_name = "FORMAT",
+        display_order = 901
+    )]
+    output: OutputFormat,
     #[command(subcommand)]
     command: Option<CliCommand>,
 }
@@ -89,6 +109,9 @@ enum CliCommand {
     /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Copy all data to another store, or print the PostgreSQL schema
+    #[command(subcommand)]
+    Store(store::StoreCommand),
     /// Check and repair the message log while the server is stopped
     #[command(subcommand)]
     Log(log::MessageLogCommand),
@@ -117,7 +140,7 @@ enum CliCommand {
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
     /// Show where the running settings differ from the file: exit code 0 or 3. Secrets are hidden
-    Diff(cluster::OutputFormat),
+    Diff(JsonFlag),
     /// Print the reference of all keys as Markdown
     Reference,
     /// Print a configuration file with every key and its default
@@ -156,7 +179,7 @@ enum MetricsListFormat {
 
 /// Runs the command given on the command line, and prints any error to standard error.
 pub fn run() -> CliExitCode {
-    match execute(Cli::parse()) {
+    match dispatch(&command().get_matches()) {
         Ok(()) => CliExitCode::Done,
         Err(failure) => {
             for line in failure.lines() {
@@ -167,24 +190,67 @@ pub fn run() -> CliExitCode {
     }
 }
 
+/// All commands: the hand-written and the generated ones.
+fn command() -> clap::Command {
+    generated::add_to(Cli::command())
+}
+
+fn dispatch(matches: &ArgMatches) -> Result<(), CliError> {
+    let Some((operation, arguments)) = generated::find(matches) else {
+        return execute(
+            Cli::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?,
+        );
+    };
+    let format = matches.get_one("output").copied().unwrap_or_default();
+    let loaded = load(matches.get_one("config").cloned())?;
+    generated::execute(operation, arguments, &loaded.config, format)
+}
+
+impl CliCommand {
+    /// Whether the command can print JSON for `--output json`.
+    fn has_json(&self) -> bool {
+        match self {
+            Self::Cluster(command) => !matches!(command, cluster::ClusterCommand::Reform { .. }),
+            Self::Config(command) => matches!(command, ConfigCommand::Diff(_)),
+            Self::User(_)
+            | Self::Room(_)
+            | Self::S2s(_)
+            | Self::Node(_)
+            | Self::Raft(_)
+            | Self::Admin(_) => true,
+            _ => false,
+        }
+    }
+}
+
 fn execute(cli: Cli) -> Result<(), CliError> {
-    let file = cli.config;
-    match cli.command.unwrap_or(CliCommand::Serve) {
+    let (file, format, chosen) = (
+        cli.config,
+        cli.output,
+        cli.command.unwrap_or(CliCommand::Serve),
+    );
+    if format == OutputFormat::Json && !chosen.has_json() {
+        return Err(CliError::Usage(
+            "this command has no --output json".to_owned(),
+        ));
+    }
+    match chosen {
         CliCommand::Serve => Ok(rookery_node::serve(load(file)?)?),
         CliCommand::CheckConfig { file: named } => check_config(named.or(file)),
         CliCommand::Config(ConfigCommand::Diff(form)) => {
-            differences::print(form, &load(file)?.config)
+            differences::print(format.or(form), &load(file)?.config)
         }
         CliCommand::Config(ConfigCommand::Reference) => output::print_document(&reference::text()),
         CliCommand::Config(ConfigCommand::Example) => output::print_document(&example::text()),
-        CliCommand::User(command) => user::execute(command, &load(file)?.config),
-        CliCommand::Room(command) => room::execute(command, &load(file)?.config),
-        CliCommand::S2s(command) => s2s::execute(command, || Ok(load(file)?.config)),
-        CliCommand::Cluster(command) => cluster::execute(command, &load(file)?.config),
-        CliCommand::Node(command) => node::execute(command, &load(file)?.config),
-        CliCommand::Raft(command) => cluster::raft(command, &load(file)?.config),
-        CliCommand::Admin(command) => admin::execute(command),
+        CliCommand::User(command) => user::execute(command, &load(file)?.config, format),
+        CliCommand::Room(command) => room::execute(command, &load(file)?.config, format),
+        CliCommand::S2s(command) => s2s::execute(command, || Ok(load(file)?.config), format),
+        CliCommand::Cluster(command) => cluster::execute(command, &load(file)?.config, format),
+        CliCommand::Node(command) => node::execute(command, &load(file)?.config, format),
+        CliCommand::Raft(command) => cluster::raft(command, &load(file)?.config, format),
+        CliCommand::Admin(command) => admin::execute(command, format),
         CliCommand::Backup(command) => backup::execute(command, &load(file)?.config),
+        CliCommand::Store(command) => store::execute(command, file),
         CliCommand::Log(command) => log::execute(command, &load(file)?.config),
         CliCommand::Bench(command) => bench::execute(&command),
         CliCommand::Check(command) => check::execute(command, || Ok(load(file)?.config)),
@@ -204,9 +270,9 @@ fn execute(cli: Cli) -> Result<(), CliError> {
         CliCommand::Docs(DocsCommand::Doap) => output::print_document(&documents::doap()?),
         CliCommand::Docs(DocsCommand::Openapi) => output::print_document(&documents::openapi()),
         CliCommand::Completions { shell } => {
-            output::print_document(&documents::completions(shell, Cli::command()))
+            output::print_document(&documents::completions(shell, command()))
         }
-        CliCommand::Man => output::print_document(&documents::man(Cli::command())?),
+        CliCommand::Man => output::print_document(&documents::man(command())?),
         CliCommand::Version => output::print(&format!("{}\n", build::version_line())),
     }
 }
@@ -241,6 +307,7 @@ fn check_config(file: Option<PathBuf>) -> Result<(), CliError> {
     rookery_node::check_components(&loaded.config)?;
     rookery_node::check_federation_files(&loaded.config)?;
     rookery_node::check_sip_files(&loaded.config)?;
+    store::check_files(&loaded.config)?;
     rookery_traces::check(&loaded.config.tracing).map_err(rookery_node::NodeError::from)?;
     let place = match loaded.file {
         Some(file) => file.display().to_string(),
@@ -251,4 +318,12 @@ fn check_config(file: Option<PathBuf>) -> Result<(), CliError> {
         1 => format!("{place}: the server starts, with 1 warning\n"),
         many => format!("{place}: the server starts, with {many} warnings\n"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_generated_commands_fit_among_the_hand_written_ones() {
+        super::command().debug_assert();
+    }
 }

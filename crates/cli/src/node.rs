@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use rookery_admin::cluster::{Cluster, Node, State};
-use rookery_admin::{Request, Response};
+use rookery_admin::operations::{DrainNode, RemoveNode, UndrainNode};
+use rookery_admin::{AdminError, AnyOperation, to_fields};
 
-use crate::cluster::{NodeAdminClient, OutputFormat, find};
+use crate::cluster::find;
 use crate::exit::CliError;
-use crate::output;
+use crate::format::{JsonFlag, OutputFormat};
 use crate::overview::{self, NodeTableColumn};
-use crate::user::unexpected;
+use crate::target::AdminRequestTarget;
 use rookery_config::RookeryConfig;
 
 /// How often the command polls the number of sessions that remain on a draining node.
@@ -19,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
     /// List the nodes with their states and session counts
-    List(OutputFormat),
+    List(JsonFlag),
     /// Stop a node from accepting work, move its sessions to other nodes, and wait until it has none
     Drain(DrainArgs),
     /// Return a drained node to service
@@ -46,11 +47,15 @@ pub(crate) struct DrainArgs {
     timeout: u64,
 }
 
-pub(crate) fn execute(command: NodeCommand, config: &RookeryConfig) -> Result<(), CliError> {
-    let mut server = NodeAdminClient::connect(config)?;
+pub(crate) fn execute(
+    command: NodeCommand,
+    config: &RookeryConfig,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let mut server = AdminRequestTarget::connect(config)?;
     let cluster = server.cluster()?;
     match command {
-        NodeCommand::List(form) => form.print(&cluster, |cluster| {
+        NodeCommand::List(flag) => format.or(flag).print(&cluster, |cluster| {
             overview::table(
                 cluster,
                 &[
@@ -64,17 +69,23 @@ pub(crate) fn execute(command: NodeCommand, config: &RookeryConfig) -> Result<()
         }),
         NodeCommand::Drain(drained) => {
             let node = resolve_node(&cluster, drained.node.as_deref())?;
-            drain(&mut server, node, Duration::from_secs(drained.timeout))
+            drain(
+                &mut server,
+                node,
+                Duration::from_secs(drained.timeout),
+                format,
+            )?;
+            format.print(&serde_json::json!({ "answer": "done" }), |_| String::new())
         }
         NodeCommand::Undrain { node } => {
             let node = resolve_node(&cluster, node.as_deref())?;
-            done(server.request(&Request::UndrainNode { node })?)?;
-            output::print(&format!("node {node} is back in service\n"))
+            server.call(&UndrainNode { node })?;
+            format.print_done(&format!("node {node} is back in service\n"))
         }
         NodeCommand::Decommission { drained, yes } => {
             let node = resolve_node(&cluster, drained.node.as_deref())?;
             let timeout = Duration::from_secs(drained.timeout);
-            decommission(&mut server, &cluster, node, yes, timeout)
+            decommission(&mut server, &cluster, node, yes, timeout, format)
         }
     }
 }
@@ -87,17 +98,22 @@ fn resolve_node(cluster: &Cluster, name: Option<&str>) -> Result<u64, CliError> 
     clippy::disallowed_methods,
     reason = "a command may block its own thread"
 )]
-fn drain(server: &mut NodeAdminClient, node: u64, timeout: Duration) -> Result<(), CliError> {
-    done(server.request(&Request::DrainNode { node })?)?;
+fn drain(
+    server: &mut AdminRequestTarget,
+    node: u64,
+    timeout: Duration,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    server.call(&DrainNode { node })?;
     let deadline = Instant::now() + timeout;
     let mut last_printed = None;
     loop {
         let cluster = server.cluster()?;
         let Some(now) = cluster.node(node).filter(|node| node.state != State::Down) else {
-            return output::print(&format!("node {node} has ended\n"));
+            return format.print_progress(&format!("node {node} has ended\n"));
         };
         if last_printed != Some(now.sessions) {
-            output::print(&format!("{now} has {} sessions\n", now.sessions))?;
+            format.print_progress(&format!("{now} has {} sessions\n", now.sessions))?;
             last_printed = Some(now.sessions);
         }
         if now.sessions == 0 {
@@ -115,35 +131,25 @@ fn drain(server: &mut NodeAdminClient, node: u64, timeout: Duration) -> Result<(
 
 /// Drains and removes a node. Checks first that removal is allowed, so that no node is drained in vain.
 fn decommission(
-    server: &mut NodeAdminClient,
+    server: &mut AdminRequestTarget,
     cluster: &Cluster,
     node: u64,
     yes: bool,
     timeout: Duration,
+    format: OutputFormat,
 ) -> Result<(), CliError> {
-    let remove = |confirmed| Request::RemoveNode { node, confirmed };
-    match server.request(&remove(false))? {
-        Response::Unconfirmed { consequence } if !yes => {
-            return Err(CliError::RefusedWithDetails(vec![
-                format!("{consequence}."),
-                "To confirm, add --yes".to_owned(),
-            ]));
+    let remove = |confirmed| RemoveNode { node, confirmed };
+    match server.try_request(AnyOperation::of::<RemoveNode>(), to_fields(&remove(false))?)? {
+        Err(AdminError::Unconfirmed { consequence }) if yes => {
+            format.print_progress(&consequence)?;
         }
-        Response::Unconfirmed { consequence } => output::print(&format!("{consequence}\n"))?,
-        other => return Err(unexpected(other)),
+        other => drop(other?),
     }
     if !cluster.node(node).is_some_and(Node::is_unreachable) {
-        drain(server, node, timeout)?;
+        drain(server, node, timeout, format)?;
     }
-    done(server.request(&remove(true))?)?;
-    output::print(&format!(
-        "node {node} does not belong to the cluster any more: stop its process, if it runs\n"
+    server.call(&remove(true))?;
+    format.print_done(&format!(
+        "node {node} does not belong to the cluster any more: stop its process, if it runs"
     ))
-}
-
-fn done(response: Response) -> Result<(), CliError> {
-    match response {
-        Response::Done => Ok(()),
-        other => Err(unexpected(other)),
-    }
 }

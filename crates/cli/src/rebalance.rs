@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use clap::Args;
 use rookery_admin::cluster::Node;
-use rookery_admin::{Request, Response};
+use rookery_admin::operations::Rebalance;
 
-use crate::cluster::NodeAdminClient;
 use crate::exit::CliError;
-use crate::output;
+use crate::format::OutputFormat;
 use crate::overview::{self, NodeTableColumn};
-use crate::user::unexpected;
+use crate::target::AdminRequestTarget;
 use rookery_config::RookeryConfig;
 
 /// How often the command polls the number of sessions that have yet to move to other nodes.
@@ -34,30 +33,31 @@ pub(crate) struct RebalanceArgs {
     clippy::disallowed_methods,
     reason = "a command may block its own thread"
 )]
-pub(crate) fn rebalance(options: RebalanceArgs, config: &RookeryConfig) -> Result<(), CliError> {
-    let mut server = NodeAdminClient::connect(config)?;
+pub(crate) fn rebalance(
+    options: RebalanceArgs,
+    config: &RookeryConfig,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let mut server = AdminRequestTarget::connect(config)?;
     let RebalanceArgs {
         rate,
         min_age,
         stop,
     } = options;
     let rate = if stop { 0 } else { rate };
-    match server.request(&Request::Rebalance { rate, min_age })? {
-        Response::Done => {}
-        other => return Err(unexpected(other)),
-    }
+    server.call(&Rebalance { rate, min_age })?;
     let mut told = None;
     loop {
         let cluster = server.cluster()?;
         let left: u64 = cluster.nodes.iter().map(|node: &Node| node.leaving).sum();
         if left == 0 || stop {
             use NodeTableColumn::{Address, Node, Sessions, State};
-            return output::print_table(&cluster, |cluster| {
+            return format.print(&cluster, |cluster| {
                 overview::table(cluster, &[Node, Address, State, Sessions])
             });
         }
         if told != Some(left) {
-            output::print(&format!("{left} sessions are still to move\n"))?;
+            format.print_progress(&format!("{left} sessions are still to move\n"))?;
             told = Some(left);
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -1,9 +1,10 @@
 //! `rookery cluster reform`: recovers from the loss of a quorum by forming a new cluster.
 
-use rookery_admin::{AdminClient, Request, Response};
+use rookery_admin::AdminClient;
 
 use crate::exit::CliError;
 use crate::output;
+use crate::target::AdminRequestTarget;
 use rookery_config::RookeryConfig;
 use rookery_node::{DataDirectory, NodeError};
 
@@ -39,11 +40,12 @@ pub(crate) fn reform(confirmed: Option<&str>, config: &RookeryConfig) -> Result<
 /// Fails if the running node reports that its cluster still has a quorum. A node that is stopped or still joining
 /// cannot report on the quorum, so the check passes.
 fn check_quorum_is_lost(config: &RookeryConfig) -> Result<(), CliError> {
-    let Some(mut server) = AdminClient::connect(&config.admin_socket())? else {
+    let Some(client) = AdminClient::connect(&config.admin_socket())? else {
         return Ok(());
     };
-    match server.request(&Request::ClusterStatus)? {
-        Response::Cluster(cluster) if cluster.has_quorum() => {
+    match AdminRequestTarget::Server(client).cluster() {
+        Err(error @ CliError::Client(_)) => Err(error),
+        Ok(cluster) if cluster.has_quorum() => {
             let (voters, answering) = cluster.voters();
             Err(CliError::Refused(format!(
                 "{answering} of {voters} voters answer: the cluster is not lost; see `rookery cluster status`"

@@ -1,19 +1,16 @@
 //! `rookery room`: room administration.
 
 use clap::{Subcommand, ValueEnum};
-use rookery_admin::rooms::{MAX_ROOMS_PER_PAGE, Room};
-use rookery_admin::{Request, Response};
+use rookery_admin::operations::{CreateRoom, SetAffiliation, ShowRoom};
+use rookery_admin::rooms::{Affiliation, Room};
 
 use crate::exit::CliError;
-use crate::output;
+use crate::format::OutputFormat;
 use crate::target::AdminRequestTarget;
-use crate::user::{ask, unexpected};
 use rookery_config::RookeryConfig;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoomCommand {
-    /// List rooms, one per line
-    List,
     /// Show a room and its occupants
     Show {
         /// The room's JID
@@ -30,14 +27,6 @@ pub(crate) enum RoomCommand {
         #[arg(long)]
         name: Option<String>,
     },
-    /// Remove all occupants, then the room and its archive
-    Destroy {
-        /// The room's JID
-        jid: String,
-        /// The reason, which is sent to the occupants
-        #[arg(long)]
-        reason: Option<String>,
-    },
     /// List a room's affiliations and bans, or set one account's affiliation
     Affiliations {
         /// The room's JID
@@ -48,13 +37,6 @@ pub(crate) enum RoomCommand {
         /// The new affiliation
         #[arg(value_enum)]
         affiliation: Option<AffiliationArg>,
-    },
-    /// Erase all of an account's messages in a room
-    Erase {
-        /// The room's JID
-        jid: String,
-        /// The JID of the account whose messages to erase
-        user: String,
     },
 }
 
@@ -73,62 +55,40 @@ pub(crate) enum AffiliationArg {
     Outcast,
 }
 
-pub(crate) fn execute(command: RoomCommand, config: &RookeryConfig) -> Result<(), CliError> {
+pub(crate) fn execute(
+    command: RoomCommand,
+    config: &RookeryConfig,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let mut target = AdminRequestTarget::open(config)?;
     match command {
-        RoomCommand::List => list(config),
-        RoomCommand::Show { jid } => {
-            let room = find(config, jid)?;
-            output::print_table(&room, format_room)
-        }
+        RoomCommand::Show { jid } => format.print(&target.call(&ShowRoom { jid })?, format_room),
         RoomCommand::Create { jid, owner, name } => {
-            let done = format!("{jid} created\n");
-            ask(config, Request::CreateRoom { jid, owner, name }, &done)
-        }
-        RoomCommand::Destroy { jid, reason } => {
-            let done = format!("{jid} removed\n");
-            ask(config, Request::DestroyRoom { jid, reason }, &done)
+            target.print(&CreateRoom { jid, owner, name }, format)
         }
         RoomCommand::Affiliations {
             jid,
             user: Some(user),
             affiliation: Some(affiliation),
         } => {
-            let affiliation = match affiliation {
-                AffiliationArg::Owner => "owner",
-                AffiliationArg::Admin => "admin",
-                AffiliationArg::Member => "member",
-                AffiliationArg::None => "none",
-                AffiliationArg::Outcast => "outcast",
-            };
-            let done = format!("{user}: {affiliation}\n");
-            let affiliation = affiliation.to_owned();
-            let request = Request::SetAffiliation {
-                jid,
-                user,
-                affiliation,
-            };
-            ask(config, request, &done)
-        }
-        RoomCommand::Erase { jid, user } => {
-            match AdminRequestTarget::open(config)?.request(Request::EraseMessages { jid, user })? {
-                Response::Erased { messages } => {
-                    output::print(&format!("{messages} messages are erased\n"))
-                }
-                other => Err(unexpected(other)),
-            }
+            let name = affiliation
+                .to_possible_value()
+                .map(|it| it.get_name().to_owned());
+            target.print(
+                &SetAffiliation {
+                    jid,
+                    user,
+                    affiliation: name.unwrap_or_default(),
+                },
+                format,
+            )
         }
         RoomCommand::Affiliations { jid, .. } => {
-            let room = find(config, jid)?;
-            let mut rows = room.affiliations.iter();
-            rows.try_for_each(|it| output::print(&format!("{:<8} {}", it.affiliation, it.jid)))
+            let line = |it: &Affiliation| format!("{:<8} {}\n", it.affiliation, it.jid);
+            format.print(&target.call(&ShowRoom { jid })?.affiliations, |all| {
+                all.iter().map(line).collect()
+            })
         }
-    }
-}
-
-fn find(config: &RookeryConfig, jid: String) -> Result<Room, CliError> {
-    match AdminRequestTarget::open(config)?.request(Request::ShowRoom { jid })? {
-        Response::Room(room) => Ok(room),
-        other => Err(unexpected(other)),
     }
 }
 
@@ -151,23 +111,4 @@ fn format_room(room: &Room) -> String {
         affiliations.len(),
         occupants.len(),
     )
-}
-
-fn list(config: &RookeryConfig) -> Result<(), CliError> {
-    let mut target = AdminRequestTarget::open(config)?;
-    let mut after = None;
-    loop {
-        let rooms = match target.request(Request::ListRooms { after })? {
-            Response::Rooms { rooms } => rooms,
-            other => return Err(unexpected(other)),
-        };
-        rooms.iter().try_for_each(|room| output::print(room))?;
-        after = rooms
-            .last()
-            .filter(|_| rooms.len() == MAX_ROOMS_PER_PAGE)
-            .cloned();
-        if after.is_none() {
-            return Ok(());
-        }
-    }
 }

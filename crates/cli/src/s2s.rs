@@ -1,14 +1,13 @@
 //! `rookery s2s`: server-to-server streams.
 
 use clap::Subcommand;
+use rookery_admin::operations::{CloseStreams, ListStreams};
 use rookery_admin::streams::{Direction, MAX_LISTED_STREAMS, Stream};
-use rookery_admin::{Request, Response};
 use tokio::runtime::Runtime;
 
-use crate::cluster::{NodeAdminClient, OutputFormat};
 use crate::exit::CliError;
-use crate::output;
-use crate::user::unexpected;
+use crate::format::{JsonFlag, OutputFormat};
+use crate::target::AdminRequestTarget;
 use rookery_config::RookeryConfig;
 
 #[derive(Debug, Subcommand)]
@@ -18,7 +17,7 @@ pub(crate) enum S2sCommand {
         /// List only the streams with this remote domain
         domain: Option<String>,
         #[command(flatten)]
-        form: OutputFormat,
+        form: JsonFlag,
     },
     /// Test federation with another domain in both directions
     ///
@@ -40,30 +39,27 @@ pub(crate) enum S2sCommand {
 pub(crate) fn execute(
     command: S2sCommand,
     load: impl FnOnce() -> Result<RookeryConfig, CliError>,
+    format: OutputFormat,
 ) -> Result<(), CliError> {
     match command {
         S2sCommand::List { domain, form } => {
-            let request = Request::ListStreams { domain };
-            match NodeAdminClient::connect(&load()?)?.request(&request)? {
-                Response::Streams { streams } => form.print(&streams, |streams| table(streams)),
-                other => Err(unexpected(other)),
-            }
+            let answer = AdminRequestTarget::connect(&load()?)?.call(&ListStreams { domain })?;
+            format
+                .or(form)
+                .print(&answer.streams, |streams| table(streams))
         }
         S2sCommand::Check { domain, from } => {
             let config = load()?;
             let runtime = Runtime::new().map_err(|error| CliError::Failed(error.to_string()))?;
-            let said = runtime.block_on(Box::pin(check(&config, &domain, from)))?;
-            output::print(&format!("{said}\n"))
+            let said = runtime.block_on(Box::pin(check(&config, &domain, from, format)))?;
+            format.print_done(&said)
         }
         S2sCommand::Close { domain } => {
-            let request = Request::CloseStreams { domain };
-            match NodeAdminClient::connect(&load()?)?.request(&request)? {
-                Response::Closed { streams: 1 } => output::print("closing 1 stream\n"),
-                Response::Closed { streams } => {
-                    output::print(&format!("closing {streams} streams\n"))
-                }
-                other => Err(unexpected(other)),
-            }
+            let answer = AdminRequestTarget::connect(&load()?)?.call(&CloseStreams { domain })?;
+            format.print(&answer, |answer| match answer.streams {
+                1 => "closing 1 stream\n".to_owned(),
+                streams => format!("closing {streams} streams\n"),
+            })
         }
     }
 }
@@ -72,9 +68,10 @@ async fn check(
     config: &RookeryConfig,
     domain: &str,
     from: Option<String>,
+    format: OutputFormat,
 ) -> Result<String, CliError> {
     let tell = |step: String| {
-        if output::print(&format!("{step}\n")).is_err() {
+        if format.print_progress(&step).is_err() {
             tracing::debug!(step, "cannot write to standard output");
         }
     };

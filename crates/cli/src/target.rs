@@ -1,11 +1,17 @@
 //! Sends administration requests to the running server, or executes them on the store if no server runs.
 
-use rookery_admin::{AdminCaller, AdminClient, AdminOperations, Request, Response};
+use rookery_admin::cluster::Cluster;
+use rookery_admin::operations::ClusterStatus;
+use rookery_admin::{
+    AdminCaller, AdminClient, AdminOperations, AdminResult, AnyOperation, JsonFields, Operation,
+    to_fields,
+};
 use rookery_storage_embedded::EmbeddedOpenError;
 use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Runtime;
 
 use crate::exit::CliError;
+use crate::format::OutputFormat;
 use crate::output;
 use rookery_config::RookeryConfig;
 use rookery_node::{NodeError, OpenedStores};
@@ -25,8 +31,6 @@ pub(crate) struct DirectStoreAccess {
     runtime: Runtime,
     operations: AdminOperations,
     stores: OpenedStores,
-    /// Whether the store belongs to a cluster, whose other nodes may be using it.
-    is_clustered: bool,
 }
 
 // === impl AdminRequestTarget ===
@@ -50,11 +54,65 @@ impl AdminRequestTarget {
         }
     }
 
-    pub(crate) fn request(&mut self, request: Request) -> Result<Response, CliError> {
+    /// Connects to the node with this configuration, which must be running.
+    pub(crate) fn connect(config: &RookeryConfig) -> Result<Self, CliError> {
+        let socket = config.admin_socket();
+        AdminClient::connect(&socket)?.map(Self::Server).ok_or_else(|| {
+            CliError::NoServer(format!(
+                "no server answers on {}: run this where a node runs, with its configuration (--config)",
+                socket.display()
+            ))
+        })
+    }
+
+    /// Runs an operation whose fields are JSON.
+    pub(crate) fn request(
+        &mut self,
+        operation: AnyOperation,
+        fields: JsonFields,
+    ) -> Result<JsonFields, CliError> {
+        Ok(self.try_request(operation, fields)??)
+    }
+
+    /// Runs an operation. The inner error is the operation's own.
+    pub(crate) fn try_request(
+        &mut self,
+        operation: AnyOperation,
+        fields: JsonFields,
+    ) -> Result<AdminResult<JsonFields>, CliError> {
         match self {
-            Self::Server(client) => Ok(client.request(&request)?),
-            Self::Store(opened) => opened.perform(request),
+            Self::Server(client) => Ok(client.request(&operation.spec, fields)?),
+            Self::Store(opened) => {
+                let caller = AdminCaller::local();
+                Ok(opened
+                    .runtime
+                    .block_on(opened.operations.perform(&caller, operation, fields)))
+            }
         }
+    }
+
+    /// Runs an operation, and returns its answer.
+    pub(crate) fn call<O: Operation + 'static>(
+        &mut self,
+        request: &O,
+    ) -> Result<O::Answer, CliError> {
+        let answer = self.request(AnyOperation::of::<O>(), to_fields(request)?)?;
+        Ok(serde_json::from_value(answer.into())?)
+    }
+
+    /// Runs an operation, and prints its answer.
+    pub(crate) fn print<O: Operation + 'static>(
+        &mut self,
+        request: &O,
+        format: OutputFormat,
+    ) -> Result<(), CliError> {
+        let fields = to_fields(request)?;
+        let answer = self.request(AnyOperation::of::<O>(), fields.clone())?;
+        format.print_answer(&O::SPEC, &fields, &answer)
+    }
+
+    pub(crate) fn cluster(&mut self) -> Result<Cluster, CliError> {
+        self.call(&ClusterStatus {})
     }
 }
 
@@ -78,7 +136,7 @@ impl DirectStoreAccess {
             ));
         }
         let registry = MetricRegistry::new();
-        let opened = OpenedStores::open(&config.store, &directory, runtime.handle(), &registry);
+        let opened = OpenedStores::open(&config, &directory, runtime.handle(), &registry);
         let stores = runtime.block_on(Box::pin(opened))?;
         let accounts = rookery_node::AccountDependencies {
             config: &config,
@@ -89,29 +147,15 @@ impl DirectStoreAccess {
             secret: directory.secret()?,
             files: rookery_node::open_files(&config, &directory, &registry)?,
         };
-        let operations = accounts.operations(&accounts.authenticator(), None);
+        let operations = AdminOperations::new(
+            accounts.admin_services(&accounts.authenticator()),
+            &registry,
+        );
         Ok(Self {
             runtime,
             operations,
             stores,
-            is_clustered: config.cluster.listen.is_some(),
         })
-    }
-
-    /// Executes a request on the store. In a cluster, requests that end sessions are refused, since only a running
-    /// node can notify the other nodes.
-    fn perform(&self, request: Request) -> Result<Response, CliError> {
-        let ends_sessions = matches!(
-            request,
-            Request::SetPassword(_) | Request::DeleteUser { .. }
-        );
-        if self.is_clustered && ends_sessions {
-            let why = "no server answers here, and the account may be logged in elsewhere: run this on a running node";
-            return Err(CliError::NoServer(why.to_owned()));
-        }
-        let actor = AdminCaller::local();
-        let performed = self.operations.perform(&actor, request);
-        Ok(self.runtime.block_on(Box::pin(performed)))
     }
 }
 

@@ -1,9 +1,12 @@
 //! `rookery user`: account administration.
 
 use clap::{Args, Subcommand};
-use rookery_admin::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
+use rookery_admin::Secret;
+use rookery_admin::operations::{ListHosts, ListUsers, NewUser, SetPassword, UserExists};
+use serde_json::json;
 
 use crate::exit::CliError;
+use crate::format::OutputFormat;
 use crate::password::password;
 use crate::target::AdminRequestTarget;
 use crate::{import, output};
@@ -13,11 +16,6 @@ use rookery_config::RookeryConfig;
 pub(crate) enum UserCommand {
     /// Create an account
     Add(AccountArgs),
-    /// Remove an account and all that is stored for it, and end its sessions
-    Delete {
-        /// The account's JID
-        jid: String,
-    },
     /// Change the password of an account, and end its sessions
     Password(AccountArgs),
     /// List accounts, one per line
@@ -51,25 +49,24 @@ pub(crate) struct AccountArgs {
     rest: Vec<String>,
 }
 
-pub(crate) fn execute(command: UserCommand, config: &RookeryConfig) -> Result<(), CliError> {
+pub(crate) fn execute(
+    command: UserCommand,
+    config: &RookeryConfig,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let open = || AdminRequestTarget::open(config);
     match command {
         UserCommand::Add(user) => {
-            let user = user.into_new_user()?;
-            let done = format!("{} created\n", user.jid);
-            ask(config, Request::AddUser(user), &done)
+            let request = user.into_new_user()?;
+            open()?.print(&request, format)
         }
         UserCommand::Password(user) => {
-            let user = user.into_new_user()?;
-            let done = format!("password of {} changed\n", user.jid);
-            ask(config, Request::SetPassword(user), &done)
+            let NewUser { jid, password } = user.into_new_user()?;
+            open()?.print(&SetPassword { jid, password }, format)
         }
-        UserCommand::Delete { jid } => {
-            let done = format!("{jid} removed\n");
-            ask(config, Request::DeleteUser { jid }, &done)
-        }
-        UserCommand::Exists { jid } => exists(config, jid),
-        UserCommand::List { host } => list(config, host),
-        UserCommand::Import(command) => import::execute(config, &command),
+        UserCommand::Exists { jid } => exists(&mut open()?, jid, format),
+        UserCommand::List { host } => list(&mut open()?, host, format),
+        UserCommand::Import(command) => import::execute(config, &command, format),
     }
 }
 
@@ -89,62 +86,46 @@ impl AccountArgs {
     }
 }
 
-pub(crate) fn ask(config: &RookeryConfig, request: Request, done: &str) -> Result<(), CliError> {
-    match AdminRequestTarget::open(config)?.request(request)? {
-        Response::Done => output::print(done),
-        other => Err(unexpected(other)),
+fn exists(
+    target: &mut AdminRequestTarget,
+    jid: String,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let answer = target.call(&UserExists { jid: jid.clone() })?;
+    format.print(
+        &json!({ "answer": "exists", "exists": answer.exists }),
+        |_| String::new(),
+    )?;
+    if !answer.exists {
+        return Err(CliError::Refused(format!("there is no account {jid}")));
     }
+    format.print_progress(&format!("{jid} exists"))
 }
 
-fn exists(config: &RookeryConfig, jid: String) -> Result<(), CliError> {
-    let request = Request::UserExists { jid: jid.clone() };
-    match AdminRequestTarget::open(config)?.request(request)? {
-        Response::Exists { exists: true } => output::print(&format!("{jid} exists\n")),
-        Response::Exists { exists: false } => {
-            Err(CliError::Refused(format!("there is no account {jid}")))
-        }
-        other => Err(unexpected(other)),
-    }
-}
-
-fn list(config: &RookeryConfig, host: Option<String>) -> Result<(), CliError> {
-    let mut target = AdminRequestTarget::open(config)?;
-    let hosts = match host {
-        Some(host) => vec![host],
-        None => match target.request(Request::ListHosts)? {
-            Response::Hosts { hosts } => hosts,
-            other => return Err(unexpected(other)),
-        },
-    };
-    for host in hosts {
-        let mut after = None;
+/// Lists the accounts of one host or of all. A table is printed page by page.
+fn list(
+    target: &mut AdminRequestTarget,
+    host: Option<String>,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let mut all = Vec::new();
+    for host in target.call(&ListHosts { host })?.hosts {
+        let mut request = ListUsers { host, after: None };
         loop {
-            let request = Request::ListUsers {
-                host: host.clone(),
-                after: after.clone(),
-            };
-            let users = match target.request(request)? {
-                Response::Users { users } => users,
-                other => return Err(unexpected(other)),
-            };
-            users.iter().try_for_each(|user| output::print(user))?;
-            let last = users.last().and_then(|user| user.split_once('@'));
-            let Some((local, _)) = last.filter(|_| users.len() == MAX_USERS_PER_BATCH) else {
+            let page = target.call(&request)?;
+            match format {
+                OutputFormat::Table => {
+                    page.users.iter().try_for_each(|user| output::print(user))?;
+                }
+                OutputFormat::Json => all.extend(page.users),
+            }
+            request.after = page.next;
+            if request.after.is_none() {
                 break;
-            };
-            after = Some(local.to_owned());
+            }
         }
     }
-    Ok(())
-}
-
-/// Converts an unsuccessful or unexpected response to a failure.
-pub(crate) fn unexpected(response: Response) -> CliError {
-    match response {
-        Response::Refused { reason } | Response::Forbidden { reason } => CliError::Refused(reason),
-        Response::Failed { reason } => CliError::Failed(reason),
-        _ => CliError::Failed(
-            "unexpected response from the server; use the same version of rookery".to_owned(),
-        ),
-    }
+    format.print(&json!({ "answer": "users", "users": all }), |_| {
+        String::new()
+    })
 }

@@ -147,7 +147,7 @@ async fn create_identity(
             };
             reason = format!(
                 "cluster.replaces names cluster {lost} as lost, but a node that uses this store runs at {socket}: remove the setting; \
-                 if that is another deployment, give this one its own store.redis.prefix"
+                 if that is another deployment, give this one its own PostgreSQL database or store.redis.prefix"
             );
         }
         retry.pause(reason).await;
@@ -299,7 +299,7 @@ fn admission_failure_reason(heard: &PeerStatuses, cluster: &str, why: &str) -> S
             one.address
         ),
         None => format!(
-            "no node of cluster {cluster} answers ({why}); if that is another deployment, give this one its own store.redis.prefix; \
+            "no node of cluster {cluster} answers ({why}); if that is another deployment, give this one its own PostgreSQL database or store.redis.prefix; \
              only if all its nodes are lost for good, set cluster.replaces = {cluster:?}"
         ),
     }

@@ -8,7 +8,7 @@ use rookery_tls::NodeTlsConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[cluster]`: runs several nodes as one server. They share one Redis, so `store.kind` must be `"redis"`. All nodes
+/// `[cluster]`: runs several nodes as one server. They share one store, so `store.kind` must be `"postgres"` or `"redis"`. All nodes
 /// may use the same settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -23,15 +23,15 @@ pub struct ClusterConfig {
     /// does.
     pub peers: Vec<String>,
     /// Whether this node may create a new cluster. `auto`: yes, unless this node, one of its peers
-    /// or the shared Redis already belongs to a cluster. `never`: it only joins an existing one.
+    /// or the shared store already belongs to a cluster. `never`: it only joins an existing one.
     pub bootstrap: BootstrapMode,
     /// For disaster recovery: the id of the cluster whose data was lost, as shown in the startup
-    /// error. If Redis was emptied, the nodes start anyway and continue as the same cluster. If the
-    /// disks of all nodes were lost, they form a new cluster on the same Redis, unless a node of
+    /// error. If the store was emptied, the nodes start anyway and continue as the same cluster. If the
+    /// disks of all nodes were lost, they form a new cluster on the same store, unless a node of
     /// the old one still runs.
     ///
     /// Remove or empty the setting afterwards: while it is set, a starting node does not notice
-    /// that Redis has been emptied.
+    /// that the store has been emptied.
     pub replaces: Option<String>,
     /// Mutual TLS between the nodes.
     pub tls: NodeTlsConfig,

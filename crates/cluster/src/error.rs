@@ -81,7 +81,7 @@ pub enum ClusterError {
     /// A running node has the address that this new node advertises.
     #[error(
         "a running node at {socket} already advertises {address} in this store: give each node its own cluster.advertise, and each \
-         deployment its own Redis or store.redis.prefix"
+         deployment its own PostgreSQL database or store.redis.prefix"
     )]
     AddressInUse {
         /// The advertised address.
@@ -103,6 +103,12 @@ pub enum ClusterError {
     /// Raft is not running on this node: it could not start, it has failed, or the node is shutting down.
     #[error("Raft is not running on this node, because of a failure or a shutdown: {0}")]
     Stopped(String),
+    /// The address of the listener for other nodes cannot be read.
+    #[error("cannot read the local address of cluster.listen: {0}")]
+    Listener(std::io::Error),
+    /// The routing table answered a registration with the result of another command.
+    #[error("unexpected reply to this node's registration: {0}; report this as a bug")]
+    UnexpectedReply(String),
     /// A command could not be committed to the Raft log.
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -111,6 +117,11 @@ pub enum ClusterError {
 // === impl ClusterError ===
 
 impl ClusterError {
+    /// The error for a call that Raft failed because it has stopped.
+    pub(crate) fn stopped(cause: impl std::fmt::Display) -> Self {
+        Self::Stopped(cause.to_string())
+    }
+
     /// The error for an operation that shutdown interrupted.
     pub(crate) fn stopping() -> Self {
         Self::Stopped("the node is being stopped".to_owned())

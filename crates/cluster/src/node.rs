@@ -97,7 +97,7 @@ async fn discover_peers(
     let listen = listener.local_addr();
     let own = OwnNodeAddresses {
         address: settings.address.clone(),
-        listen: listen.map_err(|error| ClusterError::Stopped(error.to_string()))?,
+        listen: listen.map_err(ClusterError::Listener)?,
         peers: settings.peers.clone(),
     };
     let announcing = resolver.announcements.announce(own, &resolver.dns, scope);
@@ -209,7 +209,7 @@ impl ClusterNode {
         let network = RaftClientFactory::new(&peers, &unresponsive, settings.heartbeat, &metrics);
         let config = Arc::new(raft::config(settings.heartbeat));
         let raft = Raft::new(identity.member, config, network, log, machine).await;
-        let raft = raft.map_err(|error| ClusterError::Stopped(error.to_string()))?;
+        let raft = raft.map_err(ClusterError::stopped)?;
         let forwarding_service = ForwardingService::default();
         let sessions_service = SessionTransferService::default();
         let member = Arc::new(RaftMember {
@@ -374,11 +374,10 @@ impl ClusterNode {
         let raft = &self.member.raft;
         let mut metrics = raft.metrics();
         let wanted = metrics.borrow().last_applied;
-        let stopped = |error: String| ClusterError::Stopped(error);
         let asked = raft.trigger().snapshot().await;
-        asked.map_err(|error| stopped(error.to_string()))?;
+        asked.map_err(ClusterError::stopped)?;
         let written = metrics.wait_for(|now| now.snapshot >= wanted).await;
-        written.map_err(|error| stopped(error.to_string()))?;
+        written.map_err(ClusterError::stopped)?;
         Ok(())
     }
 
@@ -392,11 +391,10 @@ impl ClusterNode {
         let Some(upto) = metrics.borrow().snapshot else {
             return Ok(());
         };
-        let stopped = |error: String| ClusterError::Stopped(error);
         let asked = raft.trigger().purge_log(upto.index).await;
-        asked.map_err(|error| stopped(error.to_string()))?;
+        asked.map_err(ClusterError::stopped)?;
         let purged = metrics.wait_for(|now| now.purged >= Some(upto)).await;
-        purged.map_err(|error| stopped(error.to_string()))?;
+        purged.map_err(ClusterError::stopped)?;
         Ok(())
     }
 
@@ -414,7 +412,7 @@ impl ClusterNode {
                 return Ok(());
             }
             let changed = metrics.changed().await;
-            changed.map_err(|error| ClusterError::Stopped(error.to_string()))?;
+            changed.map_err(ClusterError::stopped)?;
         }
     }
 

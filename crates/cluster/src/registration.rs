@@ -88,10 +88,10 @@ impl NodeProcessRegistrar<'_> {
         let RaftMember { raft, identity, .. } = &**self.member;
         let address = self.settings.address.as_str();
         let initialized = raft.is_initialized().await;
-        if !initialized.map_err(|error| ClusterError::Stopped(error.to_string()))? {
+        if !initialized.map_err(ClusterError::stopped)? {
             let group = BTreeMap::from([(identity.member, NodeAddress(address.to_owned()))]);
             let founded = raft.initialize(group).await;
-            founded.map_err(|error| ClusterError::Stopped(error.to_string()))?;
+            founded.map_err(ClusterError::stopped)?;
         }
         let found = RoutingCommand::Found {
             admission: identity.admission,
@@ -120,9 +120,7 @@ impl NodeProcessRegistrar<'_> {
                 Ok(RegisteredNodeProcess { run, proposed_at })
             }
             RoutingCommandResult::Refused(refusal) => Err(ClusterError::Refused(refusal)),
-            other => Err(ClusterError::Stopped(format!(
-                "unexpected reply to this node's registration: {other:?}"
-            ))),
+            other => Err(ClusterError::UnexpectedReply(format!("{other:?}"))),
         }
     }
 

@@ -282,6 +282,9 @@ impl ConfigValidator {
                 format!("must be {}", error.allowed),
             );
         }
+        if let Err(error) = config.store.postgres.validate() {
+            self.add(format!("store.postgres.{}", error.key), error.what);
+        }
         if let Err(error) = config.store.redis.validate() {
             // The Redis URLs may contain a password, which must stay out of the error message.
             let urls = config.store.redis.urls.iter().map(|url| format!("{url:?}"));
@@ -291,10 +294,10 @@ impl ConfigValidator {
         if let Err(error) = config.cluster.validate() {
             self.add(format!("cluster.{}", error.key), error.what);
         }
-        if config.cluster.listen.is_some() && config.store.kind != StoreKind::Redis {
+        if config.cluster.listen.is_some() && config.store.kind == StoreKind::Embedded {
             self.add(
                 "store.kind",
-                "must be \"redis\" where cluster.listen is set: the nodes must share one store",
+                "must be \"postgres\" or \"redis\" where cluster.listen is set: the nodes must share one store",
             );
         }
         if config.cluster.listen.is_some() && config.acme.enabled {
@@ -315,6 +318,7 @@ impl ConfigValidator {
     /// Validates sections such as `[auth]` and `[muc]`, whose error messages already start with the invalid setting's
     /// key.
     fn keyed_sections(&mut self, config: &RookeryConfig) {
+        self.add_keyed_error(config.admin.parse_accounts().err());
         self.add_keyed_error(rookery_admin::AdminTokens::new(&config.admin.token).err());
         self.add_keyed_error(config.auth.validate().err());
         self.add_keyed_error(config.listener.component.validate().err());

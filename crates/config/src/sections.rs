@@ -89,6 +89,9 @@ pub struct HostSection {
     pub privacy_lists: bool,
     /// Whether messages of this host's accounts are archived (XEP-0313). Default: the value in `[archive]`.
     pub archive: Option<bool>,
+    /// Whether clients can search the text of archived messages (XEP-0431): those of this host's accounts, and those of
+    /// rooms on a subdomain of this host. With PostgreSQL, each new message then takes about 35 more bytes.
+    pub archive_search: bool,
     /// How many days messages of this host's accounts are kept. Default: the value in `[archive]`.
     #[schemars(extend("x-reload" = true))]
     pub archive_max_age_days: Option<u32>,
@@ -152,12 +155,15 @@ pub struct ListenersConfig {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreConfig {
-    /// `embedded`: in files in `data_dir`, for one node. `redis`: in Redis.
+    /// `embedded`: in files in `data_dir`, for one node. `postgres`: in PostgreSQL, which is recommended for a cluster.
+    /// `redis`: in Redis.
     pub kind: StoreKind,
     /// The settings of the embedded store.
     pub embedded: rookery_storage_embedded::EmbeddedStoreConfig,
     /// The settings of the embedded store's message log.
     pub log: rookery_storage_embedded::MessageLogConfig,
+    /// The connection to PostgreSQL.
+    pub postgres: rookery_storage_postgres::PostgresConfig,
     /// The connection to Redis.
     pub redis: rookery_storage_redis::RedisConfig,
 }
@@ -169,6 +175,8 @@ pub enum StoreKind {
     /// Keep all data in files in `data_dir`.
     #[default]
     Embedded,
+    /// Keep all data in PostgreSQL.
+    Postgres,
     /// Keep all data in Redis.
     Redis,
 }

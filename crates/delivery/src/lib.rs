@@ -15,7 +15,6 @@
 
 mod block_updates;
 mod budget;
-mod client_addresses;
 mod credit;
 mod handled_stanzas;
 mod home;
@@ -26,11 +25,12 @@ mod room_positions;
 mod routed;
 mod service;
 mod session;
+mod session_registry;
 mod session_transfer;
+mod stanza_traces;
 
 pub use block_updates::FederationBlockUpdate;
 pub use budget::SessionQueueByteLimit;
-pub use client_addresses::{ClientIpRegistration, ClientIpsByJid};
 pub use credit::{
     FlowControlPermit, InFlightCounter, SenderCredit, StanzaAndByteCount, WeakInFlightCounter,
 };
@@ -57,7 +57,11 @@ pub use session::{
     BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionDeliverySink,
     SessionId, SessionKey, UndeliveredStanzaRecovery,
 };
+pub use session_registry::{
+    ConnectionDetails, RegisteredSession, SessionRegistry, SessionRegistryGuard,
+};
 pub use session_transfer::{
-    ClusterSessionRestore, ForwardedBoshHandler, LocalSessions, MovedOrRestoredSession,
+    ClusterSessionRestore, ForwardedRequestHandler, LocalSessions, MovedOrRestoredSession,
     SessionMoveError, SessionMoveReason, SessionTransfer,
 };
+pub use stanza_traces::{MAX_TRACES, StanzaTraces, TracedStanza};

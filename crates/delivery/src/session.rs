@@ -59,6 +59,8 @@ pub enum SessionCloseReason {
     Conflict,
     /// The account was removed or its password changed. The stream error is `not-authorized`.
     NotAuthorized,
+    /// An administrator ended the session. The stream error is `policy-violation`.
+    Administrator,
     /// The node is shutting down. The stream error is `system-shutdown`.
     SystemShutdown,
     /// The client did not read what was sent to it. The stream error is `policy-violation`.

@@ -119,9 +119,9 @@ pub struct MovedOrRestoredSession {
     pub unconfirmed: Vec<StoredMessageId>,
 }
 
-/// Handles BOSH requests (XEP-0124) that arrived at another node but belong to a session on this one.
-pub trait ForwardedBoshHandler: Send + Sync + fmt::Debug {
-    /// Handles a serialised BOSH request that another node received, and returns the response.
+/// Handles requests that another node has forwarded: those of BOSH sessions (XEP-0124), or of administration.
+pub trait ForwardedRequestHandler: Send + Sync + fmt::Debug {
+    /// Handles a serialised request, and returns the response.
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes>;
 }
 

@@ -61,6 +61,8 @@ pub struct VirtualHost {
     pub user_search: bool,
     /// Whether the messages of the host's accounts are archived (XEP-0313).
     pub archive: bool,
+    /// Whether the host's accounts can search the text of their archives (XEP-0431).
+    pub archive_search: bool,
     /// Whether the host's accounts may have privacy lists (XEP-0016).
     pub privacy_lists: bool,
     /// URIs of outage status documents (XEP-0455).
@@ -100,6 +102,7 @@ impl VirtualHost {
             user_search: false,
             privacy_lists: false,
             archive: false,
+            archive_search: false,
             outages: Vec::new(),
             uploads: None,
             components: Vec::new(),

@@ -74,6 +74,17 @@ impl LastActivityFeature {
     }
 }
 
+/// Reads when an account last went offline, in Unix milliseconds, from its records.
+///
+/// # Errors
+/// When the record is damaged.
+pub fn last_logout(records: &[AccountRecord]) -> Result<Option<u64>, StoreError> {
+    let record = records.iter().find(|record| record.kind == KIND);
+    record
+        .map(|it| Ok(LastLogout::from_record(&it.value)?.at))
+        .transpose()
+}
+
 /// Builds a last activity reply (XEP-0012 §2), with the elapsed time in seconds and the status
 /// text, if any.
 fn query(milliseconds: u64, status: &str) -> Element {

@@ -13,7 +13,7 @@ use crate::address::FileLocation;
 use crate::file_store::{ByteRange, FileTransferError};
 use crate::files::UploadManager;
 
-fn unavailable(error: impl Display) -> StoreError {
+pub(crate) fn unavailable(error: impl Display) -> StoreError {
     StoreError::Unavailable(format!("uploads: {error}"))
 }
 
@@ -29,12 +29,12 @@ impl UploadManager {
 #[async_trait]
 impl UploadBackupStore for UploadManager {
     async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError> {
-        let places = self.file_store.locations(self.secret.owner(account)).await;
+        let places = self.file_store.files(self.secret.owner(account)).await;
         let (places, now) = (places.map_err(unavailable)?, self.now());
         Ok(places
             .iter()
-            .filter(|it| it.expires > now)
-            .map(FileLocation::file)
+            .filter(|(place, _)| place.expires > now)
+            .map(|(place, _)| place.file())
             .collect())
     }
 

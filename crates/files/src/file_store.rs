@@ -266,15 +266,19 @@ impl FileStore {
     }
 
     /// The uploads of an account.
-    pub(crate) async fn locations(
+    pub(crate) async fn files(
         &self,
         owner: FileOwnerId,
-    ) -> Result<Vec<FileLocation>, object_store::Error> {
+    ) -> Result<Vec<(FileLocation, ObjectMeta)>, object_store::Error> {
         let files = self.store.list(Some(&Path::from(owner.folder())));
         let files: Vec<ObjectMeta> = with_timeout(files.try_collect()).await?;
-        let place =
-            |file: &ObjectMeta| FileLocation::from_file_name(owner, file.location.filename()?);
-        Ok(files.iter().filter_map(place).collect())
+        let place = |file: ObjectMeta| {
+            Some((
+                FileLocation::from_file_name(owner, file.location.filename()?)?,
+                file,
+            ))
+        };
+        Ok(files.into_iter().filter_map(place).collect())
     }
 
     /// Invalidates the upload slots of a deleted account and removes its files.

@@ -8,9 +8,11 @@
 //! * `address`: URLs and their upload signatures;
 //! * `file_store`: a directory or a bucket; `bucket`: the S3 client and its credentials;
 //! * `backup`: copying files to and from a backup; `download`: streaming a file;
+//! * `administration`: listing and deleting single files;
 //! * `deletions`: deleted accounts whose files are still to be removed.
 
 mod address;
+mod administration;
 mod backup;
 mod bucket;
 mod config;
@@ -21,6 +23,7 @@ mod files;
 mod metrics;
 
 pub use address::{SignedUploadParams, name_in_url};
+pub use administration::UploadedFile;
 pub use config::{S3BucketConfig, UploadsConfig, UploadsConfigError};
 pub use file_store::{ByteRange, FileStoreOpenError, FileTransferError, OpenedFile};
 pub use files::{

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::room::RoomSettings;
+
 /// `[muc]`: group chat rooms (XEP-0045), served on their own domains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -21,6 +23,12 @@ pub struct MucConfig {
     /// Average messages per second that an occupant may send to a room, with bursts of ten times as many.
     /// 0 is no limit.
     pub messages_per_second: u32,
+    /// Days to keep the archived messages of rooms; 0 keeps them forever. With PostgreSQL, a partition of the archive
+    /// is dropped only when the messages of rooms have expired too.
+    pub archive_max_age_days: u32,
+    /// The options with which a new room starts, each as `OPTION=VALUE`, such as `["persistentroom=1", "publicroom=0"]`.
+    /// `rookery room options ROOM` lists them. A room's owner can change them.
+    pub default_options: Vec<String>,
 }
 
 /// Who may create rooms.
@@ -35,9 +43,9 @@ pub enum RoomCreationPolicy {
 }
 
 /// An invalid `[muc]` setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("muc.{0} must be at least 1")]
-pub struct MucConfigError(&'static str);
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("muc.{0} {1}")]
+pub struct MucConfigError(&'static str, String);
 
 // === impl MucConfig ===
 
@@ -52,7 +60,13 @@ impl MucConfig {
             ("max_affiliations", self.max_affiliations),
         ];
         let none = limits.iter().find(|(_, limit)| *limit == 0);
-        none.map_or(Ok(()), |(key, _)| Err(MucConfigError(key)))
+        if let Some((key, _)) = none {
+            return Err(MucConfigError(key, "must be at least 1".to_owned()));
+        }
+        let defaults = RoomSettings::from_options(&self.default_options);
+        defaults
+            .map(drop)
+            .map_err(|problem| MucConfigError("default_options", problem))
     }
 }
 
@@ -64,6 +78,8 @@ impl Default for MucConfig {
             max_occupants: 10_000,
             max_affiliations: 20_000,
             messages_per_second: 0,
+            archive_max_age_days: 0,
+            default_options: Vec::new(),
         }
     }
 }
@@ -81,5 +97,23 @@ mod tests {
         let error = config.validate().unwrap_err().to_string();
         assert_eq!(error, "muc.max_occupants must be at least 1");
         assert_eq!(MucConfig::default().validate(), Ok(()));
+    }
+
+    #[test]
+    fn default_options_must_be_valid_options_of_a_room() {
+        for (option, is_valid) in [
+            ("persistentroom=1", true),
+            ("muc#roomconfig_whois=anyone", true),
+            ("persistentroom", false),
+            ("persistentroom=perhaps", false),
+            ("colour=red", false),
+            ("roomowners=a@b.example", false),
+        ] {
+            let config = MucConfig {
+                default_options: vec![option.to_owned()],
+                ..MucConfig::default()
+            };
+            assert_eq!(config.validate().is_ok(), is_valid, "{option}");
+        }
     }
 }

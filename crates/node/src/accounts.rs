@@ -2,19 +2,24 @@
 
 use std::sync::Arc;
 
-use rookery_admin::{AdminOperations, SessionControl};
+use rookery_admin::AdminServices;
 use rookery_auth::{AccountReferenceLocations, Authenticator, AuthenticatorDependencies};
 use rookery_extension::{ContactAddressKind, HostContactAddresses, VirtualHost, VirtualHosts};
 use rookery_files::UploadManager;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_muc::MucService;
 use rookery_stanza::BareJid;
+use rookery_storage::StoreAndMessageLog;
 use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
 use crate::stores::OpenedStores;
 use crate::{files, service_names};
 use rookery_config::{self as config, RookeryConfig};
+
+/// Maximum concurrent writes of the time of a login. Further logins are not recorded. The limit keeps a login storm
+/// from filling the store's queue.
+const MAX_LOGIN_WRITES: usize = 256;
 
 /// The dependencies of authentication and account administration.
 #[derive(Debug)]
@@ -42,9 +47,7 @@ impl AccountDependencies<'_> {
     pub fn authenticator(&self) -> Authenticator {
         let services = AuthenticatorDependencies {
             store: self.stores.store(),
-            // A task limit of 1 is enough, because password hashes do not count towards it. They
-            // run on blocking threads, and the authenticator limits their number itself.
-            scope: TaskScope::new("auth", self.runtime.clone(), 1),
+            scope: TaskScope::new("auth", self.runtime.clone(), MAX_LOGIN_WRITES),
             clock: Clock::system(),
             registry: self.registry.clone(),
             secret: self.secret,
@@ -54,14 +57,23 @@ impl AccountDependencies<'_> {
         Authenticator::new(&self.config.auth, hosts, services)
     }
 
-    /// Builds the administration operations.
-    pub fn operations(
-        &self,
-        authenticator: &Authenticator,
-        sessions: Option<Arc<dyn SessionControl>>,
-    ) -> AdminOperations {
-        let accounts = self.accounts(authenticator);
-        AdminOperations::new(accounts, self.host_names(), sessions, self.registry)
+    /// Builds the services of the administrative operations that need no running server.
+    pub fn admin_services(&self, authenticator: &Authenticator) -> AdminServices {
+        let data = StoreAndMessageLog {
+            store: self.stores.store(),
+            log: self.stores.log(),
+        };
+        AdminServices {
+            files: self.files.clone(),
+            last_logout: rookery_features::last_activity::last_logout,
+            is_clustered: self.config.cluster.listen.is_some(),
+            ..AdminServices::new(
+                self.accounts(authenticator),
+                self.host_names(),
+                data,
+                self.secret,
+            )
+        }
     }
 
     /// Builds the service that creates, changes and deletes accounts.
@@ -111,6 +123,7 @@ pub fn hosts(config: &RookeryConfig) -> VirtualHosts {
         invitations: host.invitations,
         user_search: host.user_search,
         archive: host.archive.unwrap_or(config.archive.enabled),
+        archive_search: host.archive_search,
         privacy_lists: host.privacy_lists,
         outages: host.outages.clone(),
         uploads: files::host_uploads(config, jid.domain()),
@@ -128,14 +141,24 @@ pub(crate) fn normalized_hosts(
         .filter_map(|host| Some((BareJid::parse(&host.name).ok()?, host)))
 }
 
-/// The archive retention settings of each host.
+/// The archive retention settings of each host, and of each room service whose messages expire.
 pub(crate) fn archive_configs(
     config: &RookeryConfig,
 ) -> Vec<(String, rookery_features::archive::ArchiveConfig)> {
-    let hosts = normalized_hosts(config);
-    hosts
-        .map(|(name, host)| (name.to_string(), archive(config, host)))
-        .collect()
+    let hosts =
+        normalized_hosts(config).map(|(name, host)| (name.to_string(), archive(config, host)));
+    let mut domains: Vec<_> = hosts.collect();
+    if config.muc.archive_max_age_days > 0 {
+        let names: Vec<String> = domains.iter().map(|(name, _)| name.clone()).collect();
+        let of_rooms = rookery_features::archive::ArchiveConfig {
+            max_age_days: config.muc.archive_max_age_days,
+            max_messages: 0,
+            ..config.archive.clone()
+        };
+        let rooms = service_names::rooms(config, &names).into_iter();
+        domains.extend(rooms.map(|name| (name, of_rooms.clone())));
+    }
+    domains
 }
 
 fn archive(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use rookery_admin::ClusterControl;
 use rookery_admin::cluster::{Cluster, Node, State};
 use rookery_cluster::{ClusterNode, ClusterSessionTransfer, NodeReplicationStatus, ProposeError};
@@ -102,6 +103,11 @@ impl ClusterControl for ClusterAdmin {
     async fn transfer_leadership(&self, node: u64) -> Result<(), String> {
         let led = self.node.transfer_leadership(MemberId(node)).await;
         led.map_err(|error| error.to_string())
+    }
+
+    async fn ask_other_nodes(&self, request: Bytes) -> Vec<(u64, Option<Bytes>)> {
+        let answers = self.peer_sessions.ask_all(request).await.into_iter();
+        answers.map(|(node, answer)| (node.0, answer)).collect()
     }
 }
 

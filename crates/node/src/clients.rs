@@ -45,12 +45,7 @@ impl NodeContext {
             arbiters: arbiters.handles(),
             authenticator,
             certificates: certificates.clone(),
-            client_addresses: self
-                .config
-                .listener
-                .pass
-                .is_enabled()
-                .then(|| self.client_addresses.clone()),
+            sessions: self.sessions.clone(),
             clock: self.clock.clone(),
             features,
             homes,

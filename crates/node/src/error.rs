@@ -11,6 +11,7 @@ use rookery_extension::FeatureConflictError;
 use rookery_lifecycle::{StartupOrShutdownWait, TaskSpawnError};
 use rookery_storage::StoreError;
 use rookery_storage_embedded::EmbeddedOpenError;
+use rookery_storage_postgres::PostgresOpenError;
 use rookery_storage_redis::RedisOpenError as RedisError;
 use rookery_telemetry::LogSetupError;
 use rookery_tls::CertificateError;
@@ -39,6 +40,9 @@ pub enum NodeError {
     /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] EmbeddedOpenError),
+    /// The store in PostgreSQL cannot be opened.
+    #[error(transparent)]
+    Postgres(#[from] PostgresOpenError),
     /// The store in Redis cannot be opened.
     #[error(transparent)]
     Redis(#[from] RedisError),
@@ -167,6 +171,7 @@ impl NodeError {
                 | Self::Token(_)
                 | Self::Files(_)
                 | Self::Federation(_)
+                | Self::Postgres(PostgresOpenError::Config(_))
                 | Self::Redis(RedisError::Config(_) | RedisError::File { .. })
                 | Self::Cluster(
                     ClusterError::DifferentClusters(..)

@@ -30,6 +30,7 @@ mod handover;
 mod log_limit;
 mod memory;
 mod node;
+mod operations;
 mod panics;
 mod pubsub;
 mod quiet;
@@ -70,7 +71,7 @@ pub use files::{
     open as open_files, open_with_secret as open_files_with_secret, warning as uploads_warning,
 };
 pub use sip::check_files as check_sip_files;
-pub use stores::{OpenedStoreBackend, OpenedStores};
+pub use stores::{OpenedStoreBackend, OpenedStores, SharedBackend};
 pub use threads::control_runtime;
 
 use node::ServerNode;
@@ -195,14 +196,21 @@ pub fn metrics() -> Result<Vec<MetricDescription>, NodeError> {
         Ok(registry.descriptions())
     }));
     control.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
-    Ok(with_redis_metrics(described?))
+    Ok(with_other_stores(described?))
 }
 
-/// Adds the metrics and label values that only the Redis store has.
-fn with_redis_metrics(mut known: Vec<MetricDescription>) -> Vec<MetricDescription> {
-    let registry = MetricRegistry::new();
-    rookery_storage_redis::describe(&registry);
-    for other in registry.descriptions() {
+/// Adds the metrics and label values that only the PostgreSQL and Redis stores have.
+fn with_other_stores(mut known: Vec<MetricDescription>) -> Vec<MetricDescription> {
+    let stores = [
+        rookery_storage_postgres::describe,
+        rookery_storage_redis::describe,
+    ];
+    let descriptions = stores.map(|describe| {
+        let registry = MetricRegistry::new();
+        describe(&registry);
+        registry.descriptions()
+    });
+    for other in descriptions.into_iter().flatten() {
         let Some(one) = known.iter_mut().find(|one| one.name == other.name) else {
             known.push(other);
             continue;

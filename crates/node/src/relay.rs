@@ -97,7 +97,7 @@ pub(crate) fn open_pass(context: &NodeContext, routing: &ServiceActorDeps) {
             .map(|host| host.name().to_owned())
             .collect(),
         relay: context.built_in.relay.relay().clone(),
-        clients: context.client_addresses.clone(),
+        clients: context.sessions.clone(),
         router: Arc::clone(&routing.inlet),
         nodes: routing.nodes.clone(),
         scope: context.scopes.pass.clone(),

@@ -1,11 +1,13 @@
 //! Sets up the room service and its administration.
 
 use async_trait::async_trait;
-use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room, RoomOperationError};
+use rookery_admin::AdminError;
+use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room};
 use rookery_lifecycle::Clock;
 use rookery_muc::room::RoomOverview;
 use rookery_muc::{MucDependencies, MucService, RoomAdminError};
 use rookery_stanza::BareJid;
+use rookery_stanza::payload::data_form::DataForm;
 use rookery_telemetry::MetricRegistry;
 
 use crate::{accounts, service_names};
@@ -23,6 +25,7 @@ pub(crate) fn prepare(
         config: config.muc.clone(),
         domains: service_names::rooms(config, &hosts),
         hosts,
+        searchable: service_names::searchable(config),
         clock: clock.clone(),
         registry: registry.clone(),
     })
@@ -32,33 +35,37 @@ pub(crate) fn prepare(
 #[derive(Debug)]
 pub(crate) struct RoomAdmin(pub(crate) MucService);
 
-fn address(text: &str) -> Result<BareJid, RoomOperationError> {
-    BareJid::parse(text)
-        .map_err(|error| RoomOperationError::Permanent(format!("\"{text}\": {error}")))
+fn address(text: &str) -> Result<BareJid, AdminError> {
+    BareJid::parse(text).map_err(|error| AdminError::refused(format!("\"{text}\": {error}")))
 }
 
-fn to_room_error(error: RoomAdminError) -> RoomOperationError {
+fn to_room_error(error: RoomAdminError) -> AdminError {
     let text = error.to_string();
     match error {
-        RoomAdminError::NoRoom(_) | RoomAdminError::Exists(_) | RoomAdminError::NoDomain(_) => {
-            RoomOperationError::Permanent(text)
-        }
+        RoomAdminError::NoRoom(_)
+        | RoomAdminError::Exists(_)
+        | RoomAdminError::NoDomain(_)
+        | RoomAdminError::Refused(_) => AdminError::refused(text),
         RoomAdminError::Closed | RoomAdminError::Store(_) | RoomAdminError::TimedOut => {
-            RoomOperationError::Temporary(text)
+            AdminError::failed(text)
         }
     }
 }
 
 #[async_trait]
 impl rookery_admin::RoomControl for RoomAdmin {
-    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, RoomOperationError> {
+    async fn list(
+        &self,
+        host: Option<&str>,
+        after: Option<&str>,
+    ) -> Result<Vec<String>, AdminError> {
         let after = after.map(address).transpose()?;
-        let rooms = self.0.list(after.as_ref(), MAX_ROOMS_PER_PAGE).await;
+        let rooms = self.0.list(host, after.as_ref(), MAX_ROOMS_PER_PAGE).await;
         let rooms = rooms.map_err(to_room_error)?;
         Ok(rooms.iter().map(BareJid::to_string).collect())
     }
 
-    async fn show(&self, room: &str) -> Result<Room, RoomOperationError> {
+    async fn show(&self, room: &str) -> Result<Room, AdminError> {
         let read = self.0.read(&address(room)?).await.map_err(to_room_error)?;
         let RoomOverview {
             name,
@@ -91,7 +98,7 @@ impl rookery_admin::RoomControl for RoomAdmin {
         room: &str,
         owner: &str,
         name: Option<String>,
-    ) -> Result<(), RoomOperationError> {
+    ) -> Result<(), AdminError> {
         let (room, owner) = (address(room)?, address(owner)?);
         self.0
             .create(&room, &owner, name)
@@ -99,21 +106,15 @@ impl rookery_admin::RoomControl for RoomAdmin {
             .map_err(to_room_error)
     }
 
-    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), RoomOperationError> {
+    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), AdminError> {
         let room = address(room)?;
         self.0.destroy(&room, reason).await.map_err(to_room_error)
     }
 
-    async fn affiliate(
-        &self,
-        room: &str,
-        user: &str,
-        affiliation: &str,
-    ) -> Result<(), RoomOperationError> {
+    async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), AdminError> {
         let (room, user) = (address(room)?, address(user)?);
         let named = rookery_muc::Affiliation::from_name(affiliation);
-        let unknown =
-            || RoomOperationError::Permanent(format!("{affiliation} is not an affiliation"));
+        let unknown = || AdminError::refused(format!("{affiliation} is not an affiliation"));
         let affiliation = named.ok_or_else(unknown)?;
         self.0
             .affiliate(&room, &user, affiliation)
@@ -121,8 +122,28 @@ impl rookery_admin::RoomControl for RoomAdmin {
             .map_err(to_room_error)
     }
 
-    async fn erase(&self, room: &str, user: &str) -> Result<usize, RoomOperationError> {
+    async fn erase(&self, room: &str, user: &str) -> Result<usize, AdminError> {
         let (room, user) = (address(room)?, address(user)?);
         self.0.erase(&room, &user).await.map_err(to_room_error)
+    }
+
+    async fn kick(
+        &self,
+        room: &BareJid,
+        nick: &str,
+        reason: Option<String>,
+    ) -> Result<(), AdminError> {
+        self.0.kick(room, nick, reason).await.map_err(to_room_error)
+    }
+
+    async fn configuration(&self, room: &BareJid) -> Result<DataForm, AdminError> {
+        self.0.configuration(room).await.map_err(to_room_error)
+    }
+
+    async fn configure(&self, room: &BareJid, form: DataForm) -> Result<(), AdminError> {
+        self.0
+            .configure_room(room, &form)
+            .await
+            .map_err(to_room_error)
     }
 }

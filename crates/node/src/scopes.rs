@@ -13,7 +13,7 @@ const MAX_FEDERATION_TASKS: usize = 65_536;
 /// Maximum number of concurrent tasks for accounts. Each waits for the store or runs an XMPP feature's handler.
 const MAX_ACCOUNT_TASKS: usize = 65_536;
 /// Limit of concurrent administration operations.
-const MAX_ADMIN_TASKS: usize = 16;
+const MAX_ADMIN_TASKS: usize = 128;
 /// Maximum number of tasks of the PASS proxy (XEP-0003), which serve its ports and send its
 /// replies.
 const MAX_PASS_TASKS: usize = 65_536;

@@ -33,6 +33,19 @@ pub(crate) fn rooms(config: &RookeryConfig, hosts: &[String]) -> Vec<String> {
     domains(config, hosts, config.muc.domains.as_ref(), "conference")
 }
 
+/// The domains whose archives can be searched: the hosts with `archive_search`, and their room services.
+pub(crate) fn searchable(config: &RookeryConfig) -> BTreeSet<String> {
+    let hosts = crate::accounts::normalized_hosts(config).filter(|(_, host)| host.archive_search);
+    let mut domains: BTreeSet<String> = hosts.map(|(jid, _)| jid.to_string()).collect();
+    let mut rooms = rooms(config, &domains.iter().cloned().collect::<Vec<_>>());
+    rooms.retain(|name| {
+        name.split_once('.')
+            .is_some_and(|(_, host)| domains.contains(host))
+    });
+    domains.extend(rooms);
+    domains
+}
+
 /// The pubsub service domains.
 pub(crate) fn pubsub(config: &RookeryConfig, hosts: &[String]) -> Vec<String> {
     domains(config, hosts, config.pubsub.domains.as_ref(), "pubsub")

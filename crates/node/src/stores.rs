@@ -1,18 +1,24 @@
 //! Opens the configured store and its message log.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_storage::backup::{
+    AccountExportStore, AccountImportStore, MessageLogExportStore, MessageLogImportStore,
+};
 use rookery_storage::message_log::MessageLog;
 use rookery_storage::{AccountDataStore, ClusterBootstrapStore, MeteredStore, StoreError};
 use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedStore};
-use rookery_storage_redis::RedisStore;
-use rookery_telemetry::MetricRegistry;
+use rookery_storage_postgres::{PostgresBackendLabel, PostgresStore};
+use rookery_storage_redis::{RedisBackendLabel, RedisStore};
+use rookery_telemetry::{MetricLabel, MetricRegistry};
 use tokio::runtime::Handle;
 
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
-use rookery_config::{self as config, StoreKind};
+use crate::service_names;
+use rookery_config::{self as config, RookeryConfig, StoreKind};
 
 /// The opened store: the storage traits, wrapped with metrics, and the concrete backend behind them.
 #[derive(Clone, Debug)]
@@ -28,8 +34,45 @@ pub struct OpenedStores {
 pub enum OpenedStoreBackend {
     /// The embedded store and message log, in files in `data_dir`.
     Embedded(Arc<EmbeddedStore>, Arc<EmbeddedMessageLog>),
-    /// The Redis store, which also holds the message log.
-    Redis(Arc<RedisStore>),
+    /// A store that several nodes can share, which also holds the message log.
+    Shared(Arc<dyn SharedBackend>),
+}
+
+/// A store that several nodes can share: PostgreSQL or Redis.
+pub trait SharedBackend:
+    AccountDataStore
+    + MessageLog
+    + ClusterBootstrapStore
+    + AccountExportStore
+    + AccountImportStore
+    + MessageLogExportStore
+    + MessageLogImportStore
+{
+    /// Checks that the servers are reachable and correctly configured.
+    fn health(&self) -> Result<(), StoreError>;
+
+    /// Stops accepting work, and finishes the queued writes.
+    fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
+}
+
+impl SharedBackend for PostgresStore {
+    fn health(&self) -> Result<(), StoreError> {
+        Self::health(self)
+    }
+
+    fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(Self::close(self))
+    }
+}
+
+impl SharedBackend for RedisStore {
+    fn health(&self) -> Result<(), StoreError> {
+        Self::health(self)
+    }
+
+    fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(Self::close(self))
+    }
 }
 
 // === impl OpenedStores ===
@@ -38,32 +81,58 @@ impl OpenedStores {
     /// Opens the store. Disk I/O runs on the blocking threads of `runtime`.
     ///
     /// # Errors
-    /// When the store cannot be opened. An unreachable Redis is not an error here: [`Self::health`] reports it.
+    /// When the store cannot be opened. An unreachable server is not an error here: [`Self::health`] reports it.
     pub async fn open(
-        config: &config::StoreConfig,
+        whole: &RookeryConfig,
         directory: &DataDirectory,
         runtime: &Handle,
         registry: &MetricRegistry,
     ) -> Result<Self, NodeError> {
+        let config = &whole.store;
         match config.kind {
             StoreKind::Embedded => Self::open_embedded(config, directory, runtime, registry).await,
+            StoreKind::Postgres => {
+                let searchable = service_names::searchable(whole);
+                let store =
+                    PostgresStore::open(&config.postgres, searchable, runtime.clone(), registry);
+                let timeout = config.postgres.retry_timeout();
+                Ok(Self::shared(
+                    store.await?,
+                    PostgresBackendLabel::Postgres,
+                    timeout,
+                    registry,
+                ))
+            }
             StoreKind::Redis => {
                 let store = RedisStore::open(&config.redis, runtime.clone(), registry).await?;
                 let timeout = config.redis.retry_timeout();
-                let measured = MeteredStore::new(
-                    Arc::clone(&store),
-                    rookery_storage_redis::RedisBackendLabel::Redis,
+                Ok(Self::shared(
+                    store,
+                    RedisBackendLabel::Redis,
                     timeout,
                     registry,
-                );
-                let measured = Arc::new(measured);
-                Ok(Self {
-                    store: measured.clone(),
-                    log: measured.clone(),
-                    claims: Some(measured),
-                    adapter: OpenedStoreBackend::Redis(store),
-                })
+                ))
             }
+        }
+    }
+
+    fn shared(
+        store: Arc<impl SharedBackend + 'static>,
+        backend: impl MetricLabel,
+        timeout: Duration,
+        registry: &MetricRegistry,
+    ) -> Self {
+        let measured = Arc::new(MeteredStore::new(
+            Arc::clone(&store),
+            backend,
+            timeout,
+            registry,
+        ));
+        Self {
+            store: measured.clone(),
+            log: measured.clone(),
+            claims: Some(measured),
+            adapter: OpenedStoreBackend::Shared(store),
         }
     }
 
@@ -101,7 +170,7 @@ impl OpenedStores {
             OpenedStoreBackend::Embedded(store, log) => {
                 Ok(store.migrate_legacy_messages(&**log).await?)
             }
-            OpenedStoreBackend::Redis(_) => Ok(()),
+            OpenedStoreBackend::Shared(_) => Ok(()),
         }
     }
 
@@ -133,7 +202,7 @@ impl OpenedStores {
     pub fn health(&self) -> Result<(), StoreError> {
         match &self.adapter {
             OpenedStoreBackend::Embedded(store, log) => store.health().and_then(|()| log.health()),
-            OpenedStoreBackend::Redis(store) => store.health(),
+            OpenedStoreBackend::Shared(store) => store.health(),
         }
     }
 
@@ -144,7 +213,7 @@ impl OpenedStores {
                 log.close().await;
                 store.close().await;
             }
-            OpenedStoreBackend::Redis(store) => store.close().await,
+            OpenedStoreBackend::Shared(store) => store.close().await,
         }
     }
 }

@@ -192,13 +192,13 @@ async fn a_wrong_cluster_wrong_store_or_missing_raft_log_gives_a_helpful_error()
     let [ours, theirs] = [&ours, &theirs].map(|one| one["cluster"].as_str().unwrap().to_owned());
 
     // Use the peers of one cluster with the Redis of the other.
-    std::mem::swap(&mut verona.redis, &mut padua.redis);
+    std::mem::swap(&mut verona.store, &mut padua.store);
     let message = refused(&mut verona).await;
     assert!(
         message.contains(&format!("the store belongs to cluster {theirs}")),
         "{message}"
     );
-    std::mem::swap(&mut verona.redis, &mut padua.redis);
+    std::mem::swap(&mut verona.store, &mut padua.store);
 
     // Use the disk of one cluster with the peers of the other.
     padua.nodes[0].terminate().await.unwrap();

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use rookery_testkit::{Client, Cluster, Server, ServerOptions};
+use rookery_testkit::{Client, Cluster, Postgres, Server, ServerOptions};
 
 /// Limit on the number of series per node.
 const MAX_SERIES: usize = 8_000;
@@ -250,7 +250,11 @@ async fn every_documented_series_exists_from_startup() {
     let knows_the_other = "rookery_cluster_peer_state";
     let node = &cluster.nodes[1];
     node.until_metric(knows_the_other, 1.0).await.unwrap();
-    for (name, mut family) in exposed(node).await {
+    let postgres = Postgres::start().unwrap();
+    let mut on_postgres = options(&[]);
+    on_postgres.extra += &postgres.configuration();
+    let on_postgres = exposed(&Server::start(on_postgres).await.unwrap()).await;
+    for (name, mut family) in exposed(node).await.into_iter().chain(on_postgres) {
         let known = families.entry(name).or_default();
         known.series.append(&mut family.series);
         known.kind = family.kind;
@@ -301,7 +305,13 @@ fn metrics_named_in_the_operations_docs_exist() {
     // Take the valid metric names from `metrics.md`; another test checks that page against `/metrics`.
     let reference = page("metrics.md");
     let known: BTreeSet<&str> = reference.split(|byte| !is_part(byte)).collect();
-    for name in ["running.md", "cluster.md", "redis.md", "components.md"] {
+    for name in [
+        "running.md",
+        "cluster.md",
+        "postgres.md",
+        "redis.md",
+        "components.md",
+    ] {
         let page = page(name);
         let words = page.split(|byte| !is_part(byte));
         let is_metric = |word: &&str| word.starts_with("rookery_") || word.starts_with("process_");

@@ -33,6 +33,20 @@ fn run(server: &Server, arguments: &[&str]) -> (i32, String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_log_says_when_a_client_asks_for_a_domain_that_is_not_served() {
+    let mut server = Server::start(ServerOptions::default()).await.unwrap();
+    let mut client = Client::connect(server.c2s).await.unwrap();
+    drop(client.open("127.0.0.1").await);
+    while client.element().await.is_ok() {}
+    server.terminate().await.unwrap();
+    assert!(
+        server.log().contains("a domain that is not served"),
+        "{}",
+        server.log()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn check_ready_reports_the_servers_readiness() {
     let mut server = server(&[]).await;
     let (code, out, err) = run(&server, &["check", "ready"]);

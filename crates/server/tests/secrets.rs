@@ -148,6 +148,20 @@ fn a_password_in_a_redis_url_is_not_shown() {
 }
 
 #[test]
+fn a_password_in_a_postgresql_url_is_not_shown() {
+    let workdir = SecretsDir::new();
+    for url in [
+        format!("postgresql://user:{SECRET}@127.0.0.1/db"),
+        format!("postgresql://user:{SECRET}/?@127.0.0.1/db"),
+        format!("postgresql://127.0.0.1/db?password={SECRET}"),
+        format!("host=127.0.0.1 password={SECRET}"),
+    ] {
+        workdir.refuses(&format!("[store.postgres]\nurl = \"{url}\"\n"), &[]);
+        workdir.refuses("", &[("ROOKERY_STORE_POSTGRES_URL", url.as_str())]);
+    }
+}
+
+#[test]
 fn a_secret_in_the_environment_is_not_shown() {
     let workdir = SecretsDir::new();
     for name in [

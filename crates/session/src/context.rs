@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_delivery::{AccountActors, SessionTransfer};
+use rookery_delivery::{AccountActors, SessionRegistry, SessionTransfer};
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_telemetry::MetricRegistry;
 
@@ -19,6 +19,8 @@ pub struct SessionContext {
     pub homes: Arc<dyn AccountActors>,
     /// Moves sessions to other nodes, or saves them in the store when this node stops. `None` if neither is available.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
+    /// The registry in which sessions list themselves.
+    pub registry: SessionRegistry,
     /// The current `[session]` settings.
     pub config: ReloadableSettings<SessionConfig>,
     /// Time source for timeouts and delay stamps.
@@ -40,6 +42,7 @@ impl SessionContext {
     pub fn new(
         homes: Arc<dyn AccountActors>,
         session_transfer: Option<Arc<dyn SessionTransfer>>,
+        sessions: SessionRegistry,
         config: SessionConfig,
         clock: Clock,
         registry: &MetricRegistry,
@@ -49,6 +52,7 @@ impl SessionContext {
         Arc::new(Self {
             homes,
             session_transfer,
+            registry: sessions,
             metrics: SessionMetrics::register(registry, clock.clone()),
             resumable: ResumableStreams::new(config.clone(), stream_management.clone()),
             stream_management,

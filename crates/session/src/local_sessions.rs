@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Addr, AsyncContext, Context};
+use actix::{AsyncContext, Context};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
@@ -113,36 +113,35 @@ impl SessionActor {
             shared.config.get().max_outgoing_bytes,
             queued,
         ));
-        let for_port = Arc::clone(&budget);
-        let session: Addr<Self> = Self::create(|ctx| {
-            ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
-            let mut session = Session::new(saved.key.id);
-            session.bind(saved.key.jid.clone());
-            let mut actor = Self {
-                session,
-                shared: Arc::clone(shared),
-                budget,
-                connection_id: ConnectionId::default(),
-                attachment: SessionConnectionState::Detached,
-                is_connection_closed: true,
-                managed: None,
-                gate: InactiveClientFilter::default(),
-                undelivered: Vec::new(),
-                returned_count: 0,
-                retried_confirmations: 0,
-                in_flight: None,
-                positions: std::mem::take(&mut saved.positions),
-                requests: std::mem::take(&mut saved.requests),
-                recent_room_messages: saved.recent_room_messages.take(),
-            };
-            actor.restore_state(saved, ctx);
-            actor
-        });
-        Arc::new(SessionDeliveryHandle::new(
+        let mut ctx = Context::<Self>::new();
+        ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
+        let metrics = Arc::clone(&shared.metrics);
+        let port = SessionDeliveryHandle::new(ctx.address(), Arc::clone(&budget), metrics);
+        let port: Arc<dyn SessionDeliverySink> = Arc::new(port);
+        let mut session = Session::new(saved.key.id);
+        session.bind(saved.key.jid.clone());
+        let mut actor = Self {
             session,
-            for_port,
-            Arc::clone(&shared.metrics),
-        ))
+            shared: Arc::clone(shared),
+            budget,
+            connection_id: ConnectionId::default(),
+            attachment: SessionConnectionState::Detached,
+            is_connection_closed: true,
+            managed: None,
+            gate: InactiveClientFilter::default(),
+            undelivered: Vec::new(),
+            returned_count: 0,
+            retried_confirmations: 0,
+            in_flight: None,
+            positions: std::mem::take(&mut saved.positions),
+            requests: std::mem::take(&mut saved.requests),
+            recent_room_messages: saved.recent_room_messages.take(),
+            registration: None,
+        };
+        actor.register(Arc::downgrade(&port));
+        actor.restore_state(saved, &mut ctx);
+        ctx.run(actor);
+        port
     }
 
     fn restore_state(&mut self, saved: SavedSession, ctx: &mut Context<Self>) {

@@ -44,6 +44,20 @@ impl StanzaDedupId {
         Self { session, count }
     }
 
+    /// Creates the id for a presence that `session` sends to a room. The room needs the session's id, so `arrival`, the
+    /// id that the presence arrived with, is folded into the count.
+    pub fn of_presence(session: u64, arrival: Self) -> Self {
+        let number = arrival.session.wrapping_add(arrival.count) << 1;
+        let count = number & !(CONTENT_FLAG | REDELIVERY_FLAG);
+        Self { session, count }
+    }
+
+    /// The number that tells a presence from the sender's other ones, if the id has one. Nodes of the previous version
+    /// give every presence the count 1.
+    pub fn presence_number(self) -> Option<u64> {
+        (self.count > 1 && !self.is_of_content()).then_some(self.count)
+    }
+
     /// If the message is being routed again for one session that has not received it, returns that
     /// session's id.
     pub fn redelivery_session(self) -> Option<u64> {

@@ -88,6 +88,8 @@ pub const CARBONS: &str = "urn:xmpp:carbons:2";
 pub const FORWARD: &str = "urn:xmpp:forward:0";
 /// XEP-0313: Message Archive Management.
 pub const ARCHIVE: &str = "urn:xmpp:mam:2";
+/// XEP-0431: Full Text Search in MAM.
+pub const FULL_TEXT_SEARCH: &str = "urn:xmpp:fulltext:0";
 /// XEP-0352: Client State Indication.
 pub const CLIENT_STATE: &str = "urn:xmpp:csi:0";
 /// XEP-0424: Message Retraction.

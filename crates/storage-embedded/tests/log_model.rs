@@ -119,6 +119,7 @@ fn comparable(row: &MessageRow) -> (u64, StanzaDedupId, u64, Jid, MessageStorage
         with,
         purpose,
         payload,
+        foreign_id: _,
     } = row.clone();
     (
         id.order(),

@@ -88,7 +88,10 @@ impl RedisHealth {
         let mut known = self.fault.lock();
         if *known != fault {
             if let Some(fault) = &fault {
-                tracing::error!(fault, "Redis is unusable, so this node is marked not ready");
+                tracing::error!(
+                    fault,
+                    "Redis is unusable; if that lasts 30 seconds, this node is marked not ready"
+                );
             } else {
                 tracing::info!("the Redis store is ready");
             }

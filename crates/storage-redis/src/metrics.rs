@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_storage::metrics::StoreGauges;
+use rookery_storage::metrics::{RemoteStoreMetrics, StoreGauges};
 use rookery_telemetry::{Counter, Histogram, LabeledMetric, MetricRegistry, label};
 
 label! {
@@ -27,24 +27,13 @@ pub(crate) struct RedisMetrics {
 
 impl RedisMetrics {
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
+        let remote = RemoteStoreMetrics::register(registry);
         Self {
             gauges: StoreGauges::register(registry),
-            reconnects: registry.counters("store_reconnects_total", "Reconnections to the store."),
-            degraded: registry.counters(
-                "store_degraded_writes_total",
-                "Times that fewer Redis replicas than `store.redis.replicas` confirmed a write in \
-                 time.",
-            ),
-            rows: registry.counter(
-                "message_log_rows_total",
-                "Messages appended to the message log (archive and offline storage), counted once \
-                 for each account that stores them.",
-            ),
-            commits: registry.histogram(
-                "message_log_commit_duration_seconds",
-                "Time to durably write one batch to the message log, which holds archived and \
-                 offline messages.",
-            ),
+            reconnects: remote.reconnects,
+            degraded: remote.degraded,
+            rows: remote.rows,
+            commits: remote.commits,
         }
     }
 

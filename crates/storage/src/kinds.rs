@@ -5,6 +5,7 @@
 
 /// Every kind of record that the server stores.
 pub const ALL: &[&str] = &[
+    "account_status",
     "approved_contact",
     "archive",
     "blocking",

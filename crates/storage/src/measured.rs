@@ -11,9 +11,9 @@ use rookery_telemetry::{CounterFamily3, HistogramFamily2, MetricLabel, MetricReg
 use tokio::time::Instant;
 
 use crate::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, LastIdAndUndeliveredCount, MessageLog,
-    MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
-    NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ForeignArchiveId, LastIdAndUndeliveredCount,
+    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
+    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet, WordFilter,
 };
 use crate::metrics::{StoreOperationLabel, StoreOperationOutcome};
 use crate::{
@@ -276,6 +276,18 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
         .await
     }
 
+    async fn scan_by_words(
+        &self,
+        account: &BareJid,
+        scan: MessageLogScan,
+        words: WordFilter,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<MessageLogScanResult> {
+        let scan = self.inner.scan_by_words(account, scan, words, limit, bytes);
+        self.measure(StoreOperationLabel::ReadLog, scan).await
+    }
+
     async fn get(
         &self,
         account: &BareJid,
@@ -299,6 +311,18 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
         self.measure(
             StoreOperationLabel::ReadLog,
             self.inner.count(account, filter, limit),
+        )
+        .await
+    }
+
+    async fn find_foreign(
+        &self,
+        account: &BareJid,
+        id: &ForeignArchiveId,
+    ) -> Result<Option<StoredMessageId>> {
+        self.measure(
+            StoreOperationLabel::ReadLog,
+            self.inner.find_foreign(account, id),
         )
         .await
     }

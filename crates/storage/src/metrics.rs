@@ -1,6 +1,8 @@
 //! The metrics that all storage backends have in common.
 
-use rookery_telemetry::{Gauge, GaugeFamily, LabeledMetric, MetricLabel, MetricRegistry, label};
+use rookery_telemetry::{
+    Counter, Gauge, GaugeFamily, Histogram, LabeledMetric, MetricLabel, MetricRegistry, label,
+};
 
 label! {
     /// A store operation.
@@ -90,6 +92,43 @@ impl<Backend: MetricLabel> StoreGauges<Backend> {
             bytes: registry.gauges("store_bytes", "Size of the store in bytes."),
             queue_length: registry
                 .family("store_queue_operations", "Operations queued for the store."),
+        }
+    }
+}
+
+/// The metrics of a backend that is reached over the network.
+#[derive(Clone, Debug)]
+pub struct RemoteStoreMetrics<Backend: MetricLabel> {
+    /// Connections that replaced a lost one.
+    pub reconnects: LabeledMetric<Counter, (Backend,)>,
+    /// Writes that the required replicas did not confirm.
+    pub degraded: LabeledMetric<Counter, (Backend,)>,
+    /// Messages appended to message logs.
+    pub rows: Counter,
+    /// How long a batch of writes took until it was acknowledged.
+    pub commits: Histogram,
+}
+
+impl<Backend: MetricLabel> RemoteStoreMetrics<Backend> {
+    /// Registers the metrics.
+    pub fn register(registry: &MetricRegistry) -> Self {
+        Self {
+            reconnects: registry.counters("store_reconnects_total", "Reconnections to the store."),
+            degraded: registry.counters(
+                "store_degraded_writes_total",
+                "Writes that were not acknowledged, because too few Redis replicas or PostgreSQL \
+                 standbys confirmed them.",
+            ),
+            rows: registry.counter(
+                "message_log_rows_total",
+                "Messages appended to the message log (archive and offline storage), counted once \
+                 for each account that stores them.",
+            ),
+            commits: registry.histogram(
+                "message_log_commit_duration_seconds",
+                "Time to durably write one batch to the message log, which holds archived and \
+                 offline messages.",
+            ),
         }
     }
 }

@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use crate::balancer::Balancer;
 use crate::drain_loop::NodeDrainLoop;
 use crate::network::NamespacedTestNetwork;
-use crate::redis::Redis;
 use crate::server::{Server, ServerOptions, free_address};
+use crate::shared_store::SharedStore;
 
 /// The environment variable that sets how many nodes [`Server::start_any`] starts.
 const NODES: &str = "TEST_NODES";
@@ -31,7 +31,7 @@ pub fn moves() -> bool {
     clippy::disallowed_methods,
     reason = "tests are configured through the environment"
 )]
-fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
@@ -46,19 +46,19 @@ pub struct Cluster {
     /// The options with which the next added node starts.
     pub options: ServerOptions,
     founder: Option<SocketAddr>,
-    /// The Redis that the next added node uses as its store.
-    pub redis: Redis,
+    /// The store that the next added node uses.
+    pub store: SharedStore,
     /// The network between the nodes, if not loopback.
     pub network: Option<NamespacedTestNetwork>,
 }
 
-/// Keeps the rest of a cluster running (the other nodes, Redis and the load balancers) while a test
+/// Keeps the rest of a cluster running (the other nodes, the store and the load balancers) while a test
 /// uses the cluster as if it were a single server.
 #[derive(Debug)]
 pub(crate) struct BackgroundClusterNodes {
     pub(crate) nodes: Vec<Server>,
     _mover: Option<NodeDrainLoop>,
-    _redis: Redis,
+    _store: SharedStore,
     _balancers: [Balancer; 3],
 }
 
@@ -85,11 +85,24 @@ impl Cluster {
         let store = network
             .as_ref()
             .map_or(Ipv4Addr::LOCALHOST.into(), NamespacedTestNetwork::store);
+        Self::start_on(SharedStore::start_at(store)?, network, nodes, options).await
+    }
+
+    /// Starts `nodes` nodes on this store.
+    ///
+    /// # Errors
+    /// When one of them does not start.
+    pub async fn start_on(
+        store: SharedStore,
+        network: Option<NamespacedTestNetwork>,
+        nodes: usize,
+        options: ServerOptions,
+    ) -> io::Result<Self> {
         let mut cluster = Self {
             nodes: Vec::with_capacity(nodes),
             options,
             founder: None,
-            redis: Redis::start_at(store)?,
+            store,
             network,
         };
         for _ in 0..nodes {
@@ -123,11 +136,11 @@ impl Cluster {
             options.authority = self.nodes.first().map(|node| node.data().join("tls"));
         }
         // All nodes share one upload directory.
-        let files = self.redis.directory().join("files");
+        let files = self.store.directory().join("files");
         options.extra = format!(
             "{}{}\n[uploads]\ndirectory = \"{}\"\nshared = true\n[cluster]\nlisten = \"{listen}\"\npeers = [{peers}]\nplaintext = true\n",
             options.extra,
-            self.redis.configuration(),
+            self.store.configuration(),
             files.display()
         );
         let node = Server::start(options).await?;
@@ -150,7 +163,7 @@ impl Cluster {
         first.others = Some(BackgroundClusterNodes {
             nodes: self.nodes,
             _mover: mover,
-            _redis: self.redis,
+            _store: self.store,
             _balancers: [c2s, c2s_tls, http],
         });
         Ok(first)

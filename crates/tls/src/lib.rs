@@ -6,6 +6,7 @@
 //! * [`certificate_warnings`] reports certificate problems that clients may hit.
 //! * [`clean_pem`] normalises PEM files for other libraries.
 //! * [`S2sTls`] secures server-to-server streams.
+//! * [`client_config`] secures connections to a database.
 //! * [`NodeTls`] provides mutual TLS between cluster nodes.
 //! * [`server_end_point`] and [`xmpp_addresses`] extract the certificate data that SASL needs.
 //!
@@ -14,6 +15,7 @@
 mod acceptor;
 mod actual_content;
 mod certificate;
+mod client;
 mod client_identity;
 mod client_trust;
 mod config;
@@ -38,6 +40,7 @@ mod tests;
 
 pub use acceptor::ClientTlsAcceptor;
 pub use actual_content::UnexpectedFileContent;
+pub use client::client_config;
 pub use client_identity::xmpp_addresses;
 pub use config::{HostTlsConfig, MinimumTlsVersion, TlsConfig};
 pub use dane::TlsaRecord;

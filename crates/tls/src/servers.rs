@@ -214,7 +214,7 @@ impl S2sTls {
 }
 
 /// The authorities in this PEM file, or else those that the system trusts.
-fn trusted_roots(authorities: Option<&Path>) -> Result<RootCertStore, CertificateError> {
+pub(crate) fn trusted_roots(authorities: Option<&Path>) -> Result<RootCertStore, CertificateError> {
     let Some(path) = authorities else {
         return Ok(system_roots());
     };
@@ -226,7 +226,7 @@ fn trusted_roots(authorities: Option<&Path>) -> Result<RootCertStore, Certificat
 fn system_roots() -> RootCertStore {
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
-        tracing::warn!(%error, "cannot read a CA certificate from the system trust store; federation does not trust that CA");
+        tracing::warn!(%error, "cannot read a CA certificate from the system trust store; that CA is not trusted");
     }
     let mut trusted = RootCertStore::empty();
     trusted.add_parsable_certificates(found.certs);

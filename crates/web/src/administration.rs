@@ -6,14 +6,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix_web::dev::Extensions;
-use actix_web::http::{Method, StatusCode, header};
+use actix_web::http::{StatusCode, header};
 use actix_web::rt::net::UnixStream;
 use actix_web::{HttpRequest, HttpResponse, web};
-use rookery_admin::http::{AdminHttpOperation, MAX_BODY_BYTES, PATH_PREFIX};
-use rookery_admin::{AdminCaller, AdminOperations, AdminTokens, Request, Response, openapi};
-use rookery_lifecycle::{ReloadableSettings, StartStopProgressReporter, TaskScope, TaskSpawnError};
+use rookery_admin::console::TextPairs;
+use rookery_admin::{
+    AdminCaller, AdminError, AdminOperations, AdminResult, AdminTokens, AnyOperation, JsonFields,
+    MAX_BODY_BYTES, PATH_PREFIX, openapi,
+};
+use rookery_lifecycle::{
+    Clock, ReloadableSettings, StartStopProgressReporter, TaskScope, TaskSpawnError,
+};
 use rookery_telemetry::{CounterFamily, MetricRegistry, label};
-use serde_json::{Map, Value};
 use tokio::sync::oneshot;
 
 /// Timeout for receiving the body of an administration request.
@@ -24,7 +28,7 @@ label! {
     enum AdminDenialReason("reason") {
         /// The request has no token.
         NoToken = "no_token",
-        /// The token is unknown.
+        /// The token is unknown or expired.
         UnknownToken = "unknown_token",
         /// The caller on the Unix socket runs as a different system user than the server.
         OtherUser = "other_user",
@@ -35,7 +39,8 @@ label! {
 #[derive(Clone, Debug)]
 pub struct AdminApi {
     operations: Arc<OnceLock<AdminOperations>>,
-    tokens: ReloadableSettings<AdminTokens>,
+    pub(crate) tokens: ReloadableSettings<AdminTokens>,
+    clock: Clock,
     /// The task group in which operations run, so that they complete even if the caller
     /// disconnects.
     scope: TaskScope,
@@ -63,6 +68,7 @@ impl AdminApi {
         Self {
             operations: Arc::default(),
             tokens: ReloadableSettings::new(tokens),
+            clock: Clock::system(),
             scope,
             denied,
             wait: StartStopProgressReporter::default(),
@@ -113,11 +119,11 @@ impl AdminApi {
             };
             return Err(self.deny(AdminDenialReason::NoToken, missing));
         };
-        let actor = tokens.authenticate(token, from);
+        let actor = tokens.authenticate(token, from, self.clock.unix_millis());
         actor.ok_or_else(|| {
             self.deny(
                 AdminDenialReason::UnknownToken,
-                "this token is not known: it matches no [[admin.token]]",
+                "this token is not known: it matches no [[admin.token]], or has expired",
             )
         })
     }
@@ -125,35 +131,42 @@ impl AdminApi {
     fn deny(&self, denial: AdminDenialReason, reason: &str) -> HttpResponse {
         self.denied.of(denial).increment();
         let reason = reason.to_owned();
-        json_response(StatusCode::UNAUTHORIZED, &Response::Forbidden { reason })
+        let mut response = json_response(401, &AdminError::Forbidden { reason });
+        response.headers_mut().insert(
+            header::WWW_AUTHENTICATE,
+            header::HeaderValue::from_static("Bearer"),
+        );
+        response
     }
 
-    async fn execute(&self, actor: AdminCaller, request: Request) -> Response {
-        let failed = |reason: &str| Response::Failed {
-            reason: reason.to_owned(),
-        };
+    pub(crate) fn count_unknown_token(&self) {
+        self.denied.of(AdminDenialReason::UnknownToken).increment();
+    }
+
+    /// Runs `work` in a task of its own, which completes even if the caller disconnects.
+    pub(crate) async fn run<
+        T: Send + 'static,
+        Work: Future<Output = AdminResult<T>> + Send + 'static,
+    >(
+        &self,
+        work: impl FnOnce(AdminOperations) -> Work,
+    ) -> AdminResult<T> {
         let Some(operations) = self.operations.get().cloned() else {
-            let wait = self
-                .wait
-                .current()
-                .map(|wait| format!(", {wait}"))
-                .unwrap_or_default();
-            return failed(&format!(
+            let wait = self.wait.current().map(|wait| format!(", {wait}"));
+            let wait = wait.unwrap_or_default();
+            return Err(AdminError::failed(format!(
                 "the server is starting{wait}; try again when it is ready"
-            ));
+            )));
         };
-        let (done, outcome) = oneshot::channel();
-        let task = async move {
-            let response = operations.perform(&actor, request).await;
-            // Ignore a failed send: the caller has disconnected, but the operation has completed.
-            drop(done.send(response));
-        };
+        let ((done, outcome), work) = (oneshot::channel(), work(operations));
+        let task = async move { drop(done.send(work.await)) };
+        let stopping = || AdminError::failed("the server is shutting down");
         match self.scope.spawn("administration", task) {
-            Ok(()) => outcome
-                .await
-                .unwrap_or_else(|_| failed("the server is shutting down")),
-            Err(TaskSpawnError::Ended) => failed("the server is shutting down"),
-            Err(TaskSpawnError::Full) => failed("too many concurrent requests; try again"),
+            Ok(()) => outcome.await.map_err(|_| stopping())?,
+            Err(TaskSpawnError::Ended) => Err(stopping()),
+            Err(TaskSpawnError::Full) => Err(AdminError::failed(
+                "too many concurrent requests; try again",
+            )),
         }
     }
 }
@@ -193,65 +206,66 @@ async fn handle_request(
         Ok(actor) => actor,
         Err(denied) => return denied,
     };
-    let refused = |status, reason: String| json_response(status, &Response::Refused { reason });
     let name = http.match_info().query("operation");
-    let Some(operation) = AdminHttpOperation::named(name) else {
+    let Some(operation) = AnyOperation::named(name) else {
         let reason = format!("there is no operation {name}; see {PATH_PREFIX}openapi.json");
-        return refused(StatusCode::NOT_FOUND, reason);
+        return json_response(404, &AdminError::refused(reason));
     };
-    let method = if operation.is_mutating() {
-        Method::POST
+    let method = if operation.spec.is_mutating {
+        "POST"
     } else {
-        Method::GET
+        "GET"
     };
-    if http.method() != method {
-        let reason = format!("{name} requires the method {method}");
-        return refused(StatusCode::METHOD_NOT_ALLOWED, reason);
+    if http.method().as_str() != method {
+        let mut response = json_response(
+            405,
+            &AdminError::refused(format!("{name} requires the method {method}")),
+        );
+        response
+            .headers_mut()
+            .insert(header::ALLOW, header::HeaderValue::from_static(method));
+        return response;
     }
-    let fields = if operation.is_mutating() {
-        body(payload).await
-    } else {
-        query(&http)
+    let answer = async {
+        let fields = if operation.spec.is_mutating {
+            json_fields(&read_body(payload, MAX_BODY_BYTES).await?)?
+        } else {
+            operation.fields_from_text(text_pairs(http.query_string())?)?
+        };
+        administration
+            .run(|all| async move { all.perform(&actor, operation, fields).await })
+            .await
     };
-    let request = fields.and_then(|fields| operation.request(fields).map_err(|e| e.to_string()));
-    match request {
-        Ok(request) => {
-            let response = administration.execute(actor, request).await;
-            let status = StatusCode::from_u16(response.status());
-            json_response(
-                status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
-                &response,
-            )
-        }
-        Err(reason) => refused(StatusCode::BAD_REQUEST, reason),
+    match answer.await {
+        Ok(answer) => json_response(200, &answer),
+        Err(error) => json_response(error.status(), &error),
     }
 }
 
-/// Reads the parameters of a mutating operation from the JSON body.
-async fn body(payload: web::Payload) -> Result<Map<String, Value>, String> {
-    let read = tokio::time::timeout(BODY_TIMEOUT, payload.to_bytes_limited(MAX_BODY_BYTES)).await;
-    let read = read.map_err(|_| "the request did not arrive in time".to_owned())?;
-    let read = read.map_err(|_| format!("the request has more than {MAX_BODY_BYTES} bytes"))?;
-    let bytes = read.map_err(|error| error.to_string())?;
-    if bytes.is_empty() {
-        return Ok(Map::new());
+pub(crate) async fn read_body(payload: web::Payload, limit: usize) -> AdminResult<web::Bytes> {
+    let read = tokio::time::timeout(BODY_TIMEOUT, payload.to_bytes_limited(limit)).await;
+    let read = read.map_err(|_| AdminError::invalid("request", "did not arrive in time"))?;
+    let read =
+        read.map_err(|_| AdminError::invalid("request", format!("has more than {limit} bytes")))?;
+    read.map_err(|error| AdminError::invalid("request", error))
+}
+
+fn json_fields(body: &[u8]) -> AdminResult<JsonFields> {
+    if body.is_empty() {
+        return Ok(JsonFields::new());
     }
-    serde_json::from_slice(&bytes)
-        .map_err(|error| format!("the request is not a JSON object: {error}"))
+    serde_json::from_slice(body)
+        .map_err(|error| AdminError::invalid("request", format!("is not a JSON object: {error}")))
 }
 
-/// Reads the parameters of a read-only operation from the query string.
-fn query(http: &HttpRequest) -> Result<Map<String, Value>, String> {
-    let pairs = web::Query::<Vec<(String, String)>>::from_query(http.query_string());
-    let pairs = pairs.map_err(|error| error.to_string())?.into_inner();
-    let fields = pairs
-        .into_iter()
-        .map(|(name, value)| (name, Value::String(value)));
-    Ok(fields.collect())
+/// Parses a query string or a form.
+pub(crate) fn text_pairs(text: &str) -> AdminResult<TextPairs> {
+    let pairs = web::Query::from_query(text).map_err(|error| AdminError::invalid("request", error));
+    pairs.map(web::Query::into_inner)
 }
 
-fn json_response(status: StatusCode, response: &Response) -> HttpResponse {
-    HttpResponse::build(status)
+fn json_response(status: u16, body: &impl serde::Serialize) -> HttpResponse {
+    HttpResponse::build(StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR))
         .insert_header((header::CACHE_CONTROL, "no-store"))
-        .json(response)
+        .json(body)
 }

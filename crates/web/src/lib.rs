@@ -10,6 +10,7 @@
 
 mod administration;
 mod clients;
+mod console;
 mod health;
 mod heartbeats;
 mod listening;

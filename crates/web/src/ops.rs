@@ -13,6 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::administration::{self, AdminApi};
+use crate::console;
 use crate::health::NodeHealth;
 use crate::listening;
 use crate::probes::{self, ProbeResult};
@@ -26,8 +27,8 @@ const STOP_SECONDS: u64 = 2;
 
 /// `[listener.ops]`: metrics, probes and administration over HTTP.
 ///
-/// Serves `/metrics`, `/livez`, `/readyz`, `/readyz?verbose`, `/startupz`, and `/admin/v1`, which needs a token from
-/// `[[admin.token]]`. The traffic is not encrypted, so keep it off public addresses.
+/// Serves `/metrics`, `/livez`, `/readyz`, `/readyz?verbose`, `/startupz`, `/admin/v1` and `/console/`. The last two need
+/// a token from `[[admin.token]]`. The traffic is not encrypted, so keep it off public addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct OpsListenerConfig {
@@ -99,6 +100,7 @@ pub fn listen(
             .route("/readyz", get_or_head().to(ready))
             .route("/startupz", get_or_head().to(started))
             .configure(administration::routes)
+            .configure(console::routes)
     })
     .on_connect(move |connection, data| administration::record_local_user(connection, owner, data))
     .workers(1)

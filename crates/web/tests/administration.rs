@@ -16,15 +16,17 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use rookery_admin::access::{AdminTokenConfig, new_token};
 use rookery_admin::cluster::{Cluster, ClusterControl, State};
+use rookery_admin::operations::MAX_USERS_PER_BATCH;
 use rookery_admin::{
-    AdminClient, AdminOperations, AdminRole, AdminTokens, MAX_USERS_PER_BATCH, NewUser, Request,
-    Response, Secret, SessionControl,
+    AdminClient, AdminError, AdminOperations, AdminRole, AdminServices, AdminTokens, AnyOperation,
+    SessionControl,
 };
 use rookery_auth::{AccountManager, Authenticator, AuthenticatorDependencies};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::{AccountStore, StoreError};
+use rookery_storage::message_log::MemoryMessageLog;
+use rookery_storage::{AccountStore, StoreAndMessageLog, StoreError};
 use rookery_telemetry::MetricRegistry;
 use rookery_web::{
     AdminApi, AdminSocket, NodeHealth, OpsListenerConfig, OpsListenerDependencies, OpsServer,
@@ -97,6 +99,10 @@ impl ClusterControl for FakeNodes {
     async fn transfer_leadership(&self, node: u64) -> Result<(), String> {
         self.note("lead", node).await
     }
+
+    async fn ask_other_nodes(&self, _: bytes::Bytes) -> Vec<(u64, Option<bytes::Bytes>)> {
+        Vec::new()
+    }
 }
 
 impl FakeNodes {
@@ -125,7 +131,11 @@ impl Node {
         let (ended_sender, ended) = mpsc::channel(8);
         let (command_sender, commands) = mpsc::channel(8);
         let sessions: Arc<dyn SessionControl> = Arc::new(EndedSessions(ended_sender));
-        let operations = operations(&runtime, &store, &registry, sessions);
+        let services = AdminServices {
+            sessions: Some(sessions),
+            cluster: Some(Arc::new(FakeNodes(command_sender))),
+            ..services(&runtime, &store, &registry)
+        };
         let roles = [AdminRole::Read, AdminRole::Operate, AdminRole::Admin];
         let made = roles.map(|role| (role, new_token().unwrap()));
         let known: Vec<AdminTokenConfig> = made
@@ -134,12 +144,13 @@ impl Node {
                 name: format!("{role}er"),
                 role: *role,
                 sha256: hash.clone(),
+                ..AdminTokenConfig::default()
             })
             .collect();
         let scope = |name| TaskScope::new(name, runtime.handle().clone(), 4);
         let administration =
             AdminApi::new(AdminTokens::new(&known).unwrap(), scope("admin"), &registry);
-        administration.open(operations.in_cluster(Arc::new(FakeNodes(command_sender))));
+        administration.open(AdminOperations::new(services, &registry));
         let clock = Clock::system();
         let sources = OpsListenerDependencies {
             registry: registry.clone(),
@@ -169,8 +180,14 @@ impl Node {
         self.directory.path().join("admin.sock")
     }
 
-    fn client(&self) -> AdminClient {
-        AdminClient::connect(&self.path()).unwrap().unwrap()
+    /// Sends a request over the local socket.
+    fn call(&self, name: &str, fields: Value) -> Result<Value, AdminError> {
+        let mut client = AdminClient::connect(&self.path()).unwrap().unwrap();
+        let (spec, fields) = (
+            AnyOperation::named(name).unwrap().spec,
+            serde_json::from_value(fields).unwrap(),
+        );
+        client.request(&spec, fields).unwrap().map(Value::Object)
     }
 
     fn exists(&self, jid: &str) -> bool {
@@ -199,12 +216,11 @@ impl Node {
     }
 }
 
-fn operations(
+fn services(
     runtime: &Runtime,
     store: &Arc<MemoryStore>,
     registry: &MetricRegistry,
-    sessions: Arc<dyn SessionControl>,
-) -> AdminOperations {
+) -> AdminServices {
     let hosts = vec!["example.org".to_owned(), "example.net".to_owned()];
     let config = rookery_auth::AuthConfig {
         iterations: 4096,
@@ -223,19 +239,20 @@ fn operations(
     let authenticator = Authenticator::new(&config, of_hosts, services);
     let hashing = authenticator.hashing().clone();
     let accounts = AccountManager::new(&config, hosts.clone(), store.clone(), hashing);
-    AdminOperations::new(accounts, hosts, Some(sessions), registry)
+    let data = StoreAndMessageLog {
+        store: store.clone(),
+        log: Arc::new(MemoryMessageLog::new()),
+    };
+    AdminServices::new(accounts, hosts, data, [7; 32])
 }
 
-fn user(jid: &str) -> NewUser {
-    NewUser {
-        jid: jid.to_owned(),
-        password: Secret("correct horse".to_owned()),
-    }
+fn user(jid: &str) -> Value {
+    json!({ "jid": jid, "password": "correct horse" })
 }
 
-fn refused(response: Response) -> String {
-    match response {
-        Response::Refused { reason } => reason,
+fn refused(result: Result<Value, AdminError>) -> String {
+    match result {
+        Err(AdminError::Refused { reason, .. }) => reason,
         other => panic!("{other:?}"),
     }
 }
@@ -243,24 +260,26 @@ fn refused(response: Response) -> String {
 #[test]
 fn account_can_be_created_updated_and_deleted() {
     let mut node = Node::new();
-    let mut client = node.client();
-    let mut ask = |request| client.request(&request).unwrap();
-    let jid = "Alice@Example.Org".to_owned();
-    assert_eq!(ask(Request::AddUser(user(&jid))), Response::Done);
+    let (alice, jid) = (
+        user("Alice@Example.Org"),
+        json!({ "jid": "Alice@Example.Org" }),
+    );
+    let done = Ok(json!({ "answer": "done" }));
+    assert_eq!(node.call("add_user", alice.clone()), done);
     assert!(node.exists("alice@example.org"), "the address was prepared");
-    assert!(refused(ask(Request::AddUser(user(&jid)))).contains("exists already"));
-    let exists = ask(Request::UserExists { jid: jid.clone() });
-    assert_eq!(exists, Response::Exists { exists: true });
+    assert!(refused(node.call("add_user", alice.clone())).contains("exists already"));
+    let exists = node.call("user_exists", jid.clone());
+    assert_eq!(exists, Ok(json!({ "answer": "exists", "exists": true })));
 
-    assert_eq!(ask(Request::SetPassword(user(&jid))), Response::Done);
-    let ended = node.ended.blocking_recv().unwrap();
-    assert_eq!(ended.as_str(), "alice@example.org");
-    let delete = Request::DeleteUser { jid: jid.clone() };
-    assert_eq!(ask(delete.clone()), Response::Done);
-    let ended = node.ended.blocking_recv().unwrap();
-    assert_eq!(ended.as_str(), "alice@example.org");
-    assert!(refused(ask(delete)).contains("no such account"));
-    assert!(refused(ask(Request::SetPassword(user(&jid)))).contains("no such account"));
+    for (name, fields) in [("set_password", &alice), ("delete_user", &jid)] {
+        assert_eq!(node.call(name, fields.clone()), done);
+        assert_eq!(
+            node.ended.blocking_recv().unwrap().as_str(),
+            "alice@example.org"
+        );
+    }
+    assert!(refused(node.call("delete_user", jid)).contains("no such account"));
+    assert!(refused(node.call("set_password", alice)).contains("no such account"));
     assert!(!node.exists("alice@example.org"));
     let metrics = node.registry.render();
     let counted = "rookery_admin_requests_total{code=\"refused\",method=\"delete_user\"} 1";
@@ -270,8 +289,6 @@ fn account_can_be_created_updated_and_deleted() {
 #[test]
 fn import_reports_each_entry_and_user_listing_is_paged() {
     let node = Node::new();
-    let mut client = node.client();
-    let mut ask = |request| client.request(&request).unwrap();
     let users = [
         "b@example.org",
         "nobody",
@@ -279,34 +296,73 @@ fn import_reports_each_entry_and_user_listing_is_paged() {
         "b@example.org",
         "c@elsewhere.org",
     ];
-    let response = ask(Request::ImportUsers {
-        users: users.map(user).to_vec(),
-    });
-    let Response::Imported { refused: reasons } = response else {
-        panic!("{response:?}")
-    };
-    let made: Vec<bool> = reasons.iter().map(Option::is_none).collect();
+    let answer = node
+        .call("import_users", json!({ "users": users.map(user) }))
+        .unwrap();
+    let reasons = answer["refused"].as_array().unwrap();
+    let made: Vec<bool> = reasons.iter().map(Value::is_null).collect();
     assert_eq!(made, [true, false, true, false, false]);
-    let last = reasons[4].as_ref().unwrap();
-    assert!(last.contains("not served here"), "{reasons:?}");
+    assert!(
+        reasons[4].to_string().contains("not served here"),
+        "{answer}"
+    );
 
-    let list = |after: Option<&str>| Request::ListUsers {
-        host: "EXAMPLE.org".to_owned(),
-        after: after.map(str::to_owned),
+    let list = |after: Option<&str>| {
+        node.call(
+            "list_users",
+            json!({ "host": "EXAMPLE.org", "after": after }),
+        )
     };
-    let both = vec!["a@example.org".to_owned(), "b@example.org".to_owned()];
-    assert_eq!(ask(list(None)), Response::Users { users: both });
-    let rest = vec!["b@example.org".to_owned()];
-    assert_eq!(ask(list(Some("a"))), Response::Users { users: rest });
-    let hosts = vec!["example.org".to_owned(), "example.net".to_owned()];
-    assert_eq!(ask(Request::ListHosts), Response::Hosts { hosts });
-    let elsewhere = Request::ListUsers {
-        host: "elsewhere.org".to_owned(),
-        after: None,
-    };
-    assert!(refused(ask(elsewhere)).contains("not served here"));
+    assert_eq!(
+        list(None),
+        Ok(json!({ "answer": "users", "users": ["a@example.org", "b@example.org"] }))
+    );
+    assert_eq!(list(Some("a")).unwrap()["users"], json!(["b@example.org"]));
+    let hosts = json!({ "answer": "hosts", "hosts": ["example.org", "example.net"] });
+    assert_eq!(node.call("list_hosts", json!({})), Ok(hosts));
+    assert!(
+        refused(node.call("list_users", json!({ "host": "elsewhere.org" })))
+            .contains("not served here")
+    );
     let too_many = vec![user("x@example.org"); MAX_USERS_PER_BATCH + 1];
-    assert!(refused(ask(Request::ImportUsers { users: too_many })).contains("at most"));
+    assert!(refused(node.call("import_users", json!({ "users": too_many }))).contains("at most"));
+}
+
+#[test]
+fn a_search_pages_through_the_names_with_a_prefix_on_all_hosts() {
+    let node = Node::new();
+    let names = [
+        "al@example.net",
+        "alf@example.net",
+        "al@example.org",
+        "alice@example.org",
+    ];
+    let others = ["a@example.net", "am@example.net", "bal@example.org"];
+    let users: Vec<_> = names.into_iter().chain(others).map(user).collect();
+    node.call("import_users", json!({ "users": users }))
+        .unwrap();
+    for (query, limit, expected) in [
+        ("AL", 1, &names[..]),
+        ("al", 3, &names),
+        ("al@example.o", 9, &names[2..]),
+    ] {
+        let (mut found, mut request) = (Vec::new(), json!({ "query": query, "limit": limit }));
+        loop {
+            let page = node.call("search_users", request.clone()).unwrap();
+            found.extend(
+                page["users"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .map(|it| it["jid"].clone()),
+            );
+            request["after"] = page["next"].clone();
+            if request["after"].is_null() {
+                break;
+            }
+        }
+        assert_eq!(found, expected, "{query} {limit}");
+    }
 }
 
 #[test]
@@ -314,12 +370,47 @@ fn store_failure_is_distinguished_from_a_refusal() {
     let node = Node::new();
     let full = StoreError::Unavailable("the disk is full".to_owned());
     node.store.inject_failure(Some(full));
-    let add = Request::AddUser(user("a@example.org"));
-    let response = node.client().request(&add).unwrap();
-    let Response::Failed { reason } = response else {
-        panic!("{response:?}")
-    };
-    assert!(reason.contains("the disk is full"), "{reason}");
+    let result = node.call("add_user", user("a@example.org"));
+    assert!(
+        matches!(&result, Err(AdminError::Failed { reason }) if reason.contains("the disk is full")),
+        "{result:?}"
+    );
+}
+
+#[test]
+fn an_invalid_field_is_named() {
+    let node = Node::new();
+    let admin = Some(node.tokens[2].as_str());
+    for (method, path, body, field) in [
+        ("POST", "drain_node", "{}", "node"),
+        ("POST", "drain_node", r#"{"node":"7"}"#, "node"),
+        ("POST", "drain_node", r#"{"node":7,"force":true}"#, "force"),
+        (
+            "POST",
+            "import_users",
+            r#"{"users":[{"jid":1}]}"#,
+            "users[0].jid",
+        ),
+        ("POST", "ban_user", r#"{"jid":"a@b/c"}"#, "jid"),
+        (
+            "POST",
+            "ban_user",
+            r#"{"jid":"a@b","reason":"\u0000"}"#,
+            "reason",
+        ),
+        (
+            "POST",
+            "ban_user",
+            r#"{"jid":"a@b","until":"2001-01-01T00:00:00Z"}"#,
+            "until",
+        ),
+        ("GET", "search_users?limit=0", "", "limit"),
+        ("GET", "search_users?limit=many", "", "limit"),
+        ("GET", "search_users?query=a&query=b", "", "query"),
+    ] {
+        let (status, answer) = node.ask(admin, method, path, body);
+        assert_eq!((status, &answer["field"]), (400, &json!(field)), "{answer}");
+    }
 }
 
 #[test]
@@ -408,12 +499,9 @@ fn invalid_requests_are_refused_with_the_matching_status() {
 #[test]
 fn node_removal_needs_confirmation_and_transfers_leadership_first() {
     let mut node = Node::new();
-    let mut client = node.client();
-    let mut remove = |node, confirmed| {
-        let request = Request::RemoveNode { node, confirmed };
-        client.request(&request).unwrap()
-    };
-    let Response::Unconfirmed { consequence } = remove(3, false) else {
+    let remove =
+        |id, confirmed| node.call("remove_node", json!({ "node": id, "confirmed": confirmed }));
+    let Err(AdminError::Unconfirmed { consequence }) = remove(3, false) else {
         panic!("expected a request for confirmation")
     };
     assert!(
@@ -421,7 +509,7 @@ fn node_removal_needs_confirmation_and_transfers_leadership_first() {
         "{consequence}"
     );
     assert!(refused(remove(2, true)).contains("drain it first"));
-    assert_eq!(remove(3, true), Response::Done);
+    remove(3, true).unwrap();
     assert_eq!(node.commands.blocking_recv().unwrap(), "lead 2");
     assert_eq!(node.commands.blocking_recv().unwrap(), "remove 3");
 }

@@ -87,6 +87,29 @@ async fn a_browser_user_logs_in_chats_and_uploads_an_image() {
 }
 
 #[tokio::test]
+async fn a_support_engineer_clicks_through_the_console() {
+    let mut fixture = InteropFixture::start().await;
+    let made = fixture
+        .server
+        .command(&["admin", "token", "helpdesk", "--role", "admin"]);
+    let made = String::from_utf8(made.unwrap().stdout).unwrap();
+    let (token, entry) = made.split_once('\n').unwrap();
+    let file = fixture.server.directory().join("rookery.toml");
+    fixture.server.terminate().await.unwrap();
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + entry).unwrap();
+    fixture.server.restart().await.unwrap();
+    let mut command = scene(&fixture, "console.mjs", "support", &tls(&fixture));
+    command
+        .env("TEST_TOKEN", token)
+        .env("TEST_CONSOLE", format!("http://{}", fixture.server.ops));
+    let (status, output) = ChildProcess::start(&mut command).end();
+    assert!(
+        status.success() && output.contains("all went well"),
+        "{output}"
+    );
+}
+
+#[tokio::test]
 async fn logs_in_with_sasl2_and_reconnects_with_a_fast_token() {
     let fixture = InteropFixture::start().await;
     play(&fixture, "login.mjs", "in_one_step");

@@ -263,7 +263,7 @@ impl Account {
                 is_last = false;
                 break;
             }
-            self.offer_row(session, row, cx, step);
+            self.offer_row(session, &row, cx, step);
         }
         if is_last {
             self.caught_up(session, step);
@@ -276,11 +276,11 @@ impl Account {
     fn offer_row(
         &mut self,
         id: SessionId,
-        row: MessageRow,
+        row: &MessageRow,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let is_left = self.is_missing(id, &row);
+        let is_left = self.is_missing(id, row);
         let Some(session) = self.sessions.get_mut(id) else {
             return;
         };
@@ -341,12 +341,12 @@ impl Account {
     fn deliver_stored_row(
         &mut self,
         session: SessionId,
-        row: MessageRow,
+        row: &MessageRow,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
         let (id, received) = (row.id, row.received);
-        let stanza = match durable::read(row.payload) {
+        let mut stanza = match durable::read(row.payload.clone()) {
             Ok(stanza) => stanza,
             Err(error) => {
                 tracing::error!(account = %self.jid, row = %id, %error, "a stored message cannot be parsed; it is dropped and will not be delivered");
@@ -357,7 +357,9 @@ impl Account {
         if !self.still_passes_filters(&stanza, cx) {
             return step.next_effects().push(AccountEffect::Confirm(vec![id]));
         }
-        let mut stanza = self.with_stanza_id(stanza, id, &row.purpose, cx);
+        if self.shows_stanza_id(&row.purpose, cx) {
+            row.add_stanza_id(&mut stanza, &self.jid);
+        }
         self.add_delay_stamp(&mut stanza, received);
         let session = self.sessions.get_mut(session);
         if !session.is_some_and(|session| session.deliver_row(stanza, id, step)) {

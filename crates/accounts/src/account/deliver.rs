@@ -98,10 +98,19 @@ impl Account {
         purpose: &MessageStoragePurpose,
         cx: &AccountInputContext<'_>,
     ) -> Stanza {
-        if purpose.is_archived() || self.host(cx).is_none_or(|host| !host.archive) {
+        if self.shows_stanza_id(purpose, cx) {
             StanzaId::add(&mut message, row, &self.jid);
         }
         message
+    }
+
+    /// Whether a stored message gets a `<stanza-id/>`. If the account has an archive, only messages in it do.
+    pub(super) fn shows_stanza_id(
+        &self,
+        purpose: &MessageStoragePurpose,
+        cx: &AccountInputContext<'_>,
+    ) -> bool {
+        purpose.is_archived() || self.host(cx).is_none_or(|host| !host.archive)
     }
 
     /// Delivers a stored message, which a client must acknowledge, to those sessions in `to` that still exist. A

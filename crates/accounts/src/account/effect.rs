@@ -28,9 +28,9 @@ pub enum AccountEffect {
     Route(Stanza),
     /// Forward the account's message to its recipient, with an id for deduplication.
     Forward(Stanza, StanzaDedupId),
-    /// Send a session's presence to a service such as a room. The session id lets the service tell this session from a
-    /// later one with the same JID.
-    SendSessionPresence(Stanza, SessionId),
+    /// Send a session's presence to a service such as a room. The id lets the service tell this session from a later
+    /// one with the same JID, and recognise a resent join.
+    SendSessionPresence(Stanza, StanzaDedupId),
     /// Send a copy of one stanza to each of several addresses.
     FanOut {
         /// The stanza; its `to` is replaced.
@@ -390,8 +390,8 @@ impl fmt::Debug for AccountEffect {
             Self::Deliver(session, delivery) => write!(f, "Deliver({session:?}, {delivery:?})"),
             Self::Route(stanza) => f.debug_tuple("Route").field(stanza).finish(),
             Self::Forward(stanza, ingress) => write!(f, "Forward({stanza:?}, {ingress:?})"),
-            Self::SendSessionPresence(stanza, session) => {
-                write!(f, "SendSessionPresence({stanza:?}, {session:?})")
+            Self::SendSessionPresence(stanza, ingress) => {
+                write!(f, "SendSessionPresence({stanza:?}, {ingress:?})")
             }
             Self::FanOut { stanza, to } => f
                 .debug_struct("FanOut")

@@ -24,8 +24,8 @@ pub enum AccountInput {
         session: SessionKey,
         /// The stanza that the client sent.
         stanza: Stanza,
-        /// The message's deduplication id, if it already has one. The session's node assigns one when it forwards the
-        /// message to another node, and a message that is handled again keeps its id.
+        /// The stanza's deduplication id, if it already has one. The session's node assigns one when it forwards a
+        /// message or presence to another node, and a message that is handled again keeps its id.
         ingress: Option<StanzaDedupId>,
     },
     /// A stanza addressed to the account. A message may have a deduplication id, set by the sender's account.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_delivery::{ExceededLimit, SessionId, SessionKey};
 use rookery_extension::{FilterVerdict, VirtualHost};
 use rookery_stanza::payload::delay::DelayedDelivery;
-use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType, ns};
+use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaDedupId, StanzaType, ns};
 
 use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
 use super::{Account, AccountInputContext, iq};
@@ -167,7 +167,8 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         if cx.env.hosts.is_external(to.domain()) {
-            let presence = AccountEffect::SendSessionPresence(stanza, session);
+            let ingress = StanzaDedupId::of_presence(session.0, self.ingress.next_id());
+            let presence = AccountEffect::SendSessionPresence(stanza, ingress);
             step.next_effects().push(presence);
         } else {
             self.route_or_receive(stanza, to, cx, step);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rookery_delivery::{SessionId, SessionKey};
 use rookery_extension::{FeatureStateMap, PresenceEvent, SessionView};
 use rookery_stanza::payload::room_status;
-use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaType, ns};
+use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaDedupId, StanzaType, ns};
 
 use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
 use super::session::AccountSession;
@@ -245,6 +245,7 @@ impl Account {
             // session's resource is freed without waiting either, and a new session could then use
             // the same JID.
             let hosts = &cx.env.hosts;
+            let ingress = StanzaDedupId::of_presence(id.0, self.ingress.next_id());
             shared.retain(|to| {
                 let is_service =
                     hosts.is_external(to.domain()) && hosts.is_local_domain(to.domain());
@@ -253,7 +254,7 @@ impl Account {
                 }
                 let presence = stanza.clone().with_to(to.clone());
                 step.next_effects()
-                    .push(AccountEffect::SendSessionPresence(presence, id));
+                    .push(AccountEffect::SendSessionPresence(presence, ingress));
                 false
             });
         }

@@ -1,18 +1,15 @@
 //! The nodes of a cluster as operators see them.
 //!
 //! `diagnosis` finds problems and checks whether an operation is safe, using only a snapshot of the cluster.
-//! `operations.rs` runs those checks before it acts.
 
 mod diagnosis;
-mod operations;
 
 use std::fmt;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-pub(crate) use operations::execute;
 
 /// Drains, rebalances and removes cluster nodes. The methods do not check whether that is safe: callers must.
 #[async_trait]
@@ -35,6 +32,10 @@ pub trait ClusterControl: Send + Sync + fmt::Debug {
 
     /// Transfers leadership to a node.
     async fn transfer_leadership(&self, node: u64) -> Result<(), String>;
+
+    /// Sends a request to [`AdminOperations::answer_node`](crate::AdminOperations::answer_node) of every other running
+    /// node. Returns each node's id and answer, which is `None` if the node gave none in time.
+    async fn ask_other_nodes(&self, request: Bytes) -> Vec<(u64, Option<Bytes>)>;
 }
 
 /// A cluster, as one of its nodes sees it.

@@ -9,16 +9,21 @@ mod results;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use rookery_stanza::payload::archive::MamQuery;
 use rookery_stanza::payload::result_set::PagePosition;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageRow,
-    StoredMessageId,
+    SearchText, StoredMessageId,
 };
 
 pub use results::{ArchiveResultIter, metadata};
+
+/// Maximum length of a search text.
+const MAX_SEARCH_BYTES: usize = 512;
 
 /// Size limits for one archive query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +37,8 @@ pub struct ArchiveQueryLimits {
     /// Maximum number of messages to count when a client asks for the total (XEP-0059 §2.7). If counting stops here,
     /// the true total is unknown, so the reply has no count.
     pub count: usize,
+    /// Whether the query may search the text of messages (XEP-0431).
+    pub allows_search: bool,
 }
 
 /// The requester and the archive of a query.
@@ -50,6 +57,7 @@ pub struct ArchiveQuery {
     state: ArchiveQueryState,
     /// The number of messages at which counting stops, if the client asks for the count.
     count: usize,
+    search: Option<Arc<SearchText>>,
 }
 
 /// The message log read whose result an archive query is waiting for.
@@ -75,6 +83,8 @@ pub enum ArchiveStoreRead {
     Rows(Vec<StoredMessageId>),
     /// Read a page of stored messages (`MessageLogPagingExt::page`).
     Page(ArchivePageQuery),
+    /// Read a page of the messages that match a text (`MessageLogPagingExt::search`).
+    Search(ArchivePageQuery, Arc<SearchText>),
     /// Count the matching messages up to a limit (`MessageLog::count`).
     Count(ArchiveFilter, usize),
 }
@@ -86,6 +96,8 @@ pub enum ArchiveStoreReadResult {
     Rows(Vec<Option<MessageRow>>),
     /// The requested page of archived messages, or the paging cursor that was not found.
     Page(ArchivePageResult),
+    /// A search has read as many messages as it may, and none has matched.
+    SearchLimitReached,
     /// The number of matching messages, up to the requested limit.
     Count(usize),
 }
@@ -147,6 +159,7 @@ impl ArchiveQuery {
             let text = format!("a query may name at most {} message ids", limits.ids);
             return Err(StanzaError::new(Condition::NotAcceptable).with_text(text));
         }
+        let search = search_text(&query, limits)?.map(Arc::new);
         let bounds = ArchiveIdBounds::of(&query)?;
         let ids = query
             .ids
@@ -168,8 +181,20 @@ impl ArchiveQuery {
             results,
             state,
             count,
+            search,
         };
+        let question = query.with_search(question);
         Ok((query, question))
+    }
+
+    /// Turns the read of a page into a search, if the query has a search text.
+    fn with_search(&self, read: ArchiveStoreRead) -> ArchiveStoreRead {
+        match (read, &self.search) {
+            (ArchiveStoreRead::Page(page), Some(text)) => {
+                ArchiveStoreRead::Search(page, Arc::clone(text))
+            }
+            (read, _) => read,
+        }
     }
 
     /// Advances the query with the result of the last message log read.
@@ -184,10 +209,22 @@ impl ArchiveQuery {
             results,
             state,
             count,
+            search,
         } = self;
         match (state, answer) {
+            (_, ArchiveStoreReadResult::SearchLimitReached) => {
+                let text = "too many messages to search; choose a contact or a shorter time range";
+                Err(StanzaError::new(Condition::NotAcceptable).with_text(text))
+            }
+            // Counting the matches of a search would read the whole archive, so the reply has no count.
+            (
+                ArchiveQueryState::Probing(_),
+                ArchiveStoreReadResult::Page(ArchivePageResult::Page(page)),
+            ) if search.is_some() => Ok(ArchiveQueryStep::Send(
+                results.with_page(Vec::new(), page.rows.is_empty()),
+            )),
             (ArchiveQueryState::Checking(named), ArchiveStoreReadResult::Rows(rows)) => {
-                Self::on_ids_checked(results, count, named, rows)
+                Self::on_ids_checked(results, count, search, named, rows)
             }
             (ArchiveQueryState::Fetching(ids, complete), ArchiveStoreReadResult::Rows(rows)) => {
                 let complete = complete && rows.len() == ids.len();
@@ -213,6 +250,7 @@ impl ArchiveQuery {
                     results,
                     state: ArchiveQueryState::Counting(page.rows.is_empty()),
                     count,
+                    search,
                 };
                 Ok(ArchiveQueryStep::Read(
                     query,
@@ -230,6 +268,7 @@ impl ArchiveQuery {
     fn on_ids_checked(
         results: ArchiveResultIter,
         count: usize,
+        search: Option<Arc<SearchText>>,
         mut named: Box<ArchiveIdLookup>,
         rows: Vec<Option<MessageRow>>,
     ) -> Result<ArchiveQueryStep, StanzaError> {
@@ -260,8 +299,33 @@ impl ArchiveQuery {
             results,
             state,
             count,
+            search,
         };
+        let question = query.with_search(question);
         Ok(ArchiveQueryStep::Read(query, question))
+    }
+}
+
+/// Parses a query's search text (XEP-0431). A blank text is no search.
+fn search_text(
+    query: &MamQuery,
+    limits: &ArchiveQueryLimits,
+) -> Result<Option<SearchText>, StanzaError> {
+    let refuse = |condition, text| Err(StanzaError::new(condition).with_text(text));
+    match query.full_text.as_deref() {
+        None => Ok(None),
+        Some(_) if !limits.allows_search => refuse(
+            Condition::FeatureNotImplemented,
+            "full-text search is turned off",
+        ),
+        Some(_) if !query.ids.is_empty() => refuse(
+            Condition::FeatureNotImplemented,
+            "a search cannot name message ids",
+        ),
+        Some(text) if text.len() > MAX_SEARCH_BYTES => {
+            refuse(Condition::NotAcceptable, "the search text is too long")
+        }
+        Some(text) => Ok(SearchText::parse(text)),
     }
 }
 
@@ -436,6 +500,7 @@ impl Default for ArchiveQueryLimits {
             largest_page: 250,
             ids: 250,
             count: 10_000,
+            allows_search: false,
         }
     }
 }

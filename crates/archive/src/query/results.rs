@@ -53,11 +53,11 @@ impl ArchiveResultIter {
             .first()
             .zip(rows.last())
             .map(|(first, last)| PageBounds {
-                first: first.id.to_string().into(),
+                first: first.archive_id(),
                 // The reply has an `index` attribute only if the client asked for the page by index
                 // (XEP-0059 §2.6).
                 index: self.is_by_index.then_some(0),
-                last: last.id.to_string().into(),
+                last: last.archive_id(),
             });
         Self {
             rows: rows.into_iter(),
@@ -98,7 +98,7 @@ impl ArchiveResultIter {
     fn message(&self, row: MessageRow) -> Stanza {
         let result = MamResult {
             query_id: self.query_id.clone(),
-            id: row.id.to_string().into(),
+            id: row.archive_id(),
             message: ForwardedStanza {
                 delay: Some(DelayedDelivery {
                     from: None,

@@ -11,6 +11,8 @@ use crate::metrics::LoginResult;
 /// the stream.
 pub(crate) struct LoginFailure {
     pub(super) failure: SaslFailure,
+    /// Replaces the text of `failure`.
+    pub(super) text: Option<String>,
     pub(super) mechanism: Option<SaslMechanism>,
     pub(super) result: LoginResult,
     pub(super) close: bool,
@@ -28,6 +30,7 @@ impl LoginFailure {
     pub(super) fn new(failure: SaslFailure, result: LoginResult) -> Self {
         Self {
             failure,
+            text: None,
             mechanism: None,
             result,
             close: false,

@@ -1,14 +1,16 @@
 //! Drives SASL exchanges: store lookups, password hashing and limits on failed attempts.
 
+mod address_limit;
 mod failure;
+mod status;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use futures_util::future::try_join;
+use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, IpRateLimiter, ReloadableSettings, TaskScope};
 use rookery_storage::{AccountDataStore, ScramHash, StoreError};
 use rookery_stream::SaslCondition;
@@ -17,6 +19,7 @@ use zeroize::Zeroizing;
 
 pub(crate) use self::failure::LoginFailure;
 use self::failure::require_offered_mechanism;
+pub(crate) use self::status::refuse_if_banned;
 use crate::clients::ClientRegistry;
 use crate::config::{AuthConfig, HostAuthConfig};
 use crate::decoy::FakeScramKeyGenerator;
@@ -24,8 +27,11 @@ use crate::exchange::{
     SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslStepOutcome, ScramKeyLookupResult,
     ScramKeyRequest,
 };
+use crate::failed_logins::FailedLogins;
 use crate::hashing::PasswordHashingPool;
-use crate::login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin, StoredScramKeyInfo};
+use crate::login::{
+    ClaimedAccount, LoginOrigin, LoginReply, LoginRequest, SaslLogin, StoredScramKeyInfo,
+};
 use crate::mechanism::SaslMechanism;
 use crate::metrics::{AuthMetrics, LoginMetricGuard, LoginResult, MechanismLabel};
 use crate::offer::{SaslOffer, TlsAuthCapabilities, TlsAuthDetails};
@@ -51,6 +57,8 @@ pub(crate) struct AuthenticatorState {
     decoys: FakeScramKeyGenerator,
     pub(crate) iterations: u32,
     failures: Mutex<IpRateLimiter>,
+    failed_logins: FailedLogins,
+    scope: TaskScope,
     settings: ReloadableSettings<AuthConfig>,
     metrics: AuthMetrics,
 }
@@ -59,7 +67,8 @@ pub(crate) struct AuthenticatorState {
 pub struct AuthenticatorDependencies {
     /// The store of accounts and client records.
     pub store: Arc<dyn AccountDataStore>,
-    /// The group of background tasks in which passwords are hashed, on its runtime's blocking threads.
+    /// The group of background tasks that store the times of logins. Passwords are hashed on its runtime's blocking
+    /// threads.
     pub scope: TaskScope,
     /// Time source for token expiry and the failed-login limit.
     pub clock: Clock,
@@ -118,6 +127,8 @@ impl Authenticator {
             decoys: FakeScramKeyGenerator::new(services.secret, config.iterations),
             iterations: config.iterations,
             failures: Mutex::new(failures),
+            failed_logins: FailedLogins::default(),
+            scope: services.scope,
             settings,
             metrics,
         };
@@ -135,6 +146,11 @@ impl Authenticator {
     /// The password hashing pool, to share with [`AccountManager`](crate::AccountManager).
     pub fn hashing(&self) -> &PasswordHashingPool {
         &self.inner.hashing
+    }
+
+    /// The recent failed logins of this node.
+    pub fn failed_logins(&self) -> &FailedLogins {
+        &self.inner.failed_logins
     }
 
     /// The registry of each account's clients.
@@ -242,6 +258,7 @@ impl Authenticator {
                 // A new `<auth/>` discards any SASL exchange in progress (RFC 6120 §6.4.2).
                 login.set_exchange(None);
                 login.set_stored_key_info(StoredScramKeyInfo::default());
+                login.set_claimed(ClaimedAccount::default());
                 drop(login.take_tasks());
                 login.set_sasl2_options(wishes);
                 let mechanism = require_offered_mechanism(login, &mechanism)?;
@@ -267,27 +284,6 @@ impl Authenticator {
         }
     }
 
-    /// Refuses the login if its IP address has had too many failed logins.
-    fn check_address_not_blocked(
-        &self,
-        login: &SaslLogin,
-        mechanism: SaslMechanism,
-    ) -> Result<(), LoginFailure> {
-        let now = self.inner.clock.now();
-        if !self.failures().is_blocked(login.origin().address, now) {
-            return Ok(());
-        }
-        Err(LoginFailure {
-            failure: SaslFailure {
-                condition: SaslCondition::TemporaryAuthFailure,
-                text: Some("too many failed logins; try again later"),
-            },
-            mechanism: Some(mechanism),
-            result: LoginResult::Policy,
-            close: true,
-        })
-    }
-
     /// Loads the account's SCRAM keys and continues the SASL exchange with them. For PLAIN, also verifies the
     /// password.
     async fn find_keys_and_verify(
@@ -295,8 +291,21 @@ impl Authenticator {
         login: &mut SaslLogin,
         wanted: ScramKeyRequest,
     ) -> Result<SaslStepOutcome, LoginFailure> {
-        let found = self.look_up(login.host(), &wanted).await;
-        let (found, known) = found.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
+        let account = wanted.claim.account();
+        login.set_claimed(ClaimedAccount::named(account));
+        let read = try_join(
+            self.look_up(login.host(), &wanted),
+            self.read_status(account),
+        )
+        .await;
+        let ((found, known), status) =
+            read.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
+        login.set_claimed(ClaimedAccount {
+            status,
+            is_looked_up: true,
+            has_keys: found.account_exists,
+            ..ClaimedAccount::named(account)
+        });
         login.set_stored_key_info(known);
         match login.with_exchange(|exchange, context| exchange.on_keys_found(context, found)) {
             SaslStepOutcome::Verify(check) => {
@@ -365,8 +374,12 @@ impl Authenticator {
                 return (login, LoginReply::TaskData(payload));
             }
             Ok(SaslStepOutcome::Success(success)) => {
-                login.set_exchange(None);
-                return (login, LoginReply::Success(success));
+                let Err(refusal) = refuse_if_banned(&login) else {
+                    self.record_success(&login);
+                    login.set_exchange(None);
+                    return (login, LoginReply::Success(success));
+                };
+                refusal
             }
             Ok(SaslStepOutcome::Failure(failure)) => {
                 LoginFailure::new(failure, LoginResult::AuthFailed)
@@ -389,7 +402,9 @@ impl Authenticator {
         login.set_exchange(None);
         drop(login.take_tasks());
         self.count(login, mechanism, refusal.result);
+        self.record_failure(login, mechanism, refusal);
         let SaslFailure { condition, text } = refusal.failure;
+        let text = refusal.text.clone().or(text.map(str::to_owned));
         if matches!(
             condition,
             SaslCondition::NotAuthorized | SaslCondition::CredentialsExpired
@@ -412,27 +427,6 @@ impl Authenticator {
             text,
             close,
         }
-    }
-
-    /// Locks the per-IP limiter of failed logins, and updates its limit from the current settings.
-    fn failures(&self) -> MutexGuard<'_, IpRateLimiter> {
-        let config = self.inner.settings.get();
-        let mut failures = self.inner.failures.lock();
-        failures.set_limit(config.failures_per_address, config.window());
-        failures
-    }
-
-    fn remember_failure(&self, address: IpAddr) {
-        let now = self.inner.clock.now();
-        let mut failures = self.failures();
-        let was_blocked = failures.is_blocked(address, now);
-        failures.count(address, now);
-        if !was_blocked && failures.is_blocked(address, now) {
-            tracing::warn!(%address, "IP address temporarily blocked after too many failed logins");
-        }
-        let networks = i64::try_from(failures.networks()).unwrap_or(i64::MAX);
-        drop(failures);
-        self.inner.metrics.addresses.set(networks);
     }
 
     fn count(&self, login: &SaslLogin, mechanism: Option<SaslMechanism>, result: LoginResult) {

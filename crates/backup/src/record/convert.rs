@@ -8,7 +8,9 @@ use super::{
 use crate::summary::{BackupHostTotals, BackupSummary};
 use rookery_stanza::{Jid, StanzaDedupId, StoredMessageId};
 use rookery_storage::backup::{AccountBackup, MessageRowBackup, RecordBackup};
-use rookery_storage::message_log::{MessageIdDigest, MessageRow, MessageStoragePurpose};
+use rookery_storage::message_log::{
+    ForeignArchiveId, MessageIdDigest, MessageRow, MessageStoragePurpose,
+};
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_storage::{AccountRecord, Roster, RosterItem, RosterTombstone, StoredEntityKind};
 use std::collections::BTreeMap;
@@ -27,6 +29,7 @@ impl From<&MessageRowBackup> for BackupLogEntryProto {
             routed: row.purpose.routed().unwrap_or_default().to_vec(),
             origin: origin.map(MessageIdDigest::bits),
             payload: row.payload.clone(),
+            foreign_id: row.foreign_id.as_ref().map(|id| id.as_str().to_owned()),
         }
     }
 }
@@ -34,6 +37,10 @@ impl From<&MessageRowBackup> for BackupLogEntryProto {
 impl BackupLogEntryProto {
     pub(super) fn read(self) -> Result<MessageRowBackup, RecordDecodeError> {
         let purpose = MessageStoragePurpose::of(self.archived, self.owed.then_some(self.routed));
+        let invalid = RecordDecodeError::Field("a foreign archive id is invalid");
+        let foreign_id = self
+            .foreign_id
+            .map(|id| ForeignArchiveId::parse(&id).ok_or(invalid));
         let row = MessageRow {
             id: StoredMessageId::from_halves(self.order, self.salt),
             ingress: StanzaDedupId {
@@ -47,6 +54,7 @@ impl BackupLogEntryProto {
                 "a message is neither archived nor awaiting delivery",
             ))?,
             payload: self.payload,
+            foreign_id: foreign_id.transpose()?,
         };
         let origin = self.origin.map(MessageIdDigest::from_bits);
         Ok(MessageRowBackup { row, origin })

@@ -129,6 +129,8 @@ struct BackupLogEntryProto {
     origin: Option<u32>,
     #[prost(bytes = "bytes", tag = "11")]
     payload: Bytes,
+    #[prost(string, optional, tag = "12")]
+    foreign_id: Option<String>,
 }
 
 /// The protobuf form of an account. Its credentials and roster items are nested records, encoded as in a store.

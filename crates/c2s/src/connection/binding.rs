@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use actix::{Addr, AsyncContext};
 use rookery_delivery::{
-    BindParams, BindRefused, ClientIpRegistration, SenderCredit, SessionCloseReason,
-    SessionDelivery, SessionId, SessionQueueByteLimit, StanzaAndByteCount,
+    BindParams, BindRefused, ConnectionDetails, SenderCredit, SessionCloseReason, SessionDelivery,
+    SessionId, SessionQueueByteLimit, StanzaAndByteCount,
 };
 use rookery_session::{
     ConnectionClosed, ConnectionId, ResumedSessionGuard, SessionActor, SessionBindRequest,
@@ -13,7 +13,7 @@ use rookery_session::{
 };
 use rookery_stanza::{Condition, IqType, Jid, StanzaError, StanzaType};
 use rookery_stream::{BindOptions, StreamInput};
-use rookery_telemetry::span;
+use rookery_telemetry::{MetricLabel as _, span};
 
 use super::{C2sConnection, ConnectionActorContext};
 use crate::context::ClientConnectionContext;
@@ -33,9 +33,6 @@ pub(super) struct AttachedSession {
     pub(super) bound: bool,
     /// Counts the bound session in the gauge of sessions by TLS version, SASL mechanism and channel binding.
     pub(super) security_gauge: Option<SessionGaugeGuard>,
-    /// Keeps the client's IP address in the node's table of connected clients. `None` if no service
-    /// needs that table.
-    address_guard: Option<Box<ClientIpRegistration>>,
     /// Whether the session has been sent `ConnectionClosed` for this connection.
     pub(super) is_close_reported: bool,
     /// Output from the session that cannot be sent, because the resource is not bound yet or the
@@ -64,7 +61,6 @@ impl AttachedSession {
             }),
             bound: false,
             security_gauge: None,
-            address_guard: None,
             is_close_reported: false,
             held: Vec::new(),
         }
@@ -195,9 +191,18 @@ impl C2sConnection {
             return;
         };
         attached.bound = true;
-        let addresses = self.context.client_addresses.as_ref();
-        attached.address_guard = addresses.map(|it| Box::new(it.insert(jid, self.info.peer)));
-        if let Some(login) = self.info.login.take().and_then(|it| it.authenticated) {
+        let mut login = self.info.login.take();
+        let connection = ConnectionDetails {
+            peer: self.info.peer,
+            listener: self.info.listener.value(),
+            software: login.as_mut().and_then(|it| it.software.take()),
+            since: self.context.clock.unix_millis(),
+        };
+        self.context
+            .sessions
+            .registry
+            .set_connection(&jid, connection);
+        if let Some(login) = login.and_then(|it| it.authenticated) {
             login.record_success();
         }
         attached.security_gauge = self

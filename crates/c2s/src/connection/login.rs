@@ -9,7 +9,7 @@ use rookery_auth::{LoginOrigin, LoginReply, LoginRequest, LoginStepResult, SaslL
 use rookery_delivery::ExceededLimit;
 use rookery_extension::IqMethod;
 use rookery_stanza::{Condition, IqType, StanzaError, StanzaType, StreamCondition, StreamError};
-use rookery_stream::{SaslReply, SaslRequest, StreamInput, UnauthenticatedIq};
+use rookery_stream::{SaslReply, SaslRequest, StreamEndReason, StreamInput, UnauthenticatedIq};
 use rookery_tls::{TlsHandshakeResult, TlsSession};
 use rookery_xml::Element;
 
@@ -68,6 +68,23 @@ impl C2sConnection {
     pub(super) fn count_handshake(&self, result: TlsHandshakeResult) {
         let handshakes = &self.context.metrics.handshakes;
         handshakes.of(self.info.listener, result).increment();
+        if result == TlsHandshakeResult::ClientAlert {
+            tracing::info!(
+                peer = %self.info.peer,
+                "a client aborted the TLS handshake; usually it does not trust the certificate's CA, or wants another name"
+            );
+        }
+    }
+
+    /// Logs a stream that ends because its domain is not served. Most clients do not show that cause.
+    pub(super) fn log_unknown_host(&self, ending: &StreamEndReason) {
+        if matches!(ending, StreamEndReason::Error(it) if it.condition == StreamCondition::HostUnknown)
+        {
+            tracing::info!(
+                peer = %self.info.peer,
+                "a client asked for a domain that is not served; the part of its address after @ must be the name of a [[host]]"
+            );
+        }
     }
 
     /// Passes a SASL request to the authenticator. Reading pauses until it replies.
@@ -214,7 +231,9 @@ impl C2sConnection {
                 self.info.profile = login.profile();
                 let authenticator = &self.context.authenticator;
                 let authenticated = authenticator.authenticated(&login, success.mechanism);
-                self.info.login.get_or_insert_default().authenticated = Some(authenticated);
+                let telemetry = self.info.login.get_or_insert_default();
+                telemetry.authenticated = Some(authenticated);
+                telemetry.software = login.software().map(Box::from);
                 self.info.permit.authenticated();
                 if let Some(span) = self.info.login_span() {
                     span.set_account(success.account.as_str());
@@ -237,7 +256,6 @@ impl C2sConnection {
                 if close {
                     self.mark_closing(ConnectionCloseReason::StreamError);
                 }
-                let text = text.map(str::to_owned);
                 SaslReply::Failure {
                     condition,
                     text,

@@ -117,6 +117,8 @@ struct LoginTelemetry {
     authenticated: Option<LoginMetricGuard>,
     /// The login's trace span; `None` if the login is not traced.
     span: Option<TraceSpan>,
+    /// The software that the client has named (XEP-0388).
+    software: Option<Box<str>>,
 }
 
 /// Counts a connection as open in the metrics. Dropping it records the close, even while the connection is moving
@@ -239,6 +241,10 @@ impl C2sConnection {
                 StreamCondition::NotAuthorized,
                 ConnectionCloseReason::Policy,
             ),
+            SessionCloseReason::Administrator => (
+                StreamCondition::PolicyViolation,
+                ConnectionCloseReason::Policy,
+            ),
             SessionCloseReason::SystemShutdown => (
                 StreamCondition::SystemShutdown,
                 ConnectionCloseReason::Shutdown,
@@ -256,6 +262,8 @@ impl C2sConnection {
         let mut error = StreamError::new(condition);
         if close == SessionCloseReason::SlowConsumer {
             error = error.with_text("too much unread data is queued for this client");
+        } else if close == SessionCloseReason::Administrator {
+            error = error.with_text("an administrator has ended this session");
         }
         self.mark_closing(reason);
         if close == SessionCloseReason::NotAuthorized {

@@ -416,7 +416,7 @@ async fn services(
     let juliet = format!("{JULIET}@localhost");
     accounts.create(&juliet, PASSWORD.to_owned()).await.unwrap();
     C2sDependencies {
-        client_addresses: None,
+        sessions: rookery_delivery::SessionRegistry::default(),
         arbiters: (0..2).map(|_| Arbiter::new().handle()).collect(),
         authenticator,
         certificates: CertificateStore::load(&tls, &[], clock.clone(), &registry).unwrap(),

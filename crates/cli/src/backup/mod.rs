@@ -2,7 +2,7 @@
 //!
 //! `restore.rs` restores a backup; `progress.rs` shows progress.
 
-mod progress;
+pub(crate) mod progress;
 mod restore;
 
 use std::fs::{self, File, OpenOptions};
@@ -17,17 +17,16 @@ use rookery_files::UploadManager;
 use rookery_lifecycle::Clock;
 use rookery_stanza::date;
 use rookery_storage::backup::UploadBackupStore;
-use rookery_storage_embedded::EmbeddedBackupSource;
-use rookery_storage_redis::RedisStore;
 use rookery_telemetry::MetricRegistry;
 
 use self::progress::BackupProgressLine;
 use self::restore::RestoreJob;
 use crate::exit::CliError;
 use crate::output;
-use rookery_config::{RookeryConfig, StoreKind};
+use crate::store::StoreReader;
+use rookery_config::RookeryConfig;
+use rookery_node::DataDirectory;
 use rookery_node::build;
-use rookery_node::{DataDirectory, NodeError};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -44,7 +43,7 @@ pub(crate) enum BackupCommand {
         /// The backup file
         file: PathBuf,
     },
-    /// Restore accounts. A full restore needs an empty store. Stop the server first, except for a partial restore into Redis
+    /// Restore accounts. A full restore needs an empty store. Stop the server first, except for a partial restore into PostgreSQL or Redis
     Restore {
         /// The backup file
         file: PathBuf,
@@ -126,31 +125,16 @@ fn read_store(
         .map(|files| -> &dyn UploadBackupStore { files });
     let mut progress = BackupProgressLine::new();
     let update = |summary: &BackupSummary| progress.update(summary);
-    let created = match config.store.kind {
-        StoreKind::Embedded => {
-            let files = EmbeddedBackupSource::open(&directory.store(), &directory.messages()?);
-            let files = files.map_err(|error| CliError::Failed(error.to_string()))?;
-            let source = BackupSource {
-                accounts: &files,
-                logs: &files,
-                files: uploads,
-            };
-            runtime.block_on(create(source, heading, into, update))
-        }
-        StoreKind::Redis => runtime.block_on(async {
-            let (redis, registry) = (&config.store.redis, MetricRegistry::new());
-            let opened = RedisStore::open(redis, runtime.handle().clone(), &registry).await;
-            let redis = opened.map_err(NodeError::from)?;
-            let source = BackupSource {
-                accounts: &*redis,
-                logs: &*redis,
-                files: uploads,
-            };
-            let created = create(source, heading, into, update).await;
-            redis.close().await;
-            Ok::<_, NodeError>(created)
-        })?,
-    };
+    let created = runtime.block_on(async {
+        let store = StoreReader::open(config, &directory).await?;
+        let source = BackupSource {
+            files: uploads,
+            ..store.source()
+        };
+        let created = create(source, heading, into, update).await;
+        store.close().await;
+        Ok::<_, CliError>(created)
+    })?;
     created.map_err(|error| match error {
         BackupError::Write(error) => unwritable(name, &error),
         other => failed(other),

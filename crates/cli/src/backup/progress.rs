@@ -11,7 +11,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The progress line of a backup. It is shown on standard error, and only if that is a terminal.
 #[derive(Debug)]
-pub(super) struct BackupProgressLine {
+pub(crate) struct BackupProgressLine {
     is_terminal: bool,
     last_update: Option<Instant>,
 }
@@ -19,7 +19,7 @@ pub(super) struct BackupProgressLine {
 // === impl BackupProgressLine ===
 
 impl BackupProgressLine {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             is_terminal: io::stderr().is_terminal(),
             last_update: None,
@@ -28,13 +28,17 @@ impl BackupProgressLine {
 
     /// Shows the current counts, at most once per interval.
     pub(super) fn update(&mut self, summary: &BackupSummary) {
+        let total = summary.total();
+        self.show(|| super::counts(total.accounts, total.messages, total.files));
+    }
+
+    /// Shows a line of text, at most once per interval.
+    pub(crate) fn show(&mut self, text: impl FnOnce() -> String) {
         let is_new = self
             .last_update
             .is_none_or(|last_update| last_update.elapsed() >= UPDATE_INTERVAL);
         if self.is_terminal && is_new {
-            let total = summary.total();
-            let counts = super::counts(total.accounts, total.messages, total.files);
-            write_stderr(&format!("\r{counts}"));
+            write_stderr(&format!("\r{}\x1b[K", text()));
             self.last_update = Some(Instant::now());
         }
     }

@@ -26,7 +26,8 @@ use super::progress::BackupProgressLine;
 use super::{counts, failed, verify};
 use crate::exit::CliError;
 use crate::output;
-use rookery_config::{self as config, RookeryConfig, StoreKind};
+use crate::store::import_target;
+use rookery_config::{RookeryConfig, StoreKind};
 use rookery_node::{DataDirectory, NodeError, OpenedStoreBackend, OpenedStores};
 
 /// The directory inside `data_dir` that a full restore writes to, before its files replace the store.
@@ -74,8 +75,10 @@ impl<'a> RestoreJob<'a> {
     }
 
     pub(super) fn execute(mut self) -> Result<(), CliError> {
-        // A restore needs a stopped server, except for a partial restore into Redis, which only adds missing accounts.
-        let may_run = self.config.store.kind == StoreKind::Redis && self.scope != RestoreScope::All;
+        // A restore needs a stopped server, except for a partial restore into a shared store, which only adds missing
+        // accounts.
+        let may_run =
+            self.config.store.kind != StoreKind::Embedded && self.scope != RestoreScope::All;
         if !may_run && AdminClient::connect(&self.config.admin_socket())?.is_some() {
             let what = "a server runs with this configuration: stop it first";
             return Err(CliError::Refused(what.to_owned()));
@@ -83,11 +86,12 @@ impl<'a> RestoreJob<'a> {
         self.has_uploads = verify(self.file)?.total().files > 0;
         let runtime = rookery_node::control_runtime(self.config)?;
         let directory = DataDirectory::prepare(&self.config.data_dir)?;
-        let store = &self.config.store;
-        let restored = if store.kind == StoreKind::Embedded && self.scope == RestoreScope::All {
+        let restored = if self.config.store.kind == StoreKind::Embedded
+            && self.scope == RestoreScope::All
+        {
             self.replace_files(&runtime, &directory)?
         } else {
-            let restored = self.open_and_restore(&runtime, store, &directory);
+            let restored = self.open_and_restore(&runtime, self.config, &directory);
             restored.map_err(|failure| {
                 let rest = "the accounts restored so far are complete; `--host` restores the rest of a host";
                 with_note(failure, rest)
@@ -130,12 +134,12 @@ impl<'a> RestoreJob<'a> {
     fn open_and_restore(
         &self,
         runtime: &Runtime,
-        store: &config::StoreConfig,
+        config: &RookeryConfig,
         directory: &DataDirectory,
     ) -> Result<RestoreSummary, CliError> {
         runtime.block_on(async {
             let registry = MetricRegistry::new();
-            let opened = OpenedStores::open(store, directory, runtime.handle(), &registry);
+            let opened = OpenedStores::open(config, directory, runtime.handle(), &registry);
             let stores = Box::pin(opened).await?;
             let restored = self.restore_into(&stores, directory).await;
             stores.close().await;
@@ -148,38 +152,30 @@ impl<'a> RestoreJob<'a> {
         stores: &OpenedStores,
         directory: &DataDirectory,
     ) -> Result<RestoreSummary, CliError> {
-        let target = match stores.adapter() {
-            OpenedStoreBackend::Embedded(store, log) => RestoreTarget {
-                accounts: &**store,
-                logs: &**log,
-                put_accounts: &**store,
-                put_logs: &**log,
-                files: None,
-            },
-            OpenedStoreBackend::Redis(redis) => {
-                let hosts = redis.hosts().await;
-                let hosts = hosts.map_err(|error| CliError::Failed(error.to_string()))?;
-                if self.scope == RestoreScope::All && !hosts.is_empty() {
-                    let anew = "to start afresh, set another store.redis.prefix";
-                    return Err(CliError::Refused(format!(
-                        "{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}"
-                    )));
-                }
-                RestoreTarget {
-                    accounts: &**redis,
-                    logs: &**redis,
-                    put_accounts: &**redis,
-                    put_logs: &**redis,
-                    files: None,
-                }
+        if let OpenedStoreBackend::Shared(store) = stores.adapter() {
+            let hosts = store.hosts().await;
+            let hosts = hosts.map_err(|error| CliError::Failed(error.to_string()))?;
+            if self.scope == RestoreScope::All && !hosts.is_empty() {
+                let anew = match self.config.store.kind {
+                    StoreKind::Redis => "set another store.redis.prefix",
+                    _ => "use a new database",
+                };
+                return Err(CliError::Refused(format!(
+                    "{STORE_NOT_EMPTY}: to start afresh, {anew}; {PARTIAL_RESTORE_HINT}"
+                )));
             }
-        };
+        }
+        let target = import_target(stores);
         let file = File::open(self.file);
         let file = file.map_err(|error| CliError::Unreadable(self.name(), error))?;
         let backup = BackupReader::open(file).map_err(failed)?;
         let secret = <[u8; 32]>::try_from(backup.heading().secret.as_slice());
         let secret =
             secret.map_err(|_| CliError::Refused("the backup has no secret".to_owned()))?;
+        // Write the secret first, so that partial restores can complete an interrupted full one.
+        if self.scope == RestoreScope::All {
+            directory.replace_secret(&secret)?;
+        }
         let uploads = self.open_uploads(&secret)?;
         let files = uploads
             .as_ref()
@@ -189,9 +185,7 @@ impl<'a> RestoreJob<'a> {
         let update = |summary: &BackupSummary| progress.update(summary);
         let restored = restore(backup, target, &self.scope, update).await;
         let restored = restored.map_err(failed)?;
-        if self.scope == RestoreScope::All {
-            directory.replace_secret(&secret)?;
-        } else if restored.accounts > 0 && directory.secret()? != secret {
+        if restored.accounts > 0 && directory.secret()? != secret {
             output::print_error(
                 "this server's secret differs from the backup's: clients must log in with their passwords once",
             );
@@ -249,11 +243,12 @@ impl<'a> RestoreJob<'a> {
         runtime: &Runtime,
         staging: &Path,
     ) -> Result<RestoreSummary, CliError> {
-        let mut store = self.config.store.clone();
+        let mut config = self.config.clone();
         // Skip syncing each write: the whole staging directory is synced once, at the end.
-        store.embedded.durability = EmbeddedDurability::Unsynced;
-        store.log.durability = EmbeddedDurability::Unsynced;
-        let restored = self.open_and_restore(runtime, &store, &DataDirectory::prepare(staging)?)?;
+        config.store.embedded.durability = EmbeddedDurability::Unsynced;
+        config.store.log.durability = EmbeddedDurability::Unsynced;
+        let restored =
+            self.open_and_restore(runtime, &config, &DataDirectory::prepare(staging)?)?;
         sync(staging).map_err(|error| unusable(staging, error))?;
         Ok(restored)
     }

@@ -121,7 +121,11 @@ impl MetricsPage {
     /// kind of store.
     fn should_have(&self, row: &MetricInfo) -> bool {
         let has_label = |name| row.labels.iter().any(|(label, _)| *label == name);
-        let is_of_redis = row.labels.iter().any(|(_, values)| values == &["redis"]);
+        let is_of_shared_store = row
+            .labels
+            .iter()
+            .any(|(_, values)| values == &["postgres", "redis"]);
+        let is_of_postgres = row.name.starts_with("rookery_postgres_");
         let is_of_disk = row.name.starts_with("rookery_message_log_");
         let of_cluster = [
             "rookery_raft_",
@@ -137,7 +141,9 @@ impl MetricsPage {
             self.text
                 .contains(&format!("rookery_store_up{{backend=\"{store}\"}} "))
         };
-        (!is_of_redis || uses("redis")) && (!is_of_disk || uses("embedded"))
+        (!is_of_shared_store || uses("postgres") || uses("redis"))
+            && (!is_of_postgres || uses("postgres"))
+            && (!is_of_disk || uses("embedded"))
     }
 
     fn is_cluster_node(&self) -> bool {
@@ -222,7 +228,10 @@ mod tests {
             row("rookery_sessions", &[]),
             row("rookery_raft_term", &[]),
             row("rookery_cluster_peer_state", &[("peer", &[])]),
-            row("rookery_store_reconnects_total", &[("backend", &["redis"])]),
+            row(
+                "rookery_store_reconnects_total",
+                &[("backend", &["postgres", "redis"])],
+            ),
         ];
         evaluate(&wanted, &[page(1, "rookery_sessions 0")]).unwrap();
         let said = evaluate(&wanted, &[member(1, 1)]).unwrap_err();

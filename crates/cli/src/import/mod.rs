@@ -16,15 +16,16 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
-use rookery_admin::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
+use rookery_admin::Secret;
+use rookery_admin::operations::{ImportUsers, MAX_USERS_PER_BATCH, NewUser, UserExists};
 use rookery_auth::{AccountError, PasswordHashingError};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 
 use crate::exit::CliError;
+use crate::format::OutputFormat;
 use crate::output;
 use crate::target::AdminRequestTarget;
-use crate::user::unexpected;
 use list::ImportParseOptions;
 use progress::ImportProgress;
 use rookery_config::RookeryConfig;
@@ -78,7 +79,11 @@ struct AccountToImport {
     user: NewUser,
 }
 
-pub(crate) fn execute(config: &RookeryConfig, command: &ImportCommand) -> Result<(), CliError> {
+pub(crate) fn execute(
+    config: &RookeryConfig,
+    command: &ImportCommand,
+    format: OutputFormat,
+) -> Result<(), CliError> {
     let text = read(&command.file, command.encoding)?;
     let hosts = rookery_node::hosts(config);
     let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
@@ -121,7 +126,7 @@ pub(crate) fn execute(config: &RookeryConfig, command: &ImportCommand) -> Result
         }
     }
     let made = import.create_accounts(entries);
-    import.finish(made)
+    import.finish(made, format)
 }
 
 /// Parses the JID of an account on a served host. Errors do not quote the input, which may be a password.
@@ -216,10 +221,10 @@ impl AccountImportState {
         let mut missing = Vec::new();
         for entry in batch {
             let jid = entry.account.to_string();
-            match self.target.request(Request::UserExists { jid })? {
-                Response::Exists { exists: true } => self.existing += 1,
-                Response::Exists { exists: false } => missing.push(entry),
-                other => return Err(unexpected(other)),
+            if self.target.call(&UserExists { jid })?.exists {
+                self.existing += 1;
+            } else {
+                missing.push(entry);
             }
         }
         Ok(missing)
@@ -230,10 +235,7 @@ impl AccountImportState {
             .into_iter()
             .map(|entry| ((entry.line, entry.account), entry.user))
             .unzip();
-        let refused = match self.target.request(Request::ImportUsers { users })? {
-            Response::Imported { refused } => refused,
-            other => return Err(unexpected(other)),
-        };
+        let refused = self.target.call(&ImportUsers { users })?.refused;
         let exists = AccountError::Exists.to_string();
         let mut trouble = Ok(());
         for ((line, account), reason) in lines.into_iter().zip(refused) {
@@ -253,7 +255,7 @@ impl AccountImportState {
     }
 
     /// Prints the totals of the import, even if the import has failed.
-    fn finish(self, made_all: Result<(), CliError>) -> Result<(), CliError> {
+    fn finish(self, made_all: Result<(), CliError>, format: OutputFormat) -> Result<(), CliError> {
         let Self {
             created: made,
             existing: found,
@@ -266,9 +268,10 @@ impl AccountImportState {
             there = format!("; there already: {found}");
             output::print_error("existing accounts keep their passwords");
         }
-        output::print(&format!(
-            "accounts made: {made}; lines refused: {refused}{there}\n"
-        ))?;
+        let totals = serde_json::json!({ "created": made, "refused": refused, "existing": found });
+        format.print(&totals, |_| {
+            format!("accounts made: {made}; lines refused: {refused}{there}\n")
+        })?;
         if made_all.is_err() {
             output::print_error(
                 "the import has stopped; run the same command again to import the rest",

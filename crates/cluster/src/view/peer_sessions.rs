@@ -10,18 +10,20 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
-    ClusterPeerRouting as _, ClusterSessionRestore, ForwardedBoshHandler, NodeId, SessionId,
+    ClusterPeerRouting as _, ClusterSessionRestore, ForwardedRequestHandler, NodeId, SessionId,
     SessionKey, SessionMoveError, SessionTransfer,
 };
 use rookery_routing::{
-    BindConflictAction, MemberState, NodeProcessId, RouteChange, RouteChangeOutcome, SessionRoute,
+    BindConflictAction, MemberId, MemberState, NodeProcessId, RouteChange, RouteChangeOutcome,
+    SessionRoute,
 };
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, RelayRequest, TakeRequest};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use super::{ClusterRouter, run_of, session_name};
+use super::service::ADMINISTRATION;
+use super::{ClusterRouter, node_id, run_of, session_name};
 use crate::proposals::RouteChangeError;
 
 /// How long to keep asking for a session that is moving between nodes.
@@ -32,6 +34,9 @@ const UNKNOWN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a starting node waits for the other members to restore their saved sessions and start serving.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a node may take to answer an administration request.
+const ADMINISTRATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pause between retries and polls while this node waits for a session transfer or another node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -65,8 +70,40 @@ impl ClusterSessionTransfer {
     }
 
     /// Registers this node's BOSH sessions, so that other nodes can forward HTTP requests to them.
-    pub fn open_http(&self, over_http: Arc<dyn ForwardedBoshHandler>) {
+    pub fn open_http(&self, over_http: Arc<dyn ForwardedRequestHandler>) {
         self.view.sessions_service.open_http(over_http);
+    }
+
+    /// Registers the handler of the other nodes' administration requests.
+    pub fn open_administration(&self, handler: Arc<dyn ForwardedRequestHandler>) {
+        if self
+            .view
+            .sessions_service
+            .administration
+            .set(handler)
+            .is_err()
+        {
+            tracing::error!(
+                "bug: the administration handler was given to the cluster twice; the second is ignored"
+            );
+        }
+    }
+
+    /// Sends an administration request to all other running nodes. Returns each one's answer, or `None` if it gave
+    /// none in time.
+    pub async fn ask_all(&self, request: Bytes) -> Vec<(MemberId, Option<Bytes>)> {
+        let members = self.view.table.members();
+        let others = members.iter().filter(|(id, _)| *id != self.view.own);
+        let calls = others.filter_map(|(id, _)| {
+            let call =
+                self.view
+                    .call_service(node_id(members.run(id)?), ADMINISTRATION, request.clone());
+            Some(
+                timeout(ADMINISTRATION_TIMEOUT, call)
+                    .map(move |answer| (id, answer.ok().flatten())),
+            )
+        });
+        join_all(calls.collect::<Vec<_>>()).await
     }
 
     /// The id by which the other nodes know this node.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    DomainServices, ForwardedBoshHandler, LocalSessions, NodeId, SessionId, SessionMoveError,
+    DomainServices, ForwardedRequestHandler, LocalSessions, NodeId, SessionId, SessionMoveError,
     SessionMoveReason,
 };
 use rookery_stanza::{BareJid, Jid};
@@ -18,13 +18,17 @@ use tonic::{Request, Response, Status};
 use super::incoming::MigratingSessions;
 use super::rebalancing::RebalanceState;
 
+/// The service name of relayed administration requests. It cannot be a domain.
+pub(super) const ADMINISTRATION: &str = "@administration";
+
 /// Handles session RPCs from other nodes. It refuses them until this node can host sessions.
 #[derive(Clone, Debug, Default)]
 pub struct SessionTransferService {
     local_sessions: Arc<SetOnce<Arc<dyn LocalSessions>>>,
     pub(super) arriving: Arc<MigratingSessions>,
-    http_sessions: Arc<SetOnce<Arc<dyn ForwardedBoshHandler>>>,
+    http_sessions: Arc<SetOnce<Arc<dyn ForwardedRequestHandler>>>,
     services: Arc<SetOnce<DomainServices>>,
+    pub(super) administration: Arc<SetOnce<Arc<dyn ForwardedRequestHandler>>>,
     pub(crate) rebalancing: Arc<RebalanceState>,
 }
 
@@ -50,7 +54,7 @@ impl SessionTransferService {
     }
 
     /// Registers this node's BOSH sessions, so that other nodes can forward HTTP requests to them.
-    pub fn open_http(&self, over_http: Arc<dyn ForwardedBoshHandler>) {
+    pub fn open_http(&self, over_http: Arc<dyn ForwardedRequestHandler>) {
         if self.http_sessions.set(over_http).is_err() {
             tracing::error!(
                 "bug: the BOSH session handler was given to the cluster twice; the second registration is ignored"
@@ -137,6 +141,9 @@ impl Sessions for SessionTransferService {
         let body = if service.is_empty() {
             let over_http = self.http_sessions.get().ok_or_else(not_ready_status)?;
             over_http.answer(body).await
+        } else if service == ADMINISTRATION {
+            let administration = self.administration.get().ok_or_else(not_ready_status)?;
+            administration.answer(body).await
         } else {
             let services = self.services.get().ok_or_else(not_ready_status)?;
             let answer = services.answer_call(&service, body).await;

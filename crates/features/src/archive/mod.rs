@@ -86,18 +86,21 @@ fn require_archive(context: &IqContext<'_>) -> Result<(), StanzaError> {
 /// XEP-0424 §4). Stanza ids are advertised even with archiving off, because a message also gets a
 /// stanza id when it is stored for delivery.
 fn account_features(host: &VirtualHost) -> &'static [&'static str] {
-    if host.archive {
-        &[
-            ns::ARCHIVE,
-            EXTENDED,
-            GROUPCHAT_FIELD,
-            ns::RESULT_SET,
-            ns::STANZA_ID,
-            RETRACTIONS,
-            TOMBSTONES,
-        ]
-    } else {
-        &[ns::STANZA_ID]
+    const ALL: &[&str; 8] = &[
+        ns::ARCHIVE,
+        EXTENDED,
+        GROUPCHAT_FIELD,
+        ns::RESULT_SET,
+        ns::STANZA_ID,
+        RETRACTIONS,
+        TOMBSTONES,
+        ns::FULL_TEXT_SEARCH,
+    ];
+    let [without_search @ .., _] = ALL;
+    match (host.archive, host.archive_search) {
+        (true, true) => ALL,
+        (true, false) => without_search,
+        (false, _) => &[ns::STANZA_ID],
     }
 }
 
@@ -122,6 +125,13 @@ impl Feature for ArchiveFeature {
                     version: "0.2.0",
                     status: SupportStatus::Complete,
                     note: "If an address is in both the `always` and the `never` list, `never` wins.",
+                },
+                SupportedStandard {
+                    document: "XEP-0431",
+                    title: "Full Text Search in MAM",
+                    version: "0.2.0",
+                    status: SupportStatus::Complete,
+                    note: "For hosts with `archive_search`, and their rooms. A message matches if its body has every word.",
                 },
                 SupportedStandard {
                     document: "XEP-0059",

@@ -4,25 +4,20 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use rookery_archive::ArchiveQuery;
-use rookery_archive::query::ArchiveResultIter as QueryResults;
-use rookery_archive::query::{
-    ArchiveOwnerAndRequester, ArchiveQueryStep, ArchiveStoreRead, ArchiveStoreReadResult, metadata,
-};
+use rookery_archive::query::{ArchiveOwnerAndRequester, ArchiveQueryLimits};
+use rookery_archive::reader::{ArchiveReader, metadata};
 use rookery_extension::{
     IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, ResultMessageStream,
 };
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery, form};
-use rookery_stanza::{BareJid, Condition, StanzaError, ns};
-use rookery_storage::StoreError;
-use rookery_storage::message_log::{MessageLog, MessageLogPagingExt as _};
+use rookery_stanza::{Condition, StanzaError, ns};
+use rookery_storage::message_log::MessageLog;
 use rookery_telemetry::{Counter, CounterFamily, Histogram, label};
 use rookery_xml::Element;
 
 use super::{ArchiveConfig, ERROR_FOR_OTHERS, SCOPE, require_archive};
 use crate::FeatureDependencies;
-use rookery_storage::records::to_stanza_error;
 
 /// Answers archive queries (XEP-0313 §4).
 pub(super) struct ArchiveQueryHandler {
@@ -97,21 +92,10 @@ impl ArchiveQueryHandler {
 
     /// Sends the page of results, then the `<fin/>` that describes it (§4.3).
     fn answer(&self, query: MamQuery, context: &IqContext<'_>) -> IqAnswer {
-        let account = context.account.jid.clone();
-        let parties = ArchiveOwnerAndRequester {
-            archive: &account,
-            requester: context.from,
-        };
-        let limits = self.settings.get().limits();
-        let (query, question) = match ArchiveQuery::new(query, parties, &limits) {
-            Ok(taken) => taken,
-            Err(error) => {
-                self.metrics
-                    .queries
-                    .of(ArchiveQueryOutcome::Refused)
-                    .increment();
-                return IqAnswer::Now(Err(error));
-            }
+        let (account, requester) = (context.account.jid.clone(), context.from.clone());
+        let limits = ArchiveQueryLimits {
+            allows_search: context.host.archive_search,
+            ..self.settings.get().limits()
         };
         let (log, clock, metrics) = (
             Arc::clone(&self.log),
@@ -120,7 +104,16 @@ impl ArchiveQueryHandler {
         );
         IqAnswer::Results(ResultMessageStream::new(move |mut asker| async move {
             let began = clock.now();
-            let found = run_query(&*log, &account, query, question).await;
+            let reader = ArchiveReader {
+                log: &*log,
+                parties: ArchiveOwnerAndRequester {
+                    archive: &account,
+                    requester: &requester,
+                },
+                limits,
+                edit: |result, _| result,
+            };
+            let found = reader.answer(query).await;
             metrics.duration.observe(clock.now() - began);
             let mut found = found
                 .inspect_err(|_| metrics.queries.of(ArchiveQueryOutcome::Refused).increment())?;
@@ -136,39 +129,6 @@ impl ArchiveQueryHandler {
             sent.map(|()| Some(found.finish().to_element()))
         }))
     }
-}
-
-/// Runs an archive query to completion by performing the message log reads that it needs.
-async fn run_query(
-    log: &dyn MessageLog,
-    account: &BareJid,
-    mut query: ArchiveQuery,
-    mut question: ArchiveStoreRead,
-) -> Result<QueryResults, StanzaError> {
-    loop {
-        let answer = read_log(log, account, question).await;
-        match query.on_read_result(answer.map_err(|error| to_stanza_error(&error))?)? {
-            ArchiveQueryStep::Read(next, another) => (query, question) = (next, another),
-            ArchiveQueryStep::Send(found) => return Ok(found),
-        }
-    }
-}
-
-/// Performs one read of the account's message log.
-async fn read_log(
-    log: &dyn MessageLog,
-    account: &BareJid,
-    question: ArchiveStoreRead,
-) -> Result<ArchiveStoreReadResult, StoreError> {
-    Ok(match question {
-        ArchiveStoreRead::Rows(ids) => ArchiveStoreReadResult::Rows(log.rows(account, ids).await?),
-        ArchiveStoreRead::Page(page) => {
-            ArchiveStoreReadResult::Page(log.page(account, page).await?)
-        }
-        ArchiveStoreRead::Count(filter, limit) => {
-            ArchiveStoreReadResult::Count(log.count(account, filter, limit).await?)
-        }
-    })
 }
 
 // === impl ArchiveMetadataHandler ===
@@ -193,7 +153,7 @@ impl IqHandler for ArchiveQueryHandler {
             return IqAnswer::Now(Err(error));
         }
         match request {
-            ArchiveQueryRequest::Form => IqAnswer::Now(Ok(Some(form()))),
+            ArchiveQueryRequest::Form => IqAnswer::Now(Ok(Some(form(context.host.archive_search)))),
             ArchiveQueryRequest::Query(query) => self.answer(*query, &context),
         }
     }
@@ -213,13 +173,7 @@ impl IqHandler for ArchiveMetadataHandler {
             return IqAnswer::Now(Err(error));
         }
         let (log, account) = (Arc::clone(&self.log), context.account.jid.clone());
-        let span = async move {
-            let span = log
-                .span(&account)
-                .await
-                .map_err(|error| to_stanza_error(&error))?;
-            Ok(Some(metadata(span).to_element()))
-        };
+        let span = async move { Ok(Some(metadata(&*log, &account).await?.to_element())) };
         IqAnswer::Later(span.boxed())
     }
 }

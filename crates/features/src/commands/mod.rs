@@ -65,10 +65,13 @@ impl IqHandler for AdHocCommandsFeature {
         context: IqContext<'_>,
     ) -> IqAnswer {
         let known = context.features.command(&command.node);
-        // §3.4: unknown commands and those that the user may not run get the same error.
-        let Some(known) = known.filter(|it| is_own(&context) && it.is_allowed(&context)) else {
+        // §3.4. To the accounts of other hosts, the commands do not exist.
+        let Some(known) = known.filter(|_| is_own(&context)) else {
             return IqAnswer::Now(Err(Condition::ItemNotFound.into()));
         };
+        if !known.is_allowed(&context) {
+            return IqAnswer::Now(Err(Condition::Forbidden.into()));
+        }
         if command.is_canceled {
             return command_reply(&command, AdHocCommandStatus::Canceled, None);
         }

@@ -13,7 +13,6 @@ use rookery_stanza::{Jid, Stanza, StanzaDedupId, StoredMessageId};
 use rookery_storage::AccountRecordWrite;
 
 use crate::progress::RoomDeliveryProgress;
-use crate::room::record::RoomDeliveryProgressRecord;
 use crate::room::{
     HistoryMessage, MessageErasureRequest, MessageRetraction, ModerationRequest, Room,
     RoomArchiveEntry, RoomEffect, RoomInputOutcome,
@@ -246,12 +245,7 @@ impl LoadedRoom {
         let checkpoint = &mut self.room.checkpoint;
         (checkpoint.occupants, checkpoint.holder) = (1, holder);
         let mut step = RoomInputOutcome::default();
-        step.put_with(
-            RoomDeliveryProgressRecord::KIND,
-            "",
-            checkpoint,
-            vec![RoomDeliveryProgressRecord::term()],
-        );
+        self.room.write_checkpoint(self.room_time, &mut step);
         into.write.records.append(&mut step.records);
     }
 
@@ -273,8 +267,7 @@ impl LoadedRoom {
         now: u64,
     ) -> RoomWritesAndActions {
         let now = self.advance_room_time(now);
-        let session = ingress.map_or(0, |ingress| ingress.session);
-        let decided = self.room.handle(stanza, session, now);
+        let decided = self.room.handle(stanza, ingress, now);
         let mut step = self.wrap_step(decided);
         step.time = Some(now);
         for message in &mut step.write.messages {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_lifecycle::ReloadableSettings;
-use rookery_stanza::{BareJid, StanzaType};
+use rookery_stanza::{BareJid, PresenceType, StanzaType};
 use rookery_xml::{StreamNamespaces, XmlLimits};
 
 use super::*;
@@ -49,6 +49,7 @@ fn new_home() -> TestLoadedRoom {
             ..MucConfig::default()
         }),
         secret: vec![7; 32],
+        searchable: [].into(),
     };
     let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
     let (home, steps) = (LoadedRoom::new(room, true, 1), Vec::new());
@@ -163,6 +164,38 @@ fn a_resent_message_is_reflected_to_its_local_sender_only() {
         matches!(&sent[..], [(StanzaType::Message(_), to)] if to == "romeo@users.example/x"),
         "{sent:?}"
     );
+}
+
+#[test]
+fn a_client_removed_for_overload_is_admitted_by_a_new_join_but_not_by_a_resent_one() {
+    let juliet = "juliet@users.example/x";
+    let join = |home: &mut TestLoadedRoom, count, now| {
+        let xml = format!(
+            "<presence to='{ROOM}/juliet'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
+        );
+        let ingress = StanzaDedupId::of_presence(7, StanzaDedupId { session: 9, count });
+        let step = home.home.handle(stanza(juliet, &xml), Some(ingress), now);
+        home.steps.push(step);
+        flush(home, &[])
+    };
+    let mut home = new_home();
+    join_room(&mut home, "romeo", 1_000);
+    join(&mut home, 1, 1_000);
+    assert_eq!(home.home.room.occupants(), 2);
+    let error = "<error type='wait'><resource-constraint xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error>";
+    let bounce = format!("<message to='{ROOM}/romeo' type='error'>{error}</message>");
+    handle_stanza(&mut home, juliet, &bounce, 1_100);
+    flush(&mut home, &[]);
+    let mut next = reopened(home, Vec::new(), 9_000, 100_000);
+    flush(&mut next, &[]);
+    let removal = (
+        StanzaType::Presence(PresenceType::Unavailable),
+        juliet.to_owned(),
+    );
+    assert_eq!(join(&mut next, 1, 2_000), [removal]);
+    assert_eq!(next.home.room.occupants(), 1);
+    join(&mut next, 2, 2_100);
+    assert_eq!(next.home.room.occupants(), 2);
 }
 
 fn row_at(time: u64) -> StoredMessageId {

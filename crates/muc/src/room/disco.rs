@@ -81,7 +81,9 @@ impl Room {
                 "muc_unsecured",
             ),
         ];
-        let features = FEATURES.into_iter().chain(of_settings);
+        let is_searchable = self.shared_config.searchable.contains(self.jid.domain());
+        let search = is_searchable.then_some(names::FULL_TEXT_SEARCH);
+        let features = FEATURES.into_iter().chain(of_settings).chain(search);
         let query = Element::new("query", names::DISCO_INFO).with_child(identity);
         let query = features.fold(query, |query, var| {
             query.with_child(Element::new("feature", names::DISCO_INFO).with_attribute("var", var))

@@ -2,7 +2,7 @@
 
 use rookery_stanza::payload::command::AdHocCommandPayload;
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
-use rookery_stanza::{Condition, Jid, Stanza, StoredMessageId};
+use rookery_stanza::{Condition, Jid, Stanza};
 use rookery_xml::Element;
 
 use super::commands::bad_payload;
@@ -81,27 +81,27 @@ impl Room {
     /// Notifies the occupants and answers the request, after these messages were erased.
     pub(crate) fn finish_erasure(
         &mut self,
-        rows: &[StoredMessageId],
+        ids: &[Box<str>],
         erasure: MessageErasureRequest,
     ) -> Vec<RoomInputOutcome> {
-        for row in rows {
-            self.remove_from_history(*row, None);
+        for id in ids {
+            self.remove_from_history(id, None);
         }
-        let told = rows
+        let told = ids
             .iter()
-            .skip(rows.len().saturating_sub(MAX_ANNOUNCED_RETRACTIONS));
-        let told = told.map(|row| {
+            .skip(ids.len().saturating_sub(MAX_ANNOUNCED_RETRACTIONS));
+        let told = told.map(|id| {
             self.finish_moderation(
-                *row,
+                id,
                 ModerationRequest {
                     request: None,
-                    notice: notice(&self.jid, *row, &erasure.moderated, None),
+                    notice: notice(&self.jid, id, &erasure.moderated, None),
                     by: erasure.by.clone(),
                 },
             )
         });
         let mut steps: Vec<RoomInputOutcome> = told.collect();
-        let note = AdHocCommandPayload::note(format!("{} messages are erased", rows.len()));
+        let note = AdHocCommandPayload::note(format!("{} messages are erased", ids.len()));
         let mut last = RoomInputOutcome::default();
         last.send(
             erasure

@@ -66,9 +66,9 @@ impl Room {
             }
             return Ok(());
         }
-        let Some(x) = x else {
-            // XEP-0045 §7.2.17: presence without the MUC `<x/>` is not a join. Reply with a kick
-            // presence, which tells the client that it is not in the room.
+        let Some(x) = x.filter(|_| !self.is_revoked_join(incoming)) else {
+            // XEP-0045 §7.2.17: presence without the MUC `<x/>` is not a join, and a revoked one no longer is. Reply
+            // with a kick presence, which tells the client that it is not in the room.
             step.effects
                 .extend(presence::not_in_the_room(stanza).map(RoomEffect::Send));
             return Ok(());
@@ -91,6 +91,7 @@ impl Room {
             from,
             to,
             session,
+            presence_number,
             now,
         } = incoming;
         let nick = to.resource().unwrap_or_default();
@@ -122,6 +123,7 @@ impl Room {
             presence: presence::sanitized(stanza.clone(), &self.jid),
             joined_at: there.map_or(now, |it| it.joined_at),
             session,
+            join_number: presence_number,
             has_private_messages: false,
         };
         write_occupant(&occupant, &client, step);

@@ -53,6 +53,7 @@ impl Room {
             Some(Condition::ServiceUnavailable) if self.has_late_departure(from, now) => {
                 step.effects.push(RoomEffect::CheckSession(from.clone()));
             }
+            Some(Condition::ResourceConstraint) => self.remove_overloaded_client(from, now, step),
             Some(condition) if !is_unreachable(condition) => {}
             _ => self.remove_lost_client(from, step),
         }

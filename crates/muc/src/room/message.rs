@@ -69,7 +69,7 @@ impl Room {
         let message = self.reflected(stanza, &sender);
         step.retraction = own_retraction(&message, &sender, now);
         if let Some(retraction) = &step.retraction {
-            self.remove_from_history(retraction.row, retraction.sender.as_deref());
+            self.remove_from_history(&retraction.id, retraction.sender.as_deref());
         }
         let is_archived = is_archived(stanza);
         if is_archived {
@@ -163,7 +163,7 @@ fn own_retraction(message: &Stanza, sender: &Occupant, now: u64) -> Option<Messa
         .ok()??;
     let id = message.id.as_deref().unwrap_or_default();
     Some(MessageRetraction {
-        row: retract.attribute("id")?.parse().ok()?,
+        id: retract.attribute("id")?.into(),
         sender: Some(sender.id.to_string()),
         tombstone: super::moderation::tombstone(id, now, None),
     })

@@ -36,6 +36,7 @@ mod message;
 mod moderation;
 mod nickname;
 mod occupants;
+mod overload;
 mod presence;
 mod private_message;
 pub(crate) mod record;
@@ -54,7 +55,9 @@ mod voice;
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
-use rookery_stanza::{BareJid, Condition, Jid, PresenceType, Stanza, StanzaError, StanzaType};
+use rookery_stanza::{
+    BareJid, Condition, Jid, PresenceType, Stanza, StanzaDedupId, StanzaError, StanzaType,
+};
 use rookery_xml::Element;
 use sha2::Sha256;
 
@@ -80,6 +83,8 @@ pub struct SharedRoomConfig {
     pub config: rookery_lifecycle::ReloadableSettings<MucConfig>,
     /// The secret, stable key from which occupant ids are derived (XEP-0421).
     pub secret: Vec<u8>,
+    /// The domains whose rooms' archives can be searched (XEP-0431).
+    pub searchable: std::collections::BTreeSet<String>,
 }
 
 /// A multi-user chat room, as a state machine without I/O.
@@ -124,6 +129,8 @@ struct IncomingRoomStanza<'a> {
     to: &'a Jid,
     /// The sender's session id.
     session: u64,
+    /// Identifies a presence from a local session, so that a resent copy can be recognised; 0 if unknown.
+    presence_number: u64,
     /// The current time, in unix milliseconds.
     now: u64,
 }
@@ -152,6 +159,17 @@ impl Room {
             deleted_accounts: Vec::new(),
             rate_limiter: message::MessageRateLimiter::default(),
             checkpoint: record::RoomDeliveryProgressRecord::default(),
+        }
+    }
+
+    /// Creates a room as [`new`](Self::new) does, with the options of `muc.default_options`.
+    pub(crate) fn with_default_options(jid: BareJid, rules: Arc<SharedRoomConfig>) -> Self {
+        // The options were validated with the configuration.
+        let settings =
+            RoomSettings::from_options(&rules.config.get().default_options).unwrap_or_default();
+        Self {
+            settings,
+            ..Self::new(jid, rules)
         }
     }
 
@@ -242,9 +260,14 @@ impl Room {
         self.history.select(&self.jid, wanted, most)
     }
 
-    /// Handles a stanza addressed to the room or to an occupant. `session` is the sender's session id, and `now` is in
-    /// unix milliseconds.
-    pub fn handle(&mut self, stanza: Stanza, session: u64, now: u64) -> RoomInputOutcome {
+    /// Handles a stanza addressed to the room or to an occupant. For a presence from a local session, `ingress` names
+    /// that session. `now` is in unix milliseconds.
+    pub fn handle(
+        &mut self,
+        stanza: Stanza,
+        ingress: Option<StanzaDedupId>,
+        now: u64,
+    ) -> RoomInputOutcome {
         let mut step = RoomInputOutcome::default();
         let (Some(from), Some(to)) = (stanza.from.clone(), stanza.to.clone()) else {
             return step;
@@ -253,7 +276,10 @@ impl Room {
             stanza: &stanza,
             from: &from,
             to: &to,
-            session,
+            session: ingress.map_or(0, |it| it.session),
+            presence_number: ingress
+                .and_then(StanzaDedupId::presence_number)
+                .unwrap_or(0),
             now,
         };
         let refused = match stanza.kind {
@@ -317,10 +343,15 @@ impl Room {
     /// The affiliation of a JID with this room. The JID of the MUC domain itself counts as an
     /// owner; only the server can send from it.
     fn affiliation(&self, jid: &Jid) -> Affiliation {
-        if jid.as_str() == self.jid.domain() {
+        if self.is_operator(jid) {
             return Affiliation::Owner;
         }
         self.affiliations.of(&jid.bare())
+    }
+
+    /// Whether `jid` is the service's own, from which the server's administrators send requests.
+    fn is_operator(&self, jid: &Jid) -> bool {
+        jid.as_str() == self.jid.domain()
     }
 
     /// The occupant to which a client belongs.

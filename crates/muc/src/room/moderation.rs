@@ -1,7 +1,7 @@
 //! XEP-0425: moderators retract the messages of others.
 
 use rookery_stanza::payload::retraction::RetractionTombstone;
-use rookery_stanza::{BareJid, Condition, Jid, MessageType, Stanza, StoredMessageId, ns as names};
+use rookery_stanza::{BareJid, Condition, Jid, MessageType, Stanza, ns as names};
 use rookery_xml::Element;
 
 use super::presence::occupant_id;
@@ -30,10 +30,7 @@ impl Room {
         if action.child("retract", retraction).is_none() {
             return refuse(Condition::BadRequest);
         }
-        let Some(row) = moderate
-            .attribute("id")
-            .and_then(|id| id.parse::<StoredMessageId>().ok())
-        else {
+        let Some(target) = moderate.attribute("id") else {
             return refuse(Condition::ItemNotFound);
         };
         let reason = action.child("reason", action.namespace());
@@ -42,14 +39,14 @@ impl Room {
             Element::new("reason", names::RETRACTION).with_text(text)
         });
         let moderated = moderated_by(&moderator.address, &moderator.id);
-        let notice = notice(&self.jid, row, &moderated, reason.clone());
+        let notice = notice(&self.jid, target, &moderated, reason.clone());
         let id = notice.id.as_deref().unwrap_or_default();
         let mut tombstone = tombstone(id, now, Some(moderated));
         if let Some(reason) = reason {
             tombstone.push(reason);
         }
         let retraction = MessageRetraction {
-            row,
+            id: target.into(),
             sender: None,
             tombstone,
         };
@@ -66,11 +63,11 @@ impl Room {
     /// Announces a completed moderation to the occupants, and answers the moderator.
     pub(crate) fn finish_moderation(
         &mut self,
-        row: StoredMessageId,
+        id: &str,
         moderation: ModerationRequest,
     ) -> RoomInputOutcome {
         let mut step = RoomInputOutcome::default();
-        self.remove_from_history(row, None);
+        self.remove_from_history(id, None);
         step.append = Some(super::RoomArchiveEntry {
             stanza: moderation.notice.clone(),
             with: moderation.by,
@@ -87,11 +84,10 @@ impl Room {
 
     /// Removes a retracted message from the discussion history. If `sender` is set, the message is
     /// removed only if its author has that occupant id.
-    pub(super) fn remove_from_history(&mut self, row: StoredMessageId, sender: Option<&str>) {
-        let id = row.to_string();
+    pub(super) fn remove_from_history(&mut self, id: &str, sender: Option<&str>) {
         self.history.remove_matching(|message| {
             let own = message.child("stanza-id", names::STANZA_ID).ok().flatten();
-            own.is_some_and(|own| own.attribute("id") == Some(&id))
+            own.is_some_and(|own| own.attribute("id") == Some(id))
                 && sender.is_none_or(|sender| is_sent_by(message, sender))
         });
     }
@@ -114,24 +110,24 @@ pub(super) fn moderated_by(by: &Jid, id: &str) -> Element {
 /// (XEP-0425).
 pub(super) fn notice(
     room: &BareJid,
-    row: StoredMessageId,
+    id: &str,
     moderated: &Element,
     reason: Option<Element>,
 ) -> Stanza {
-    let legacy = legacy_notice(row, moderated, reason.as_ref());
+    let legacy = legacy_notice(id, moderated, reason.as_ref());
     let retract = Element::new("retract", names::RETRACTION)
-        .with_attribute("id", row.to_string())
+        .with_attribute("id", id.to_owned())
         .with_child(moderated.clone());
     let retract = reason.into_iter().fold(retract, Element::with_child);
     let notice = Stanza::message(MessageType::Groupchat).with_from(room.to_jid());
     notice
-        .with_id(format!("moderated-{row}"))
+        .with_id(format!("moderated-{id}"))
         .with_payload(retract)
         .with_payload(legacy)
 }
 
 /// Builds the `<apply-to/>` of XEP-0425 version 0.2.
-fn legacy_notice(row: StoredMessageId, moderated: &Element, reason: Option<&Element>) -> Element {
+fn legacy_notice(id: &str, moderated: &Element, reason: Option<&Element>) -> Element {
     let by = moderated.attribute("by").unwrap_or_default();
     let mut legacy = Element::new("moderated", ns::LEGACY_MODERATION)
         .with_attribute("by", by.to_owned())
@@ -140,7 +136,7 @@ fn legacy_notice(row: StoredMessageId, moderated: &Element, reason: Option<&Elem
         legacy.push(Element::new("reason", ns::LEGACY_MODERATION).with_text(reason.text()));
     }
     Element::new("apply-to", ns::FASTENING)
-        .with_attribute("id", row.to_string())
+        .with_attribute("id", id.to_owned())
         .with_child(legacy)
 }
 

@@ -38,6 +38,8 @@ pub(crate) struct OccupantClient {
     pub(crate) joined_at: u64,
     /// The id of the client's session; 0 if unknown.
     pub(crate) session: u64,
+    /// Identifies the presence with which the client joined; 0 if unknown.
+    pub(crate) join_number: u64,
     /// Whether the room has forwarded a private message to this client. If so, a bounce may mean
     /// that the client blocks private messages rather than that it is offline. Not stored.
     pub(crate) has_private_messages: bool,

@@ -10,8 +10,10 @@ use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::hats::Hat;
+use super::join::RESENT_JOIN_WINDOW_MS;
 use super::occupants::{Occupant, OccupantClient};
 pub(crate) use super::settings::RoomConfigRecord;
+use super::step::RoomInputOutcome;
 use super::subject::RoomSubject;
 use super::vcard::RoomVCard;
 use super::{Room, SharedRoomConfig};
@@ -81,6 +83,8 @@ pub(crate) struct OccupantRecord {
     since: u64,
     #[prost(fixed64, tag = "5")]
     session: u64,
+    #[prost(fixed64, tag = "6")]
+    join_number: u64,
 }
 
 /// The stored record of which cluster node hosts an occupied room, and up to what time the room's stanzas were
@@ -97,6 +101,18 @@ pub(crate) struct RoomDeliveryProgressRecord {
     /// unloaded cleanly. A restarted node gets a new id.
     #[prost(uint64, tag = "3")]
     pub(crate) holder: u64,
+    /// The recent joins of clients that have since been removed for overload.
+    #[prost(message, repeated, tag = "4")]
+    pub(super) revoked_joins: Vec<RevokedJoin>,
+}
+
+/// A join that must not admit its client again if it is resent.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct RevokedJoin {
+    #[prost(fixed64, tag = "1")]
+    pub(super) number: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) joined_at: u64,
 }
 
 /// The stored subject of a room.
@@ -192,6 +208,19 @@ impl Room {
         Ok(room)
     }
 
+    /// Stores the room's delivery progress record, without the joins that are too old to be resent.
+    pub(crate) fn write_checkpoint(&mut self, now: u64, step: &mut RoomInputOutcome) {
+        let revoked = &mut self.checkpoint.revoked_joins;
+        revoked.retain(|it| now < it.joined_at + RESENT_JOIN_WINDOW_MS);
+        let terms = vec![RoomDeliveryProgressRecord::term()];
+        step.put_with(
+            RoomDeliveryProgressRecord::KIND,
+            "",
+            &self.checkpoint,
+            terms,
+        );
+    }
+
     /// Restores a client from its record.
     fn restore_client(&mut self, client: &str, record: OccupantRecord) {
         let (Ok(client), Ok(address)) = (Jid::parse(client), self.jid.with_resource(&record.nick))
@@ -216,6 +245,7 @@ impl Room {
                 presence,
                 joined_at: record.since,
                 session: record.session,
+                join_number: record.join_number,
                 has_private_messages: false,
             },
         );
@@ -263,6 +293,7 @@ impl OccupantRecord {
             presence,
             since: client.joined_at,
             session: client.session,
+            join_number: client.join_number,
         }
     }
 }

@@ -38,7 +38,7 @@ impl Room {
 
     /// Checks whether `from` may give an occupant this role.
     pub(super) fn may_set_role(&self, from: &Jid, nick: &str, role: Role) -> StanzaHandlingResult {
-        if self.role(from) != Role::Moderator {
+        if self.role(from) != Role::Moderator && !self.is_operator(from) {
             return refuse(Condition::Forbidden);
         }
         let Some(occupant) = self.occupants.named(nick) else {

@@ -119,7 +119,7 @@ impl Room {
         (session > 0 && current > 0 && current != session).then_some(current)
     }
 
-    fn client(&self, jid: &Jid) -> Option<&OccupantClient> {
+    pub(super) fn client(&self, jid: &Jid) -> Option<&OccupantClient> {
         let clients = &self.occupants.of(jid)?.clients;
         clients.iter().find(|it| it.jid == *jid)
     }
@@ -130,7 +130,7 @@ mod tests {
     use std::sync::Arc;
 
     use rookery_delivery::SessionId;
-    use rookery_stanza::{Condition, PresenceType, Stanza, StanzaError};
+    use rookery_stanza::{Condition, PresenceType, Stanza, StanzaDedupId, StanzaError};
     use rookery_xml::Element;
 
     use super::*;
@@ -153,6 +153,7 @@ mod tests {
         let config = SharedRoomConfig {
             config: rookery_lifecycle::ReloadableSettings::new(MucConfig::default()),
             secret: vec![7; 32],
+            searchable: [].into(),
         };
         let to = Jid::parse("cave@rooms.example/romeo").unwrap();
         let mut room = Room::new(to.bare(), Arc::new(config));
@@ -165,7 +166,11 @@ mod tests {
                 BOUNCE => StanzaError::new(Condition::ServiceUnavailable).to_element(),
                 _ => Element::new("x", ns::MUC),
             });
-            let effects = room.handle(stanza, *session, now).effects;
+            let ingress = StanzaDedupId {
+                session: *session,
+                count: 1,
+            };
+            let effects = room.handle(stanza, Some(ingress), now).effects;
             is_checked |= effects
                 .iter()
                 .any(|it| matches!(it, RoomEffect::CheckSession(_)));

@@ -1,7 +1,7 @@
 //! A room's response to one stanza or other event: store writes, and the actions to perform after
 //! them.
 
-use rookery_stanza::{Jid, Stanza, StoredMessageId};
+use rookery_stanza::{Jid, Stanza};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{AccountRecordWrite, SearchTerm};
 
@@ -70,8 +70,8 @@ pub enum RoomEffect {
 /// The retraction of a message (XEP-0424, XEP-0425).
 #[derive(Debug)]
 pub struct MessageRetraction {
-    /// The message's id in the archive.
-    pub row: StoredMessageId,
+    /// The message's archive id, as clients see it.
+    pub id: Box<str>,
     /// If set, the message is retracted only if its sender has this occupant id.
     pub sender: Option<String>,
     /// The tombstone that replaces the message.

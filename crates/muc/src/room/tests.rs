@@ -59,6 +59,7 @@ impl TestRoom {
                 ..MucConfig::default()
             }),
             secret: vec![7; 32],
+            searchable: [].into(),
         };
         let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
         Self {

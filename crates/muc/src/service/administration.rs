@@ -2,11 +2,13 @@
 //!
 //! The IQ is from the MUC domain's own JID, which counts as an owner of every room. Reads go directly to the store.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{RoutedPayload, RoutedStanzas};
-use rookery_stanza::{BareJid, IqType, Jid, Stanza};
+use rookery_stanza::payload::data_form::DataForm;
+use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, ns as names};
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, EntityCreateOutcome, RecordUpdateOutcome, StoreError,
     StoredEntityKind, WriteFencingToken,
@@ -17,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::{MucService, RoomContext};
 use crate::affiliation::Affiliation;
 use crate::ns;
-use crate::room::{Room, RoomInputOutcome, erasure, record};
+use crate::room::{Room, RoomEffect, RoomInputOutcome, erasure, record};
 
 /// How often to read the store to see whether a room has carried out an operator's request.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -36,6 +38,9 @@ pub enum RoomAdminError {
     /// The domain does not serve rooms.
     #[error("{0} is not a MUC domain; see muc.domains for the domains that serve rooms")]
     NoDomain(String),
+    /// The room answers the request with an error.
+    #[error("the room refuses the request: {0}")]
+    Refused(Box<StanzaError>),
     /// The node is starting or stopping.
     #[error("the MUC service is unavailable because this node is starting or stopping")]
     Closed,
@@ -57,17 +62,20 @@ impl MucService {
         Ok(&running.context)
     }
 
-    /// Lists up to `limit` rooms in order, starting after `after`.
+    /// Lists up to `limit` rooms in order, starting after `after`. With `host`, lists only the rooms at its direct
+    /// subdomains.
     ///
     /// # Errors
     /// See [`RoomAdminError`].
     pub async fn list(
         &self,
+        host: Option<&str>,
         after: Option<&BareJid>,
         limit: usize,
     ) -> Result<Vec<BareJid>, RoomAdminError> {
         let context = self.context()?;
         let mut domains = self.shared.domains.clone();
+        domains.retain(|it| host.is_none() || it.split_once('.').map(|(_, parent)| parent) == host);
         domains.sort();
         let mut rooms = Vec::new();
         for domain in domains {
@@ -121,7 +129,7 @@ impl MucService {
         if !self.shared.domains.iter().any(|it| it == room.domain()) || room.local().is_none() {
             return Err(RoomAdminError::NoDomain(room.domain().to_owned()));
         }
-        let mut new = Room::new(room.clone(), Arc::clone(&context.shared_config));
+        let mut new = Room::with_default_options(room.clone(), Arc::clone(&context.shared_config));
         let mut step = RoomInputOutcome::default();
         new.create_persistent(owner, name, &mut step);
         let store: &dyn AccountDataStore = &*context.store.store;
@@ -221,14 +229,117 @@ impl MucService {
             .map_err(|_| RoomAdminError::TimedOut)?
     }
 
+    /// Removes an occupant (XEP-0045 §8.2).
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub async fn kick(
+        &self,
+        room: &BareJid,
+        nick: &str,
+        reason: Option<String>,
+    ) -> Result<(), RoomAdminError> {
+        let mut item = Element::new("item", ns::ADMIN)
+            .with_attribute("nick", nick.to_owned())
+            .with_attribute("role", "none");
+        if let Some(reason) = reason {
+            item.push(Element::new("reason", ns::ADMIN).with_text(reason));
+        }
+        let query = Element::new("query", ns::ADMIN).with_child(item);
+        let clients = |room: &Room| room.clients().into_iter().collect::<BTreeSet<_>>();
+        let mut copy = self.read(room).await?;
+        let before = clients(&copy);
+        self.ask_copy(&mut copy, IqType::Set, query.clone())?;
+        let kicked = &before - &clients(&copy);
+        self.send_request(room, query)?;
+        let is_done = async {
+            // A temporary room ends with its last occupant.
+            while self
+                .read(room)
+                .await
+                .is_ok_and(|it| !clients(&it).is_disjoint(&kicked))
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(REQUEST_TIMEOUT, is_done)
+            .await
+            .map_err(|_| RoomAdminError::TimedOut)
+    }
+
+    /// Returns a room's configuration form (XEP-0045 §10.2).
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub async fn configuration(&self, room: &BareJid) -> Result<DataForm, RoomAdminError> {
+        self.form_of(&mut self.read(room).await?)
+    }
+
+    /// Submits a room's configuration form, and waits until the room has stored it.
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub async fn configure_room(
+        &self,
+        room: &BareJid,
+        form: &DataForm,
+    ) -> Result<(), RoomAdminError> {
+        let query = Element::new("query", ns::OWNER).with_child(form.to_element());
+        let mut copy = self.read(room).await?;
+        self.ask_copy(&mut copy, IqType::Set, query.clone())?;
+        let expected = self.form_of(&mut copy)?;
+        self.send_request(room, query)?;
+        let is_done = async {
+            loop {
+                match self.configuration(room).await {
+                    Ok(stored) if stored != expected => sleep(POLL_INTERVAL).await,
+                    // An empty room ends when it is made temporary.
+                    Ok(_) | Err(RoomAdminError::NoRoom(_)) => return Ok(()),
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+        timeout(REQUEST_TIMEOUT, is_done)
+            .await
+            .map_err(|_| RoomAdminError::TimedOut)?
+    }
+
+    fn form_of(&self, copy: &mut Room) -> Result<DataForm, RoomAdminError> {
+        let query = self.ask_copy(copy, IqType::Get, Element::new("query", ns::OWNER))?;
+        let form = query.and_then(|it| DataForm::child_of(&it).ok()?);
+        form.ok_or_else(|| RoomAdminError::Refused(Box::new(Condition::InternalServerError.into())))
+    }
+
+    /// Applies a request to a copy of a room, and returns the payload of the result. Nothing is stored or sent, so this
+    /// shows whether the room will accept the request.
+    fn ask_copy(
+        &self,
+        copy: &mut Room,
+        kind: IqType,
+        query: Element,
+    ) -> Result<Option<Element>, RoomAdminError> {
+        let request = operator_request(copy.jid(), kind, query)?;
+        let step = copy.handle(request, None, self.shared.clock.unix_millis());
+        let reply = step.effects.into_iter().find_map(|effect| match effect {
+            RoomEffect::Send(stanza) if stanza.kind.is_response() => Some(stanza),
+            _ => None,
+        });
+        let Some(reply) = reply else {
+            return Ok(None);
+        };
+        match reply.child("error", names::CLIENT) {
+            Ok(Some(error)) => Err(RoomAdminError::Refused(Box::new(StanzaError::parse(
+                &error,
+            )))),
+            _ => Ok(reply.children().ok().and_then(|mut it| it.pop())),
+        }
+    }
+
     /// Sends an IQ from the service's JID to a room. The response may reach any node and is ignored, so callers poll
     /// the store for the result.
     fn send_request(&self, room: &BareJid, query: Element) -> Result<(), RoomAdminError> {
         let context = self.context()?;
-        let service = Jid::from_parts(None, room.domain(), None);
-        let service = service.map_err(|_| RoomAdminError::NoDomain(room.domain().to_owned()))?;
-        let request = Stanza::iq(IqType::Set, "operator").with_payload(query);
-        let request = request.with_from(service).with_to(room.to_jid());
+        let request = operator_request(room, IqType::Set, query)?;
         let routed = RoutedStanzas {
             content: RoutedPayload::One(request, None),
             permit: None,
@@ -238,4 +349,15 @@ impl MucService {
         }
         Ok(())
     }
+}
+
+fn operator_request(
+    room: &BareJid,
+    kind: IqType,
+    query: Element,
+) -> Result<Stanza, RoomAdminError> {
+    let service = Jid::from_parts(None, room.domain(), None);
+    let service = service.map_err(|_| RoomAdminError::NoDomain(room.domain().to_owned()))?;
+    let request = Stanza::iq(kind, "operator").with_payload(query);
+    Ok(request.with_from(service).with_to(room.to_jid()))
 }

@@ -1,17 +1,14 @@
 //! XEP-0313 §5.1.2: the archive of a room.
 
-use rookery_archive::ArchiveQuery;
 use rookery_archive::query::{
-    ArchiveOwnerAndRequester, ArchiveQueryLimits, ArchiveQueryStep, ArchiveResultIter,
-    ArchiveStoreRead, ArchiveStoreReadResult, metadata,
+    ArchiveOwnerAndRequester, ArchiveQueryLimits, ArchiveStoreReadResult,
 };
+use rookery_archive::reader::{ArchiveReader, metadata};
 use rookery_delivery::{RoutedPayload, RoutedStanzas};
 use rookery_stanza::payload::archive::{MamQuery, form};
 use rookery_stanza::{BareJid, Condition, IqType, Stanza, StanzaError, StanzaType, ns as names};
-use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchivePageDirection, ArchivePageResult, ArchivedMessagePage, MessageLogPagingExt as _,
-    MessageRow,
+    ArchivePageDirection, ArchivePageResult, ArchivedMessagePage, MessageRow,
 };
 use rookery_xml::Element;
 
@@ -45,13 +42,16 @@ async fn answer(
     request: &Stanza,
     sees_jids: bool,
 ) -> Result<(Vec<Stanza>, Option<Element>), StanzaError> {
-    let refusal = |_: StoreError| StanzaError::new(Condition::ResourceConstraint);
+    let log = &*context.store.log;
     if request.has("metadata", names::ARCHIVE) {
-        let span = context.store.log.span(room).await.map_err(refusal)?;
-        return Ok((Vec::new(), Some(metadata(span).to_element())));
+        return Ok((Vec::new(), Some(metadata(log, room).await?.to_element())));
     }
+    let limits = ArchiveQueryLimits {
+        allows_search: context.shared.searchable.contains(room.domain()),
+        ..ArchiveQueryLimits::default()
+    };
     if request.kind == StanzaType::Iq(IqType::Get) {
-        return Ok((Vec::new(), Some(form())));
+        return Ok((Vec::new(), Some(form(limits.allows_search))));
     }
     let bad = || StanzaError::new(Condition::BadRequest);
     let query = request.child(MamQuery::NAME, names::ARCHIVE).ok().flatten();
@@ -62,51 +62,48 @@ async fn answer(
         archive: room,
         requester: room.as_jid(),
     };
-    let (mut query, mut question) =
-        ArchiveQuery::new(query, parties, &ArchiveQueryLimits::default())?;
-    let mut found: ArchiveResultIter = loop {
-        let answer = read_log(context, room, question, sees_jids)
-            .await
-            .map_err(refusal)?;
-        match query.on_read_result(answer)? {
-            ArchiveQueryStep::Read(next, another) => (query, question) = (next, another),
-            ArchiveQueryStep::Send(found) => break found,
-        }
+    let edit = if sees_jids {
+        fitted
+    } else {
+        fitted_and_anonymous
     };
+    let reader = ArchiveReader {
+        log,
+        parties,
+        limits,
+        edit,
+    };
+    let mut found = reader.answer(query).await?;
     let asker = request.from.clone().ok_or_else(bad)?;
     let messages = found.by_ref().map(|it| it.with_to(asker.clone())).collect();
     Ok((messages, Some(found.finish().to_element())))
 }
 
-/// Runs one query on the message log.
-async fn read_log(
-    context: &RoomContext,
-    room: &BareJid,
-    question: ArchiveStoreRead,
-    sees_jids: bool,
-) -> Result<ArchiveStoreReadResult, StoreError> {
-    let log = &context.store.log;
-    let shown = |row: MessageRow| if sees_jids { row } else { anonymous(row) };
-    Ok(match question {
-        ArchiveStoreRead::Rows(ids) => {
-            let rows = log.rows(room, ids).await?.into_iter();
-            ArchiveStoreReadResult::Rows(rows.map(|row| row.map(shown)).collect())
+/// Cuts a page to the byte limit of a response.
+fn fitted(mut result: ArchiveStoreReadResult, end: ArchivePageDirection) -> ArchiveStoreReadResult {
+    if let ArchiveStoreReadResult::Page(ArchivePageResult::Page(page)) = &mut result {
+        truncate_to_fit(page, end);
+    }
+    result
+}
+
+/// Like [`fitted`], and removes the senders' real JIDs.
+fn fitted_and_anonymous(
+    result: ArchiveStoreReadResult,
+    end: ArchivePageDirection,
+) -> ArchiveStoreReadResult {
+    match fitted(result, end) {
+        ArchiveStoreReadResult::Rows(rows) => {
+            ArchiveStoreReadResult::Rows(rows.into_iter().map(|row| row.map(anonymous)).collect())
         }
-        ArchiveStoreRead::Page(query) => {
-            let end = query.end;
-            ArchiveStoreReadResult::Page(match log.page(room, query).await? {
-                ArchivePageResult::Page(mut page) => {
-                    truncate_to_fit(&mut page, end);
-                    page.rows = page.rows.into_iter().map(shown).collect();
-                    ArchivePageResult::Page(page)
-                }
-                none @ ArchivePageResult::NoSuchRow(_) => none,
-            })
+        ArchiveStoreReadResult::Page(ArchivePageResult::Page(mut page)) => {
+            page.rows = page.rows.into_iter().map(anonymous).collect();
+            ArchiveStoreReadResult::Page(ArchivePageResult::Page(page))
         }
-        ArchiveStoreRead::Count(filter, limit) => {
-            ArchiveStoreReadResult::Count(log.count(room, filter, limit).await?)
-        }
-    })
+        without_messages @ (ArchiveStoreReadResult::Page(ArchivePageResult::NoSuchRow(_))
+        | ArchiveStoreReadResult::SearchLimitReached
+        | ArchiveStoreReadResult::Count(_)) => without_messages,
+    }
 }
 
 /// Truncates an archive page to the byte limit of a response, but keeps at least one message. Keeps the oldest

@@ -53,13 +53,9 @@ pub(super) enum RoomActorEvent {
     /// The result of a session lookup: the clients in the room, and the session now bound to each of their JIDs.
     Sessions(Vec<Jid>, Vec<FullJidBindStatus>),
     /// A moderator's retraction has finished; false if the message was not found.
-    Moderated(
-        StoredMessageId,
-        Result<bool, StoreError>,
-        Box<ModerationRequest>,
-    ),
+    Moderated(Box<str>, Result<bool, StoreError>, Box<ModerationRequest>),
     Erased(
-        Result<Vec<StoredMessageId>, StoreError>,
+        Result<Vec<Box<str>>, StoreError>,
         Box<MessageErasureRequest>,
     ),
 }
@@ -74,7 +70,7 @@ impl RoomActorState {
         if !from.is_some_and(|from| self.context.shared.may_create(from)) {
             return Err(Condition::NotAllowed);
         }
-        let mut room = Room::new(
+        let mut room = Room::with_default_options(
             self.handle.entity().clone(),
             Arc::clone(&self.context.shared_config),
         );
@@ -111,9 +107,9 @@ impl RoomActorState {
             RoomActionAfterWrite::Moderate(retraction, moderation) => {
                 let (context, room) = task();
                 output.spawn(async move {
-                    let row = retraction.row;
+                    let id = retraction.id.clone();
                     let found = context.store.retract(&room, retraction).await;
-                    Some(RoomActorEvent::Moderated(row, found, moderation))
+                    Some(RoomActorEvent::Moderated(id, found, moderation))
                 });
             }
             RoomActionAfterWrite::Erase(erasure) => {
@@ -198,10 +194,10 @@ impl ServiceStateMachine for RoomActorState {
                 let lost = opening::lost_clients(&home.room, clients, bound);
                 home.remove_lost_clients(&lost)
             }
-            RoomActorEvent::Moderated(row, found, moderation) => {
-                vec![erasure::moderated(home, row, &found, *moderation)]
+            RoomActorEvent::Moderated(id, found, moderation) => {
+                vec![erasure::moderated(home, &id, &found, *moderation)]
             }
-            RoomActorEvent::Erased(rows, erasure) => erasure::erased(home, rows, *erasure),
+            RoomActorEvent::Erased(ids, erasure) => erasure::erased(home, ids, *erasure),
         }
     }
 

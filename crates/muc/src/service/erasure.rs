@@ -2,7 +2,9 @@
 
 use rookery_stanza::{BareJid, Condition, MessageType, Stanza, StoredMessageId, ns as names};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPagingExt as _};
+use rookery_storage::message_log::{
+    ArchivePageQuery, ArchivePageResult, ForeignArchiveId, MessageLogPagingExt as _, MessageRow,
+};
 use rookery_xml::Element;
 
 use super::store::RoomStore;
@@ -16,13 +18,13 @@ const PAGE_SIZE: usize = 500;
 /// Handles the result of a moderator's retraction: whether the message was found.
 pub(super) fn moderated(
     home: &mut LoadedRoom,
-    row: StoredMessageId,
+    id: &str,
     found: &Result<bool, StoreError>,
     moderation: ModerationRequest,
 ) -> RoomWritesAndActions {
     let condition = match found {
         Ok(true) => {
-            let step = home.room.finish_moderation(row, moderation);
+            let step = home.room.finish_moderation(id, moderation);
             return home.wrap_step(step);
         }
         Ok(false) => Condition::ItemNotFound,
@@ -35,12 +37,12 @@ pub(super) fn moderated(
 /// Handles the result of erasing a user's messages.
 pub(super) fn erased(
     home: &mut LoadedRoom,
-    rows: Result<Vec<StoredMessageId>, StoreError>,
+    ids: Result<Vec<Box<str>>, StoreError>,
     erasure: MessageErasureRequest,
 ) -> Vec<RoomWritesAndActions> {
-    match rows {
-        Ok(rows) => {
-            let steps = home.room.finish_erasure(&rows, erasure).into_iter();
+    match ids {
+        Ok(ids) => {
+            let steps = home.room.finish_erasure(&ids, erasure).into_iter();
             steps.map(|step| home.wrap_step(step)).collect()
         }
         Err(error) => {
@@ -62,20 +64,45 @@ impl RoomStore {
         room: &BareJid,
         retraction: MessageRetraction,
     ) -> Result<bool, StoreError> {
-        let MessageRetraction {
-            row,
-            sender,
-            tombstone,
-        } = retraction;
-        let sender = sender.as_deref();
-        let found = self
-            .log
-            .rows(room, vec![row])
-            .await?
-            .into_iter()
-            .flatten()
-            .next();
-        let original = found.and_then(|row| Stanza::parse_trusted(row.payload).ok());
+        let Some(row) = self.find(room, &retraction.id).await? else {
+            return Ok(false);
+        };
+        let sender = retraction.sender.as_deref();
+        self.replace(room, row, sender, retraction.tombstone).await
+    }
+
+    /// Reads a message by its own id, or else by the id that it had on another server.
+    async fn find(&self, room: &BareJid, id: &str) -> Result<Option<MessageRow>, StoreError> {
+        if let Ok(own) = id.parse()
+            && let Some(row) = self.row(room, own).await?
+        {
+            return Ok(Some(row));
+        }
+        if let Some(foreign) = ForeignArchiveId::parse(id)
+            && let Some(own) = self.log.find_foreign(room, &foreign).await?
+        {
+            return self.row(room, own).await;
+        }
+        Ok(None)
+    }
+
+    async fn row(
+        &self,
+        room: &BareJid,
+        id: StoredMessageId,
+    ) -> Result<Option<MessageRow>, StoreError> {
+        Ok(self.log.rows(room, vec![id]).await?.pop().flatten())
+    }
+
+    /// Replaces a message with a tombstone, unless `sender` is set and did not write it.
+    async fn replace(
+        &self,
+        room: &BareJid,
+        row: MessageRow,
+        sender: Option<&str>,
+        tombstone: Element,
+    ) -> Result<bool, StoreError> {
+        let original = Stanza::parse_trusted(row.payload).ok();
         let Some(original) = original.filter(|it| sender.is_none_or(|id| is_sent_by(it, id)))
         else {
             return Ok(false);
@@ -89,7 +116,7 @@ impl RoomStore {
         stone.append(tombstone);
         let mut payload = Vec::new();
         stone.write(&mut payload);
-        self.log.replace(room, row, payload.into()).await
+        self.log.replace(room, row.id, payload.into()).await
     }
 
     /// The ids of an occupant's archived messages that are not retracted.
@@ -124,22 +151,62 @@ impl RoomStore {
         }
     }
 
-    /// Replaces all messages of an occupant with tombstones, and returns their ids.
+    /// Replaces all messages of an occupant with tombstones, and returns their archive ids, as clients see them.
     pub(super) async fn erase(
         &self,
         room: &BareJid,
         id: &str,
         tombstone: &Element,
-    ) -> Result<Vec<StoredMessageId>, StoreError> {
-        let said = self.messages_by(room, id).await?;
-        for row in &said {
-            let retraction = MessageRetraction {
-                row: *row,
-                sender: Some(id.to_owned()),
-                tombstone: tombstone.clone(),
-            };
-            self.retract(room, retraction).await?;
+    ) -> Result<Vec<Box<str>>, StoreError> {
+        let mut erased = Vec::new();
+        for own in self.messages_by(room, id).await? {
+            if let Some(row) = self.row(room, own).await? {
+                erased.push(row.archive_id());
+                self.replace(room, row, Some(id), tombstone.clone()).await?;
+            }
         }
-        Ok(said)
+        Ok(erased)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rookery_storage::backup::MessageLogImportStore as _;
+    use rookery_storage::memory::MemoryStore;
+    use rookery_storage::message_log::MemoryMessageLog;
+    use rookery_storage_suite::backup::rows_with_foreign_ids;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_imported_message_is_retracted_by_the_id_that_clients_see() {
+        let room = BareJid::parse("cave@rooms.example").unwrap();
+        let log = Arc::new(MemoryMessageLog::new());
+        let rows = rows_with_foreign_ids();
+        log.import_rows(&room, rows.clone(), None).await.unwrap();
+        let store = Arc::new(MemoryStore::new());
+        let store = RoomStore { store, log };
+        let retraction = |id: &str| MessageRetraction {
+            id: id.into(),
+            sender: None,
+            tombstone: Element::new("retracted", names::RETRACTION),
+        };
+        assert!(!store.retract(&room, retraction("unknown")).await.unwrap());
+        for imported in rows.into_iter().map(|it| it.row) {
+            let id = imported.archive_id();
+            assert!(store.retract(&room, retraction(&id)).await.unwrap(), "{id}");
+            let row = store.row(&room, imported.id).await.unwrap().unwrap();
+            let mut stanza = Stanza::parse_trusted(row.payload.clone()).unwrap();
+            assert!(stanza.has("retracted", names::RETRACTION));
+
+            row.add_stanza_id(&mut stanza, &room);
+            let shown = stanza
+                .child("stanza-id", names::STANZA_ID)
+                .unwrap()
+                .unwrap();
+            assert_eq!(shown.attribute("id"), Some(&*id));
+        }
     }
 }

@@ -44,6 +44,8 @@ pub struct MucDependencies {
     pub domains: Vec<String>,
     /// The local hosts, whose users may create rooms.
     pub hosts: Vec<String>,
+    /// The domains whose rooms' archives can be searched (XEP-0431).
+    pub searchable: BTreeSet<String>,
     /// The clock for timestamps and timeouts.
     pub clock: Clock,
     /// The metrics registry.
@@ -62,6 +64,7 @@ struct MucSharedState {
     config: ReloadableSettings<MucConfig>,
     domains: Vec<String>,
     hosts: BTreeSet<String>,
+    searchable: BTreeSet<String>,
     clock: Clock,
     metrics: MucMetrics,
     /// Limits the in-flight stanzas that the MUC service originates itself. No client caused them,
@@ -97,6 +100,7 @@ impl MucService {
             config,
             domains,
             hosts,
+            searchable,
             clock,
             registry,
         } = parts;
@@ -105,6 +109,7 @@ impl MucService {
                 config: ReloadableSettings::new(config),
                 domains,
                 hosts: hosts.into_iter().collect(),
+                searchable,
                 clock,
                 metrics: MucMetrics::register(&registry),
                 credit: SenderCredit::new(NO_LOAD),
@@ -129,7 +134,11 @@ impl MucService {
             inlet: Arc::clone(&environment.inlet),
             nodes: environment.nodes.clone(),
             scope,
-            shared_config: Arc::new(SharedRoomConfig { config, secret }),
+            shared_config: Arc::new(SharedRoomConfig {
+                config,
+                secret,
+                searchable: self.shared.searchable.clone(),
+            }),
         });
         let homes = ServiceActors::new(environment);
         let running = self

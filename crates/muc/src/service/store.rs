@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Stanza, StanzaDedupId, StoredMessageId, ns as names};
 use rookery_storage::message_log::{
     ArchivePageDirection, ArchivePageQuery, ArchivePageResult, MessageLog,
@@ -95,11 +94,11 @@ impl RoomStore {
         );
         let mut repeated = Vec::new();
         for (at, row) in rows.into_iter().enumerate() {
-            let Ok(mut stanza) = Stanza::parse_trusted(row.payload) else {
+            let Ok(mut stanza) = Stanza::parse_trusted(row.payload.clone()) else {
                 continue;
             };
             stanza.retain(|child| !child.is("x", ns::USER));
-            StanzaId::add(&mut stanza, row.id, &room);
+            row.add_stanza_id(&mut stanza, &room);
             let received = row.received;
             if !is_subject(&stanza) {
                 loaded.add_to_history(stanza.clone(), received);

@@ -5,8 +5,9 @@ mod services;
 
 use std::sync::Arc;
 
+use rookery_admin::ServiceAdministration;
 use rookery_component::ComponentRegistry;
-use rookery_delivery::{ClientIpsByJid, DomainService, DomainServices};
+use rookery_delivery::{DomainService, DomainServices, SessionRegistry};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_features::archive::retention;
 use rookery_files::UploadManager;
@@ -50,9 +51,8 @@ pub(crate) struct NodeContext {
     pub(crate) hosts: VirtualHosts,
     pub(crate) components: ComponentRegistry,
     pub(crate) built_in: BuiltInServices,
-    /// The IP addresses of the connected clients. Recorded only if the PASS proxy (XEP-0003) is
-    /// enabled.
-    pub(crate) client_addresses: ClientIpsByJid,
+    pub(crate) sessions: SessionRegistry,
+    pub(crate) ad_hoc_administration: ServiceAdministration,
     /// Federation with remote servers.
     pub(crate) federation: FederationService,
     /// The services with domains of their own, such as rooms and pubsub.
@@ -71,11 +71,13 @@ pub(crate) struct NodeContext {
 pub fn features(
     settings: &ReloadableSettings<rookery_features::FeaturesConfig>,
     parts: &rookery_features::FeatureDependencies,
+    administration: ServiceAdministration,
 ) -> Result<InstalledFeatures, NodeError> {
     let mut registry = rookery_extension::FeatureRegistry::new();
     for feature in rookery_features::catalog(settings, parts) {
         registry.install(feature);
     }
+    registry.install(Box::new(administration));
     Ok(registry.freeze()?)
 }
 
@@ -128,7 +130,8 @@ impl NodeContext {
             hosts,
             components,
             built_in,
-            client_addresses: ClientIpsByJid::default(),
+            sessions: SessionRegistry::default(),
+            ad_hoc_administration: ServiceAdministration::default(),
             federation: servers,
             services,
             directory,
@@ -151,10 +154,9 @@ impl NodeContext {
 
     /// Opens the store and its message log, and migrates messages of earlier versions.
     pub(crate) async fn stores(&self) -> Result<OpenedStores, NodeError> {
-        let config = &self.config.store;
         self.health.wait_status().begin("the store to open");
         let stores = OpenedStores::open(
-            config,
+            &self.config,
             &self.directory,
             &self.control_runtime,
             &self.registry,
@@ -208,7 +210,7 @@ impl NodeContext {
             hosts: self.hosts.clone(),
             metrics: self.registry.clone(),
         };
-        features(&settings, &parts)
+        features(&settings, &parts, self.ad_hoc_administration.clone())
     }
 
     /// Starts the task that removes expired messages from the message log.

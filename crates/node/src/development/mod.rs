@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 
-use rookery_admin::{AdminCaller, NewUser, Request, Response, Secret};
+use rookery_admin::Secret;
+use rookery_admin::operations::AddUser;
 
 use crate::directory::write_private;
 use crate::error::NodeError;
@@ -55,18 +56,13 @@ async fn create_accounts(node: &ServerNode) -> Result<String, NodeError> {
     let mut accounts = String::new();
     for name in USER_NAMES {
         let (jid, password) = (format!("{name}@{HOST}"), password()?);
-        let user = NewUser {
+        let user = AddUser {
             jid: jid.clone(),
             password: Secret(password.clone()),
         };
-        let request = Request::AddUser(user);
-        match node
-            .operations()
-            .perform(&AdminCaller::local(), request)
-            .await
-        {
-            Response::Done => writeln!(accounts, "{jid} {password}").unwrap_or_default(),
-            other => tracing::warn!(jid, ?other, "cannot create a development account"),
+        match node.operations().call(user).await {
+            Ok(_) => writeln!(accounts, "{jid} {password}").unwrap_or_default(),
+            Err(error) => tracing::warn!(jid, %error, "cannot create a development account"),
         }
     }
     Ok(accounts)
@@ -107,9 +103,9 @@ fn instructions(node: &ServerNode, accounts: &str) -> String {
     }
     let authority = node.directory().tls().join("ca.pem");
     line(
-        "authority",
+        "CA",
         &format!(
-            "{} (the CA certificate; clients have to trust it)",
+            "{} (clients have to trust this certificate)",
             authority.display()
         ),
     );
@@ -122,7 +118,7 @@ fn instructions(node: &ServerNode, accounts: &str) -> String {
         let examples = format!(
             "\nFrom another terminal:\n\n  \
              echo hello | SSL_CERT_FILE={ca} go-sendxmpp -u {jid} -p {password} -j {address} bob@{HOST}\n  \
-             profanity   and there   /connect {jid} server {ip} port {port} tls trust\n",
+             in profanity: /connect {jid} server {ip} port {port} tls trust\n",
             ip = address.ip(),
         );
         text.push_str(&examples);
@@ -133,7 +129,7 @@ fn instructions(node: &ServerNode, accounts: &str) -> String {
         .unwrap_or_else(|| "rookery".into());
     let program = program.display();
     let end = format!(
-        "\nCtrl-C ends it. To set up a server for others: {program} config example > rookery.toml\n\n"
+        "\nCtrl-C stops the server. To set up a server for others: {program} config example > rookery.toml\n\n"
     );
     text.push_str(&end);
     text

@@ -5,29 +5,24 @@ mod shutdown;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use rookery_admin::{AdminOperations, SessionControl};
+use rookery_admin::AdminOperations;
 use rookery_c2s::RunningClientListeners;
 use rookery_cluster::ClusterSessionTransfer;
 use rookery_delivery::{AccountActors, ClusterSessionRestore};
 use rookery_lifecycle::{DrainTrigger, StartStopProgressReporter};
 use rookery_shards::{AccountRouter, SessionSaver};
-use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::MetricRegistry;
 use rookery_tls::CertificateStore;
 use rookery_web::{AdminApi, OpsServer, StartupPhase, WebListener};
 use tokio::runtime::Handle;
 
-use crate::administration::ClusterAdmin;
 use crate::build;
 use crate::clients::SessionDependencies;
 use crate::cluster::{AppliedRaftEntryReceiver, JoinedCluster};
 use crate::context::NodeContext;
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
-use crate::federation::FederationAdmin;
 use crate::handover::NodeDrainCoordinator;
-use crate::rooms::RoomAdmin;
 use crate::stopwatch::StartupStopwatch;
 use crate::stores::OpenedStores;
 use crate::threads::WorkerThreads;
@@ -64,10 +59,6 @@ struct EarlyStartupSubsystems {
     administration: AdminApi,
     ops: OpsServer,
 }
-
-/// Lets administration operations end an account's sessions and send stanzas, through the router.
-#[derive(Debug)]
-struct SessionAdmin(AccountRouter);
 
 // === impl ServerNode ===
 
@@ -143,9 +134,8 @@ impl ServerNode {
         let others = cluster.as_ref().map(JoinedCluster::peer_sessions);
         let saved_sessions = SessionSaver::new(others.clone().map(peers));
         watch.lap(StartupPhase::Runtime);
-        let sessions = SessionAdmin(router.clone());
-        let operations = accounts.operations(&authenticator, Some(Arc::new(sessions)));
-        let operations = with_node_operations(operations, cluster.as_ref(), context);
+        let operations =
+            context.operations(&accounts, &authenticator, &router, &homes, cluster.as_ref());
         let lease = JoinedCluster::lease(cluster.as_ref());
         let shared: SessionDependencies = (homes, Some(Arc::new(saved_sessions.clone())), lease);
         let clients = context.clients(arbiters, authenticator, certificates, features, shared)?;
@@ -185,8 +175,12 @@ impl ServerNode {
             starttls, direct, ..
         } = &self.listening;
         let component = &self.component.addresses;
-        let web = self.web.as_ref().map(|web| (&web.plain, &web.tls));
-        tracing::info!(?starttls, ?direct, ?component, ?web, ops = ?self.ops_addresses(), version = build::VERSION, "ready");
+        let none = Vec::new();
+        let (http, https) = self
+            .web
+            .as_ref()
+            .map_or((&none, &none), |web| (&web.plain, &web.tls));
+        tracing::info!(?starttls, ?direct, ?component, ?http, ?https, ops = ?self.ops_addresses(), version = build::VERSION, "ready");
         systemd::ready(&self.context);
         self
     }
@@ -276,42 +270,5 @@ fn homes(
     match joined {
         Some((cluster, events)) => cluster.open(router, events, context),
         None => Ok(Arc::new(router.clone())),
-    }
-}
-
-/// Adds the administration operations for rooms and settings, and those for federation and the cluster if enabled.
-fn with_node_operations(
-    operations: AdminOperations,
-    cluster: Option<&JoinedCluster>,
-    context: &NodeContext,
-) -> AdminOperations {
-    let operations = operations
-        .with_rooms(Arc::new(RoomAdmin(context.built_in.rooms.clone())))
-        .with_settings(Arc::new(context.settings.clone()));
-    let operations = if context.config.federation.is_enabled() {
-        operations.with_streams(Arc::new(FederationAdmin(context.federation.clone())))
-    } else {
-        operations
-    };
-    let Some(cluster) = cluster else {
-        return operations;
-    };
-    operations.in_cluster(Arc::new(ClusterAdmin {
-        node: Arc::clone(&cluster.node),
-        health: context.health.clone(),
-        peer_sessions: cluster.peer_sessions(),
-    }))
-}
-
-// === impl SessionAdmin ===
-
-#[async_trait]
-impl SessionControl for SessionAdmin {
-    async fn end(&self, account: &BareJid) {
-        self.0.close_account(account).await;
-    }
-
-    async fn send(&self, stanzas: Vec<Stanza>) {
-        self.0.send_all(stanzas).await;
     }
 }

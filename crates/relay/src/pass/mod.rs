@@ -17,8 +17,8 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClientIpsByJid, ClusterPeerRouting, DomainService, FlowControlPermit, RejectedStanza,
-    ResponsibleClusterNode, RoutedPayload, RoutedStanzas, ServiceStanza, ServiceStanzaSink,
+    ClusterPeerRouting, DomainService, FlowControlPermit, RejectedStanza, ResponsibleClusterNode,
+    RoutedPayload, RoutedStanzas, ServiceStanza, ServiceStanzaSink, SessionRegistry,
     UnreachableReason,
 };
 use rookery_lifecycle::TaskScope;
@@ -59,8 +59,8 @@ pub struct ProxyAcceptSocketDeps {
     /// The SOCKS5 relay. This service uses it to copy bytes, and so shares its rate limit and
     /// metrics.
     pub relay: Socks5Relay,
-    /// The IP addresses of the XMPP clients that are connected to this node.
-    pub clients: ClientIpsByJid,
+    /// The sessions of this node, with the IP addresses of their clients.
+    pub clients: SessionRegistry,
     /// Routes the service's stanzas.
     pub router: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
@@ -155,7 +155,7 @@ impl DomainService for ProxyAcceptSocketService {
         let client = str::from_utf8(&request)
             .ok()
             .and_then(|it| Jid::parse(it).ok());
-        let address = client.and_then(|it| self.state.get()?.dependencies.clients.get(&it));
+        let address = client.and_then(|it| self.state.get()?.dependencies.clients.address(&it));
         Box::pin(ready(address.map(|it| it.to_string().into())))
     }
 

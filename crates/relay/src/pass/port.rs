@@ -197,7 +197,7 @@ async fn owner_address(
     state: &ProxyAcceptSocketState,
     port: &ProxyAcceptSocketPort,
 ) -> Option<IpAddr> {
-    if let Some(address) = state.dependencies.clients.get(&port.owner) {
+    if let Some(address) = state.dependencies.clients.address(&port.owner) {
         return Some(address);
     }
     let nodes = state.dependencies.nodes.as_ref()?;

@@ -12,7 +12,7 @@ use rookery_storage::backup::{AccountBackup, AccountExportStore};
 use rookery_storage::kinds;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
-use rookery_testkit::{Redis, Server, ServerOptions, hex_files};
+use rookery_testkit::{Postgres, Redis, Server, ServerOptions, hex_files};
 
 #[track_caller]
 fn run(server: &Server, arguments: &[&str]) {
@@ -62,7 +62,7 @@ async fn restored(file: &Path, store: &str) -> Server {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_both_stores() {
+async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_every_store() {
     let (first, _alice) = fixture::start(fixture::options("")).await;
     let backup = back_up(&first);
     let expected = contents(&backup).await;
@@ -74,9 +74,13 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_bo
     let mut in_redis = restored(&backup, &redis.configuration()).await;
     let backup = back_up(&in_redis);
     assert_eq!(contents(&backup).await, expected);
+    let postgres = Postgres::start().unwrap();
+    let mut in_postgres = restored(&backup, &postgres.configuration()).await;
+    let backup = back_up(&in_postgres);
+    assert_eq!(contents(&backup).await, expected);
     let mut embedded = restored(&backup, "").await;
     assert_eq!(contents(&back_up(&embedded)).await, expected);
-    for server in [&mut in_redis, &mut embedded] {
+    for server in [&mut in_redis, &mut in_postgres, &mut embedded] {
         server.restart().await.unwrap();
         fixture::check(server).await;
         assert!(fixture::has_upload(server).await);
@@ -136,7 +140,8 @@ async fn delete_alice(store: &str) {
     }
     for account in contents(&back_up(&server)).await {
         for record in &account.data {
-            let is_own = account.account.as_str() == "alice@localhost";
+            let is_successors = record.record.name == "last_login";
+            let is_own = account.account.as_str() == "alice@localhost" && !is_successors;
             let names_her = record.record.name.contains("alice@")
                 || record.terms.iter().any(|(_, it)| it.contains("alice@"));
             assert!(!is_own && !names_her, "{}: {record:?}", account.account);
@@ -153,6 +158,72 @@ async fn a_recreated_account_inherits_no_data_in_the_embedded_store() {
 async fn a_recreated_account_inherits_no_data_in_redis() {
     let redis = Redis::start().unwrap();
     delete_alice(&redis.configuration()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_account_inherits_no_data_in_postgresql() {
+    let postgres = Postgres::start().unwrap();
+    delete_alice(&postgres.configuration()).await;
+}
+
+/// Runs `rookery store copy`, and returns its exit code and output.
+fn copy(from: &Server, to: &Server) -> (Option<i32>, String) {
+    let target = to.directory().join("rookery.toml");
+    let output = from
+        .command(&["store", "copy", "--to", target.to_str().unwrap()])
+        .unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat());
+    (output.status.code(), text.unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn store_copy_moves_everything_through_every_store_and_continues_when_run_again() {
+    let (mut source, _alice) = fixture::start(fixture::options("")).await;
+    let (postgres, redis) = (Postgres::start().unwrap(), Redis::start().unwrap());
+    for store in [
+        postgres.configuration(),
+        redis.configuration(),
+        String::new(),
+    ] {
+        let mut target = Server::start(fixture::options(&store)).await.unwrap();
+        let (code, text) = copy(&source, &target);
+        assert!(code == Some(3) && text.contains("stop it first"), "{text}");
+        source.terminate().await.unwrap();
+        target.terminate().await.unwrap();
+        fs::remove_dir_all(target.data()).unwrap();
+        assert_eq!(copy(&source, &source).0, Some(2));
+
+        let (code, text) = copy(&source, &target);
+        assert!(
+            code == Some(0) && text.contains("already in the target: 0\nequal in both"),
+            "{text}"
+        );
+        if store.contains("postgres") {
+            // An interrupted copy has some of an account's messages, but not the account.
+            postgres
+                .sql("DELETE FROM rookery.entities WHERE localpart = 'alice'")
+                .unwrap();
+            let (code, text) = copy(&source, &target);
+            assert!(
+                code == Some(0) && text.starts_with("copied: accounts: 1;"),
+                "{text}"
+            );
+            postgres
+                .sql("UPDATE rookery.archive SET received = received + 1")
+                .unwrap();
+            let (code, text) = copy(&source, &target);
+            assert!(
+                code == Some(3) && text.contains("alice@localhost"),
+                "{text}"
+            );
+            postgres
+                .sql("UPDATE rookery.archive SET received = received - 1")
+                .unwrap();
+        }
+        target.restart().await.unwrap();
+        source = target;
+    }
+    fixture::check(&source).await;
 }
 
 /// Checks that this version reads a recorded data directory of the previous release.

@@ -2,7 +2,7 @@
 
 mod handlers;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use actix::dev::SendError;
@@ -10,7 +10,7 @@ use actix::fut::wrap_future;
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Message, Recipient};
 use rookery_delivery::{
     BindRefused, BindRequest, BoundResource, FlowControlPermit, SessionCloseReason,
-    SessionDelivery, SessionId, SessionQueueByteLimit,
+    SessionDelivery, SessionDeliverySink, SessionId, SessionQueueByteLimit, SessionRegistryGuard,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Condition, Stanza, StanzaError, StanzaType, StoredMessageId};
@@ -75,6 +75,8 @@ pub struct SessionActor {
     pub(crate) requests: RecentIqRequests,
     /// Duplicate filter for room messages, created on first use.
     pub(crate) recent_room_messages: Option<Box<RecentRoomMessages>>,
+    /// Lists the session in the node's registry once it is bound.
+    pub(crate) registration: Option<Box<SessionRegistryGuard>>,
 }
 
 /// The state of a session's connection.
@@ -137,6 +139,7 @@ impl SessionActor {
                 positions: LastDeliveredMessageIds::default(),
                 requests: RecentIqRequests::default(),
                 recent_room_messages: None,
+                registration: None,
             };
             actor.bind(wanted, ctx);
             actor
@@ -161,11 +164,12 @@ impl SessionActor {
             port: Arc::new(SessionDeliveryHandle::new(ctx.address(), budget, metrics)),
             params: terms,
         };
+        let port = Arc::downgrade(&request.port);
         let span = span::child("xmpp.bind");
         let binding = span::in_span(span.as_ref(), || self.shared.homes.bind(request));
         let answered = |answer, act: &mut Self, ctx: &mut _| {
             drop(span);
-            act.on_bind_result(answer, enabled, ctx);
+            act.on_bind_result(answer, enabled, port, ctx);
         };
         ctx.spawn(wrap_future(binding).map(answered));
     }
@@ -174,10 +178,12 @@ impl SessionActor {
         &mut self,
         answer: Result<BoundResource, BindRefused>,
         enabled: Option<Element>,
+        port: Weak<dyn SessionDeliverySink>,
         ctx: &mut Context<Self>,
     ) {
         let answer = answer.map(|BoundResource { jid, archive }| {
             self.session.bind(jid.clone());
+            self.register(port);
             let archive = archive.map(|archive| archive.to_element());
             Box::new(SessionBindSuccess {
                 jid,
@@ -189,6 +195,27 @@ impl SessionActor {
         if !is_bound || matches!(self.attachment, SessionConnectionState::Ended) {
             // The bind failed, or the connection closed while the bind was pending.
             self.finish(Vec::new(), ctx);
+        }
+    }
+
+    /// Lists the bound session in the node's registry.
+    pub(crate) fn register(&mut self, port: Weak<dyn SessionDeliverySink>) {
+        let key = self.session.key();
+        self.registration = key.map(|key| Box::new(self.shared.registry.insert(key, port)));
+    }
+
+    /// Reports stanzas to the trace of the account, if an administrator has started one.
+    fn trace(&self, is_from_client: bool, stanzas: &mut dyn Iterator<Item = &Stanza>) {
+        let traces = self.shared.registry.traces();
+        if traces.is_active()
+            && let Some(key) = self.session.key()
+        {
+            traces.record(
+                &key.jid,
+                is_from_client,
+                stanzas,
+                self.shared.clock.unix_millis(),
+            );
         }
     }
 
@@ -230,6 +257,7 @@ impl SessionActor {
         if self.session.key().is_none() {
             return;
         }
+        self.trace(true, &mut stanzas.iter());
         let permit = self.number_stanzas(stanzas.len(), permit);
         let mut stamped = Vec::with_capacity(stanzas.len());
         for stanza in stanzas {
@@ -335,6 +363,7 @@ impl SessionActor {
     /// client. If the client is disconnected, they are queued, within `session.max_detached_bytes`.
     fn accept_deliveries(&mut self, mut batch: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
         self.drop_duplicates(&mut batch);
+        self.trace(false, &mut batch.iter().map(|it| &it.stanza));
         if self.is_in_transit() {
             return self.undelivered.extend(batch);
         }

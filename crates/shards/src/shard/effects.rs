@@ -66,7 +66,8 @@ impl WorkerLocalAccounts {
             AccountEffect::Results(request, results) => {
                 self.results(account, *request, results, permit);
             }
-            AccountEffect::SendSessionPresence(ref presence, session) => {
+            AccountEffect::SendSessionPresence(ref presence, ingress) => {
+                let session = SessionId(ingress.session);
                 let remote = self.remote.as_ref();
                 let departure = remote.and_then(|it| it.departure_permit(presence, session));
                 self.dispatcher.send(effect, departure.as_ref().or(permit));

@@ -286,8 +286,14 @@ impl MessageLogImportStore for EmbeddedMessageLog {
         rows: Vec<MessageRowBackup>,
         end: Option<StoredMessageId>,
     ) -> Result<(), StoreError> {
+        let has_foreign_ids = rows.iter().any(|copy| copy.row.foreign_id.is_some());
         self.append_verbatim(rows.into_iter().map(|copy| entry(account, copy)))
             .await?;
+        if has_foreign_ids {
+            // Foreign ids are found only in the index, so wait until it has them.
+            self.run_on_indexer(Some(account.as_str()), |_| Ok(()))
+                .await?;
+        }
         let Some(end) = end else {
             return Ok(());
         };
@@ -331,6 +337,7 @@ fn entry(
             archived: row.purpose.is_archived(),
             owed: row.purpose.is_owed(),
             routed: row.purpose.routed().unwrap_or_default().to_vec(),
+            foreign_id: row.foreign_id.map(|id| id.as_str().to_owned()),
         }],
         supersedes: None,
         origin: origin.map(MessageIdDigest::bits),

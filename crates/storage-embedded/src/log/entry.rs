@@ -5,8 +5,8 @@ use prost::{Message, Oneof};
 use rookery_stanza::Jid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageIdDigest, MessageRow, MessageStoragePurpose, MessageToStore, NewMessageRow,
-    StanzaDedupId, StoredMessageId,
+    ForeignArchiveId, MessageIdDigest, MessageRow, MessageStoragePurpose, MessageToStore,
+    NewMessageRow, StanzaDedupId, StoredMessageId,
 };
 
 use super::frame::RecordPosition;
@@ -76,6 +76,9 @@ pub(crate) struct AccountMessageCopyProto {
     pub(crate) owed: bool,
     #[prost(string, repeated, tag = "7")]
     pub(crate) routed: Vec<String>,
+    /// The id that an imported message had on another server.
+    #[prost(string, optional, tag = "8")]
+    pub(crate) foreign_id: Option<String>,
 }
 
 /// Protobuf form of a position in the message log: a segment number and a byte offset.
@@ -239,6 +242,11 @@ impl MessageStoredEvent {
             with,
             purpose: purpose.ok_or_else(|| corrupt("neither archived nor awaiting delivery"))?,
             payload: self.payload,
+            foreign_id: row
+                .foreign_id
+                .as_deref()
+                .filter(|_| archived)
+                .and_then(ForeignArchiveId::parse),
         })
     }
 }
@@ -256,6 +264,7 @@ impl AccountMessageCopyProto {
             archived: purpose.is_archived(),
             owed: purpose.is_owed(),
             routed: purpose.routed().unwrap_or_default().to_vec(),
+            foreign_id: None,
         }
     }
 

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, LastIdAndUndeliveredCount, MessageLog,
-    MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
-    NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ForeignArchiveId, LastIdAndUndeliveredCount,
+    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
+    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet,
 };
 use tokio::sync::oneshot;
 
@@ -124,6 +124,29 @@ impl MessageLog for EmbeddedMessageLog {
     ) -> Result<usize, StoreError> {
         self.read_from(account, move |reading| reading.count(&filter, limit))
             .await
+    }
+
+    async fn find_foreign(
+        &self,
+        account: &BareJid,
+        id: &ForeignArchiveId,
+    ) -> Result<Option<StoredMessageId>, StoreError> {
+        let (name, id) = (account.clone(), id.clone());
+        let indexed = self.read(move |connection, _| {
+            Ok(index::by_foreign_id(
+                connection,
+                name.as_str(),
+                id.as_str(),
+            )?)
+        });
+        let Some(id) = indexed.await? else {
+            return Ok(None);
+        };
+        // The message may have left the archive, or its log may have been erased since it was indexed.
+        let archived = self
+            .get(account, StoredMessageSet::Archived, &[id], 1)
+            .await?;
+        Ok(archived.iter().any(Option::is_some).then_some(id))
     }
 
     async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError> {

@@ -205,6 +205,7 @@ impl AccountLogReader<'_> {
             with: account.to_jid(),
             purpose: purpose.ok_or(JournalError::Damaged(place))?,
             payload: Bytes::new(),
+            foreign_id: None,
         })
     }
 

@@ -8,8 +8,8 @@ use rookery_storage::backup::{
     MessageLogExportPage, MessageLogExportStore, MessageLogImportStore, MessageRowBackup,
 };
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageDirection, MessageLogPagingExt as _, MessageRow, PAGE_BYTES,
-    StoredMessageId,
+    ArchiveFilter, ArchivePageDirection, ForeignArchiveId, MessageLogPagingExt as _, MessageRow,
+    PAGE_BYTES, StoredMessageId,
 };
 use rookery_storage::record::VersionedRecord;
 
@@ -91,7 +91,7 @@ impl MessageLogImportStore for RedisStore {
             return Ok(());
         }
         let keys = self.dispatcher.keys(account);
-        let names = ["home", "rows", "waiting", "owed"].map(|name| keys.key(name));
+        let names = ["home", "rows", "waiting", "owed", "foreign"].map(|name| keys.key(name));
         let mut command = cmd("EVAL");
         command.arg(include_str!("../scripts/backup_rows.lua"));
         command.arg(names.len()).arg(&names);
@@ -111,6 +111,8 @@ impl MessageLogImportStore for RedisStore {
             } else {
                 command.arg("").arg("");
             }
+            let foreign_id = row.foreign_id.as_ref().filter(|_| purpose.is_archived());
+            command.arg(foreign_id.map_or("", ForeignArchiveId::as_str));
             let stored = RedisMessageRow {
                 salt: id.salt(),
                 ingress: row.ingress,
@@ -119,6 +121,7 @@ impl MessageLogImportStore for RedisStore {
                 with: row.with,
                 origin,
                 payload: row.payload,
+                foreign_id: row.foreign_id,
             };
             command.arg(u8::from(is_owed)).arg(stored.to_record());
         }

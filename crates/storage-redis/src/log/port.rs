@@ -5,12 +5,14 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageQuery, LastIdAndUndeliveredCount,
-    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
-    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ForeignArchiveId,
+    LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
+    MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, RetentionOutcome,
+    StoredMessageId, StoredMessageSet,
 };
 
 use crate::directory::{self, AccountListKind};
+use crate::reply;
 use crate::store::RedisStore;
 
 /// Maximum messages fetched by id in one call.
@@ -101,6 +103,19 @@ impl MessageLog for RedisStore {
         limit: usize,
     ) -> Result<usize, StoreError> {
         self.archive_count(account, &filter, limit).await
+    }
+
+    async fn find_foreign(
+        &self,
+        account: &BareJid,
+        id: &ForeignArchiveId,
+    ) -> Result<Option<StoredMessageId>, StoreError> {
+        let (keys, mut command) = (self.dispatcher.keys(account), redis::cmd("HGET"));
+        command.arg(keys.key("foreign")).arg(id.as_str());
+        match reply::one(self.dispatcher.read(&keys, vec![command]).await?)? {
+            redis::Value::Nil => Ok(None),
+            found => super::place::id(&reply::text(found)?).map(Some),
+        }
     }
 
     async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError> {

@@ -5,8 +5,8 @@ use prost::Message;
 use rookery_stanza::Jid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageIdDigest, MessageRow, MessageStoragePurpose, NewMessageRow, StanzaDedupId,
-    StoredMessageId,
+    ForeignArchiveId, MessageIdDigest, MessageRow, MessageStoragePurpose, NewMessageRow,
+    StanzaDedupId, StoredMessageId,
 };
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
@@ -22,6 +22,7 @@ pub(crate) struct RedisMessageRow {
     /// The resources that the message was routed to, if it was stored for delivery.
     pub(crate) routed: Option<Vec<String>>,
     pub(crate) payload: Bytes,
+    pub(crate) foreign_id: Option<ForeignArchiveId>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -44,6 +45,8 @@ struct MessageRowProto {
     routed: Vec<String>,
     #[prost(bytes = "bytes", tag = "9")]
     payload: Bytes,
+    #[prost(string, optional, tag = "10")]
+    foreign_id: Option<String>,
 }
 
 // === impl RedisMessageRow ===
@@ -60,6 +63,7 @@ impl RedisMessageRow {
             origin: message.origin,
             routed: message.purpose.routed().map(<[String]>::to_vec),
             payload: message.payload.clone(),
+            foreign_id: None,
         }
     }
 
@@ -79,6 +83,7 @@ impl RedisMessageRow {
             with: self.with,
             purpose: MessageStoragePurpose::of(archived, routed)?,
             payload: instead.map_or(self.payload, Bytes::from),
+            foreign_id: self.foreign_id.filter(|_| archived),
         })
     }
 
@@ -103,6 +108,7 @@ impl VersionedRecord for RedisMessageRow {
             owed: self.routed.is_some(),
             routed: self.routed.clone().unwrap_or_default(),
             payload: self.payload.clone(),
+            foreign_id: self.foreign_id.as_ref().map(|id| id.as_str().to_owned()),
         };
         message.encode_to_vec()
     }
@@ -121,6 +127,10 @@ impl VersionedRecord for RedisMessageRow {
             origin: message.origin.map(MessageIdDigest::from_bits),
             routed: message.owed.then_some(message.routed),
             payload: message.payload,
+            foreign_id: message
+                .foreign_id
+                .as_deref()
+                .and_then(ForeignArchiveId::parse),
         })
     }
 }
@@ -142,6 +152,7 @@ mod tests {
             origin: Some(MessageIdDigest::from_bits(5)),
             routed: Some(vec!["d".to_owned()]),
             payload: Bytes::from_static(b"e"),
+            foreign_id: None,
         };
         let golden = b"\x08\x01\x12\x2a\x09\x01\0\0\0\0\0\0\0\x11\x02\0\0\0\0\0\0\0\x18\x03\x20\x04\x2a\x05a@b/c\x35\x05\0\0\0\x38\x01\x42\x01d\x4a\x01e";
         assert_eq!(RedisMessageRow::read(golden), Ok(stored.clone()));

@@ -6,7 +6,8 @@ use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageDirection, MessageRetention, RetentionOutcome, StoredMessageId,
+    ArchiveFilter, ArchivePageDirection, ForeignArchiveId, MessageRetention, RetentionOutcome,
+    StoredMessageId,
 };
 
 use super::archive::{MessageSortKeyRange, parse_rows};
@@ -24,6 +25,8 @@ struct RetentionAction {
     unarchive: Option<String>,
     /// Whether to stop trying to deliver the message, because no client has received it within the maximum age.
     stop_delivery: bool,
+    /// The foreign id of a message that is removed from the archive.
+    foreign_id: Option<ForeignArchiveId>,
 }
 
 impl RedisStore {
@@ -68,7 +71,8 @@ impl RedisStore {
     ) -> Result<RetentionOutcome, StoreError> {
         let keys = self.dispatcher.keys(account);
         let (mut fates, more) = Box::pin(self.plan_retention(account, retention, limit)).await?;
-        let names = ["rows", "index", "owed", "waiting", "replaced"].map(|name| keys.key(name));
+        let names =
+            ["rows", "index", "owed", "waiting", "replaced", "foreign"].map(|name| keys.key(name));
         let mut command = self.dispatcher.scripts.trim.call(&names);
         let mut some = 0;
         while some < limit
@@ -78,7 +82,12 @@ impl RedisStore {
                 .arg(id.to_string())
                 .arg(place::stream_id(id.order()))
                 .arg(fate.unarchive.unwrap_or_default())
-                .arg(u8::from(fate.stop_delivery));
+                .arg(u8::from(fate.stop_delivery))
+                .arg(
+                    fate.foreign_id
+                        .as_ref()
+                        .map_or("", ForeignArchiveId::as_str),
+                );
             some += 1;
         }
         if some == 0 {
@@ -159,7 +168,8 @@ impl RedisStore {
         let mut fates: BTreeMap<StoredMessageId, RetentionAction> = BTreeMap::new();
         for row in gone {
             let index = place::index_entry(&row.stored.with, row.order, row.stored.origin);
-            fates.entry(row.id()).or_default().unarchive = Some(index);
+            let fate = fates.entry(row.id()).or_default();
+            (fate.unarchive, fate.foreign_id) = (Some(index), row.stored.foreign_id);
         }
         for id in owed {
             fates.entry(id).or_default().stop_delivery = true;
@@ -173,7 +183,7 @@ impl RedisStore {
         let keys = self.dispatcher.keys(account);
         let mut command = cmd("UNLINK");
         for name in [
-            "home", "rows", "index", "owed", "waiting", "replaced", "seen:0", "seen:1",
+            "home", "rows", "index", "owed", "waiting", "replaced", "foreign", "seen:0", "seen:1",
         ] {
             command.arg(keys.key(name));
         }

@@ -1,7 +1,7 @@
 -- Puts rows into a log with the ids that they had; what is there already is passed over.
--- KEYS: home, rows, waiting, owed.
+-- KEYS: home, rows, waiting, owed, foreign.
 -- ARGV: an id that was given before (or ''); by how many milliseconds ids are ahead of their messages at most; for each row its
--- id, its place among the rows ('' in no archive), its entry in the index, whether it is owed (1/0), its record.
+-- id, its place among the rows ('' in no archive), its entry in the index, its foreign id (or ''), whether it is owed (1/0), its record.
 
 -- Digits are compared as numbers, in parts that Lua can hold: how it sorts texts is up to the locale.
 local function is_later(id, last)
@@ -14,13 +14,16 @@ local function is_later(id, last)
 end
 local home = redis.call('HMGET', KEYS[1], 'last', 'ahead')
 local last = home[1] or ''
-for nth = 3, #ARGV, 5 do
-  local id, place, index, owed, record = ARGV[nth], ARGV[nth + 1], ARGV[nth + 2], ARGV[nth + 3], ARGV[nth + 4]
+for nth = 3, #ARGV, 6 do
+  local id, place, index, foreign, owed, record = unpack(ARGV, nth, nth + 5)
   if is_later(id, last) then
     if place ~= '' then
       redis.call('XADD', KEYS[2], place, index, record)
     else
       redis.call('HSET', KEYS[3], id, record)
+    end
+    if foreign ~= '' then
+      redis.call('HSET', KEYS[5], foreign, id)
     end
     if owed == '1' then
       redis.call('ZADD', KEYS[4], 0, id)

@@ -157,6 +157,7 @@ fn row(message: &MessageRowWithoutId, id: StoredMessageId) -> Option<MessageRow>
         with: message.with.clone(),
         purpose: message.purpose.clone(),
         payload: message.payload.clone(),
+        foreign_id: None,
     })
 }
 

@@ -9,6 +9,7 @@ mod memory;
 mod query;
 mod reads;
 mod row;
+mod search;
 mod writer;
 
 pub use memory::MemoryMessageLog;
@@ -20,9 +21,10 @@ pub use query::{
 pub use reads::MessageLogPagingExt;
 pub use rookery_stanza::{InvalidStoredMessageId, StanzaDedupId, StoredMessageId};
 pub use row::{
-    AppendOutcome, MessageIdDigest, MessageRow, MessageRowHeader, MessageStoragePurpose,
-    MessageToStore, NewMessageRow,
+    AppendOutcome, ForeignArchiveId, MessageIdDigest, MessageRow, MessageRowHeader,
+    MessageStoragePurpose, MessageToStore, NewMessageRow,
 };
+pub use search::{SearchText, WordFilter};
 pub use writer::MessageIdAssigner;
 
 use std::fmt;
@@ -43,6 +45,9 @@ pub const PAGE_BYTES: usize = 1 << 20;
 /// Search limit for a retraction: only this many of the newest messages of a conversation are searched. An older
 /// message is not found, and stays in the archive.
 pub const MAX_ORIGIN_SCAN: usize = 10_000;
+
+/// How many messages one full-text search reads at most. Those that a backend skips by their words do not count.
+pub const MAX_SEARCH_SCAN: usize = 100_000;
 
 /// Result of opening an account's message log for the actor that takes over the account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +127,18 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         bytes: usize,
     ) -> Result<MessageLogScanResult, StoreError>;
 
+    /// Like [`Self::scan`] of an archive, but may skip messages whose own [`WordFilter`] does not contain `words`.
+    async fn scan_by_words(
+        &self,
+        account: &BareJid,
+        scan: MessageLogScan,
+        _words: WordFilter,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<MessageLogScanResult, StoreError> {
+        self.scan(account, scan, limit, bytes).await
+    }
+
     /// Reads stored messages by id, in the given order. `set` selects archived or undelivered messages; any other id
     /// yields `None`.
     ///
@@ -134,6 +151,13 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError>;
+
+    /// Finds the archived message that was imported with this id from another server.
+    async fn find_foreign(
+        &self,
+        account: &BareJid,
+        id: &ForeignArchiveId,
+    ) -> Result<Option<StoredMessageId>, StoreError>;
 
     /// Total size in bytes of the account's undelivered messages. The result may be off by a few hundred bytes per
     /// message. Takes time proportional to the number of those messages.

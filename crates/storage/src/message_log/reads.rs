@@ -7,10 +7,13 @@ use rookery_stanza::BareJid;
 
 use super::{
     ArchivePageDirection, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
-    MessageIdDigest, MessageLog, MessageLogScan, MessageLogScanResult, MessageRow,
-    MessageRowHeader, PAGE_BYTES, StoredMessageId, StoredMessageSet,
+    MAX_SEARCH_SCAN, MessageIdDigest, MessageLog, MessageLogScan, MessageLogScanResult, MessageRow,
+    MessageRowHeader, PAGE_BYTES, SearchText, StoredMessageId, StoredMessageSet,
 };
 use crate::error::StoreError;
+
+/// How many messages a full-text search reads from the backend at a time.
+const SEARCH_BATCH: usize = 250;
 
 /// Paged reads, implemented for every [`MessageLog`].
 ///
@@ -50,6 +53,60 @@ pub trait MessageLogPagingExt: MessageLog {
             rows,
             complete,
         }))
+    }
+
+    /// Reads one page of the archived messages whose body matches `text`.
+    ///
+    /// The page ends early after [`MAX_SEARCH_SCAN`] messages were read. Returns `None` if none of those matched.
+    async fn search(
+        &self,
+        account: &BareJid,
+        mut query: ArchivePageQuery,
+        text: &SearchText,
+    ) -> Result<Option<ArchivePageResult>, StoreError> {
+        let cursors = query.after.into_iter().chain(query.before).collect();
+        if let Some(cursor) = first_missing(self, account, cursors).await? {
+            return Ok(Some(ArchivePageResult::NoSuchRow(cursor)));
+        }
+        let (mut rows, mut bytes, mut scanned) = (Vec::new(), 0, 0);
+        let complete = 'page: loop {
+            let scan = MessageLogScan::Archive {
+                filter: query.filter.clone(),
+                after: query.after,
+                before: query.before,
+                end: query.end,
+            };
+            let batch = self.scan_by_words(account, scan, text.words(), SEARCH_BATCH, PAGE_BYTES);
+            let batch = batch.await?;
+            let last = batch.rows.last().map(|row| row.id);
+            scanned += batch.rows.len();
+            for row in batch.rows {
+                if !text.matches(&row.payload) {
+                    continue;
+                }
+                if rows.len() == query.limit || bytes >= PAGE_BYTES {
+                    break 'page false;
+                }
+                bytes += row.payload.len();
+                rows.push(row);
+            }
+            if batch.is_last || last.is_none() {
+                break true;
+            }
+            if scanned >= MAX_SEARCH_SCAN {
+                if rows.is_empty() {
+                    return Ok(None);
+                }
+                break false;
+            }
+            match query.end {
+                ArchivePageDirection::Oldest => query.after = last,
+                ArchivePageDirection::Newest => query.before = last,
+            }
+        };
+        rows.sort_by_key(|row| row.id);
+        let page = ArchivedMessagePage { rows, complete };
+        Ok(Some(ArchivePageResult::Page(page)))
     }
 
     /// Reads one page of undelivered messages, oldest first, starting after the id `after`.

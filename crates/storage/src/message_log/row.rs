@@ -1,7 +1,8 @@
 //! Types for the rows of the message log. A row is one stored message of one account.
 
 use bytes::Bytes;
-use rookery_stanza::{BareJid, Jid};
+use rookery_stanza::payload::stanza_id::StanzaId;
+use rookery_stanza::{BareJid, Jid, Stanza};
 
 use super::{StanzaDedupId, StoredMessageId};
 
@@ -118,6 +119,27 @@ pub struct MessageRow {
     pub purpose: MessageStoragePurpose,
     /// The stanza, or the tombstone that replaced it.
     pub payload: Bytes,
+    /// The id that an imported message had on another server. Only messages in the archive keep it.
+    pub foreign_id: Option<ForeignArchiveId>,
+}
+
+/// The archive id that a message had on another server, such as a number or a UUID. Clients know it from there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignArchiveId(Box<str>);
+
+// === impl ForeignArchiveId ===
+
+impl ForeignArchiveId {
+    /// Accepts 1 to 128 printable ASCII characters.
+    pub fn parse(text: &str) -> Option<Self> {
+        let is_printable = text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+        (is_printable && (1..=128).contains(&text.len())).then(|| Self(text.into()))
+    }
+
+    /// The id as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
 }
 
 // === impl MessageIdDigest ===
@@ -145,6 +167,23 @@ impl MessageIdDigest {
 // === impl MessageRow ===
 
 impl MessageRow {
+    /// The id that archive queries show for the message.
+    pub fn archive_id(&self) -> Box<str> {
+        let foreign = self.foreign_id.as_ref().map(|id| id.0.clone());
+        foreign.unwrap_or_else(|| self.id.to_string().into())
+    }
+
+    /// Appends a `<stanza-id/>` with the [archive id](Self::archive_id) to the message's stanza (XEP-0359).
+    pub fn add_stanza_id(&self, stanza: &mut Stanza, archive: &BareJid) {
+        match &self.foreign_id {
+            Some(ForeignArchiveId(id)) => {
+                let (id, by) = (id.clone(), archive.to_jid());
+                stanza.append(StanzaId { id, by }.to_element());
+            }
+            None => StanzaId::add(stanza, self.id, archive),
+        }
+    }
+
     /// Converts the stored message to its header, dropping the payload.
     pub fn into_header(self) -> MessageRowHeader {
         MessageRowHeader {

@@ -27,7 +27,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use async_trait::async_trait;
 use bytes::Bytes;
 use rookery_acme::AcmeChallenges;
-use rookery_delivery::ForwardedBoshHandler;
+use rookery_delivery::ForwardedRequestHandler;
 use rookery_files::UploadManager;
 use rookery_lifecycle::{AddressRange, ListenError, ReloadableSettings, TaskScope};
 use rookery_tls::CertificateStore;
@@ -253,7 +253,7 @@ impl Default for HttpListenerConfig {
 
 impl WebListener {
     /// Returns this node's BOSH sessions, to which other nodes forward requests.
-    pub fn http_sessions(&self) -> Arc<dyn ForwardedBoshHandler> {
+    pub fn http_sessions(&self) -> Arc<dyn ForwardedRequestHandler> {
         Arc::new(self.bosh.clone())
     }
 

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use rookery_testkit::{ClientError, Cluster, NamespacedTestNetwork, Server, ServerOptions};
+use rookery_testkit::{
+    ClientError, Cluster, NamespacedTestNetwork, Postgres, Server, ServerOptions, SharedStore,
+};
 use tokio::time::{Instant, sleep};
 
 use super::pair::PairLedger;
@@ -46,14 +48,17 @@ enum NodeFault {
     Partition { seconds: u64, from_store: bool },
     /// Rolling upgrade: each node in turn shuts down gracefully and restarts on its data with another binary.
     Upgrade,
+    /// The PostgreSQL primary is killed, and its synchronous standby is promoted.
+    DatabaseFailover,
 }
 
 // === impl NodeFault ===
 
 impl NodeFault {
-    /// Injects the fault and waits until it is over.
-    async fn inject(self, cluster: &Cluster, node: usize, round: &Round<'_>) {
-        let begin = Instant::now();
+    /// Injects the fault and waits until it is over. Returns a database server that must keep running, if it has
+    /// started one.
+    async fn inject(self, cluster: &Cluster, node: usize, round: &Round<'_>) -> Option<Postgres> {
+        let (begin, mut new_standby) = (Instant::now(), None);
         let server = &cluster.nodes[node];
         // A load balancer would stop routing to a node that is not ready.
         round.excluded.set(Some(node));
@@ -76,6 +81,18 @@ impl NodeFault {
                 sleep(Duration::from_secs(seconds)).await;
                 network.rejoin(node, from_store).unwrap();
             }
+            Self::DatabaseFailover => {
+                round.excluded.set(None);
+                let SharedStore::ReplicatedPostgres(primary, standby) = &cluster.store else {
+                    panic!("the store has no standby");
+                };
+                primary.signal("KILL").unwrap();
+                sleep(Duration::from_secs(2)).await;
+                standby.promote().unwrap();
+                // Writes are refused until the new primary has a standby of its own.
+                new_standby = Some(standby.add_synchronous_standby().unwrap());
+                sleep(STEADY_PERIOD).await;
+            }
             Self::Upgrade => {
                 for program in binaries() {
                     roll(cluster, program.as_deref(), round).await;
@@ -83,6 +100,7 @@ impl NodeFault {
             }
         }
         println!("{self:?} of node {node} took {:?}", begin.elapsed());
+        new_standby
     }
 
     /// Creates the private network that the fault needs, if any. The outer `None` means that the test must be skipped.
@@ -100,11 +118,30 @@ impl NodeFault {
         }
     }
 
+    /// Starts three nodes on the store that the fault needs, and waits until all are voters.
+    async fn cluster(
+        self,
+        network: Option<NamespacedTestNetwork>,
+        options: ServerOptions,
+    ) -> Cluster {
+        let cluster = if self == NodeFault::DatabaseFailover {
+            let store = SharedStore::replicated_postgres().unwrap();
+            Cluster::start_on(store, network, 3, options).await.unwrap()
+        } else {
+            Cluster::start_in(network, 3, options).await.unwrap()
+        };
+        for node in &cluster.nodes {
+            let voters = "rookery_raft_members{role=\"voter\"}";
+            node.until_metric(voters, 3.0).await.unwrap();
+        }
+        cluster
+    }
+
     /// Whether the fault lasts long enough for the other nodes to take over.
     fn is_long(self) -> bool {
         match self {
             Self::Crash => true,
-            Self::Upgrade => false,
+            Self::Upgrade | Self::DatabaseFailover => false,
             Self::Freeze(seconds) | Self::Partition { seconds, .. } => seconds > 10,
         }
     }
@@ -156,11 +193,7 @@ async fn survives(fault: NodeFault, node: usize) {
     let Some(network) = fault.network() else {
         return;
     };
-    let cluster = Cluster::start_in(network, 3, options).await.unwrap();
-    for node in &cluster.nodes {
-        let voters = "rookery_raft_members{role=\"voter\"}";
-        node.until_metric(voters, 3.0).await.unwrap();
-    }
+    let cluster = fault.cluster(network, options).await;
     let round = Round {
         servers: cluster.nodes.iter().collect(),
         next: Cell::new(0),
@@ -184,16 +217,17 @@ async fn survives(fault: NodeFault, node: usize) {
     });
     let scenario = async {
         sleep(STEADY_PERIOD).await;
-        fault.inject(&cluster, node, &round).await;
+        let standby = fault.inject(&cluster, node, &round).await;
         if !fault.is_long() {
             round.excluded.set(None);
         }
         sleep(STEADY_PERIOD).await;
+        standby
     };
-    tokio::select! {
+    let _standby = tokio::select! {
         _ = join_all(clients) => pending().await,
-        () = scenario => {}
-    }
+        standby = scenario => standby,
+    };
     let rest = ledgers.iter().enumerate();
     let rest = join_all(rest.map(|(index, pair)| receive_rest(&round, index, pair)));
     let others: Vec<&Server> = cluster.nodes.iter().collect();
@@ -248,6 +282,11 @@ async fn acknowledged_messages_survive_a_leader_partitioned_from_peers_and_store
         0,
     )
     .await;
+}
+
+#[tokio::test]
+async fn acknowledged_messages_survive_a_postgresql_failover() {
+    survives(NodeFault::DatabaseFailover, 0).await;
 }
 
 /// With `LEDGER_FORMER=/path/to/rookery`, the nodes start on that binary, upgrade to this one, and roll back.

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, LastIdAndUndeliveredCount, MessageLog,
-    MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
-    NewMessageRow, RetentionOutcome, StoredMessageSet,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ForeignArchiveId, LastIdAndUndeliveredCount,
+    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
+    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageSet,
 };
 use tokio::time::{Instant, sleep};
 
@@ -416,6 +416,14 @@ impl MessageLog for FaultyLog {
         limit: usize,
     ) -> StoreReturn<usize> {
         self.disk.log().count(account, filter, limit).await
+    }
+
+    async fn find_foreign(
+        &self,
+        account: &BareJid,
+        id: &ForeignArchiveId,
+    ) -> StoreReturn<Option<StoredMessageId>> {
+        self.disk.log().find_foreign(account, id).await
     }
 
     async fn span(&self, account: &BareJid) -> StoreReturn<Option<ArchiveIdRange>> {

@@ -344,6 +344,7 @@ fn sessions(
     SessionContext::new(
         Arc::new(homes.clone()),
         Some(session_transfer),
+        rookery_delivery::SessionRegistry::default(),
         session_config(context),
         clock,
         metrics,

@@ -48,6 +48,7 @@ impl NodeServices {
             config: rookery_muc::MucConfig::default(),
             domains: vec![ROOMS.to_owned()],
             hosts: vec![HOST.to_owned()],
+            searchable: [].into(),
             clock: clock.clone(),
             registry: registry.clone(),
         });

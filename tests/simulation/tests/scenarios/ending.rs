@@ -134,3 +134,48 @@ fn a_home_moves_while_a_message_waits_for_one_of_two_sessions() {
         }
     });
 }
+
+/// Regression: a session got nothing after it had moved to its account's node. The account's actor was reopened there
+/// before the session arrived, and registered it while its deliveries still went to its former node.
+#[test]
+fn a_home_is_reopened_while_a_session_moves_to_its_node() {
+    run_scenario_from(1000, CHAT, async |sim| {
+        let juliet = sim.log_in("juliet/one", 2).await;
+        let oldest = sim.log_in("romeo/one", 1).await;
+        let moving = sim.log_in("romeo/three", 0).await;
+        let other = sim.log_in("romeo/two", 0).await;
+        sim.send_to(moving, &sim.jid(other), false);
+        sim.resume_on(moving, 1);
+        sim.run_for(30).await;
+        sim.log_out(oldest);
+        for _ in 0..10 {
+            sim.send_to(juliet, &sim.jid(moving), false);
+            sim.run_for(20).await;
+        }
+    });
+}
+
+/// Regression: an account with a full queue refused the echo of its own room message, and the room removed it. The
+/// room's node then crashed. The resent join put the client back in the room, where it never got an answer.
+#[test]
+fn an_overloaded_account_sends_to_a_room_whose_node_crashes() {
+    let setup = SimulationSetup {
+        has_short_queues: true,
+        ..ROOMS
+    };
+    run_scenario_from(130, setup, async |sim| {
+        let nurse = sim.log_in("nurse/one", 1).await;
+        sim.log_in("juliet/one", 1).await;
+        sim.set_store_failing(true);
+        let romeo = sim.begin_login("romeo/one", 0);
+        for _ in 0..12 {
+            (0..3).for_each(|room| sim.send_to_room(romeo, room));
+            (0..12).for_each(|_| sim.send_to(nurse, &sim.jid(romeo), false));
+            sim.run_for(20).await;
+        }
+        let node = 1 + sim.random_below(2);
+        sim.crash(node);
+        sim.set_store_failing(false);
+        sim.run_for(100).await;
+    });
+}

@@ -23,6 +23,7 @@ const LIMITS: ArchiveQueryLimits = ArchiveQueryLimits {
     largest_page: 5,
     ids: 4,
     count: 10,
+    allows_search: true,
 };
 
 fn juliet() -> BareJid {
@@ -129,6 +130,13 @@ impl TestArchive {
             }
             ArchiveStoreRead::Page(page) => {
                 ArchiveStoreReadResult::Page(self.log.page(&juliet(), page).await.unwrap())
+            }
+            ArchiveStoreRead::Search(page, text) => {
+                let found = self.log.search(&juliet(), page, &text).await.unwrap();
+                found.map_or(
+                    ArchiveStoreReadResult::SearchLimitReached,
+                    ArchiveStoreReadResult::Page,
+                )
             }
             ArchiveStoreRead::Count(filter, limit) => ArchiveStoreReadResult::Count(
                 self.log.count(&juliet(), filter, limit).await.unwrap(),

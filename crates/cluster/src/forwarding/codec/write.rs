@@ -323,7 +323,10 @@ fn archive(metadata: &ArchiveMetadata) -> wire::Archive {
 fn close(why: SessionCloseReason) -> wire::Close {
     match why {
         SessionCloseReason::Conflict => wire::Close::Conflict,
-        SessionCloseReason::NotAuthorized => wire::Close::NotAuthorized,
+        // An administrator closes a session on its own node, so that reason needs no code.
+        SessionCloseReason::NotAuthorized | SessionCloseReason::Administrator => {
+            wire::Close::NotAuthorized
+        }
         SessionCloseReason::SystemShutdown => wire::Close::SystemShutdown,
         SessionCloseReason::SlowConsumer => wire::Close::SlowConsumer,
         SessionCloseReason::Internal => wire::Close::Internal,

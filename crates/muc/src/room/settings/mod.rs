@@ -59,6 +59,45 @@ struct InvalidFieldValue;
 // === impl RoomSettings ===
 
 impl RoomSettings {
+    /// The default settings, changed by options of the form `OPTION=VALUE`. An option's name may lack its prefix.
+    pub(crate) fn from_options(options: &[String]) -> Result<Self, String> {
+        let (mut settings, mut form) = (Self::default(), DataForm::new(FormType::Submit));
+        let groups: [&dyn RoomSettingsGroup; 4] = [
+            &settings.about,
+            &settings.access,
+            &settings.messaging,
+            &settings.visibility,
+        ];
+        let known: Vec<_> = groups
+            .into_iter()
+            .flat_map(RoomSettingsGroup::fields)
+            .filter_map(|it| it.var)
+            .collect();
+        for option in options {
+            let (name, value) = option
+                .split_once('=')
+                .ok_or("must have entries of the form OPTION=VALUE")?;
+            let var = known
+                .iter()
+                .find(|it| *it == name || it.strip_prefix("muc#roomconfig_") == Some(name));
+            let var = var.ok_or_else(|| format!("has the unknown option {name}"))?;
+            match form
+                .fields
+                .iter_mut()
+                .find(|it| it.var.as_ref() == Some(var))
+            {
+                Some(field) => field.values.push(value.to_owned().into()),
+                None => form
+                    .fields
+                    .push(FormField::new(var.clone()).with_value(value.to_owned())),
+            }
+        }
+        settings
+            .apply_form(&form)
+            .map_err(|error| format!("is refused by a room: {error}"))?;
+        Ok(settings)
+    }
+
     /// Builds the room configuration form, filled in with the current settings.
     pub(crate) fn form(&self, room: &BareJid, people: &AdminAndOwnerLists) -> DataForm {
         let title = format!("Configuration of {room}");

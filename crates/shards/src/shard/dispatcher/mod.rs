@@ -53,12 +53,8 @@ impl StanzaDispatcher {
     pub(super) fn send(&mut self, effect: AccountEffect, permit: Option<&FlowControlPermit>) {
         match effect {
             AccountEffect::Route(stanza) => self.route(stanza, None, permit),
-            AccountEffect::Forward(stanza, ingress) => self.route(stanza, Some(ingress), permit),
-            AccountEffect::SendSessionPresence(stanza, session) => {
-                let ingress = StanzaDedupId {
-                    session: session.0,
-                    count: 1,
-                };
+            AccountEffect::Forward(stanza, ingress)
+            | AccountEffect::SendSessionPresence(stanza, ingress) => {
                 self.route(stanza, Some(ingress), permit);
             }
             AccountEffect::FanOut { stanza, to } => {

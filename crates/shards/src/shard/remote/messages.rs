@@ -106,10 +106,10 @@ impl AccountToNodeRouter<'_> {
         self.post(node, [account], message, permit);
     }
 
-    /// Gives a client's message a deduplication id. The message is resent if the node that owns the
+    /// Gives a client's message or presence a deduplication id. It is resent if the node that owns the
     /// sender's account crashes while handling it.
     fn with_ingress_id(&mut self, mut sent: ClientStanza) -> ClientStanza {
-        if let (StanzaType::Message(_), None, Some(remote)) =
+        if let (StanzaType::Message(_) | StanzaType::Presence(_), None, Some(remote)) =
             (sent.stanza.kind, sent.ingress, &mut self.local.remote)
         {
             sent.ingress = Some(remote.ingress.next_id());

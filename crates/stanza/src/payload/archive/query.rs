@@ -26,6 +26,8 @@ pub struct MamQuery {
     pub ids: Vec<Box<str>>,
     /// Whether messages of type `groupchat` are wanted (§4.1.4).
     pub include_groupchat: Option<bool>,
+    /// Only messages whose body matches this text (XEP-0431).
+    pub full_text: Option<Box<str>>,
     /// The requested page (§4.3).
     pub page: ResultSetRequest,
     /// Whether the page is sent in reverse order (§4.3.4).
@@ -68,6 +70,7 @@ const BEFORE_ID: &str = "before-id";
 const AFTER_ID: &str = "after-id";
 const IDS: &str = "ids";
 const INCLUDE_GROUPCHAT: &str = "include-groupchat";
+const FULL_TEXT: &str = "{urn:xmpp:fulltext:0}fulltext";
 
 impl MamQuery {
     /// The name of the `<query/>` element.
@@ -141,6 +144,10 @@ impl MamQuery {
                 self.after_id = id(AFTER_ID)?;
                 Ok(AFTER_ID)
             }
+            FULL_TEXT => {
+                self.full_text = id(FULL_TEXT)?;
+                Ok(FULL_TEXT)
+            }
             IDS => {
                 let filled = field.values.iter().filter(|value| !value.is_empty());
                 self.ids = filled.map(|value| (**value).into()).collect();
@@ -191,6 +198,7 @@ impl MamQuery {
         fill(END, self.end.map(date::format));
         fill(BEFORE_ID, text(&self.before_id));
         fill(AFTER_ID, text(&self.after_id));
+        fill(FULL_TEXT, text(&self.full_text));
         fill(
             INCLUDE_GROUPCHAT,
             self.include_groupchat.map(|wanted| wanted.to_string()),
@@ -212,7 +220,7 @@ fn single<'a>(field: &'a FormField, name: &'static str) -> Result<Option<&'a str
 }
 
 /// Builds the reply to a `<query/>` of type `get`: a form with all supported fields (§4.1.5).
-pub fn form() -> Element {
+pub fn form(allows_search: bool) -> Element {
     let field = |name, field_type| FormField::new(name).with_type(field_type);
     let mut form = DataForm::of_kind(FormType::Form, ns::ARCHIVE)
         .with_field(field(WITH, FormFieldType::JidSingle))
@@ -220,8 +228,10 @@ pub fn form() -> Element {
         .with_field(field(END, FormFieldType::TextSingle))
         .with_field(field(BEFORE_ID, FormFieldType::TextSingle))
         .with_field(field(AFTER_ID, FormFieldType::TextSingle))
-        .with_field(field(INCLUDE_GROUPCHAT, FormFieldType::Boolean))
-        .to_element();
+        .with_field(field(INCLUDE_GROUPCHAT, FormFieldType::Boolean));
+    form.fields
+        .extend(allows_search.then(|| field(FULL_TEXT, FormFieldType::TextSingle)));
+    let mut form = form.to_element();
     // Mark the `ids` list field as `<open/>`, so that clients may submit any id although the field
     // lists no options (XEP-0122 §3.2).
     let open = Element::new("validate", ns::DATA_VALIDATION)
@@ -415,7 +425,7 @@ mod tests {
 
     #[test]
     fn form_has_all_fields_and_none_is_required_s4_1_5() {
-        let form = form();
+        let form = form(false);
         let x = form.child("x", ns::DATA_FORMS).unwrap();
         let of = |field: &Element| {
             (
@@ -462,12 +472,13 @@ mod tests {
             after_id in prop::option::of(id()),
             ids in prop::collection::vec(id(), 0..4),
             include_groupchat: Option<bool>,
+            full_text in prop::option::of(id()),
             max: Option<u32>,
             flip: bool,
         ) -> MamQuery {
             MamQuery {
                 query_id, node: None, with: with.map(|with| Jid::parse(&with).unwrap()), start, end, before_id,
-                after_id, ids, include_groupchat, page: ResultSetRequest { max, position: PagePosition::First }, flip,
+                after_id, ids, include_groupchat, full_text, page: ResultSetRequest { max, position: PagePosition::First }, flip,
             }
         }
     }

@@ -30,7 +30,9 @@ pub(crate) use lost::{
     delete_rows_in_range, delete_rows_in_segment, last_record_positions, lost, missing_segments,
     reset_position,
 };
-pub(crate) use query::{ArchiveIndexQuery, IndexedAccount, MessageIndexEntry, accounts};
+pub(crate) use query::{
+    ArchiveIndexQuery, IndexedAccount, MessageIndexEntry, accounts, by_foreign_id,
+};
 pub(crate) use trim::{
     IndexRowsToErase, delete_erased_rows, delete_segment_counts, erased, reclaimable_segments, trim,
 };
@@ -85,6 +87,8 @@ pub(crate) fn open(path: &Path) -> Result<Connection, EmbeddedOpenError> {
         migrate_schema(&mut connection, script).map_err(failed("creating its tables"))?;
     }
     set_up(&connection).map_err(failed("setting it up"))?;
+    let foreign_ids = connection.execute_batch(include_str!("foreign_ids.sql"));
+    foreign_ids.map_err(failed("creating its table of foreign ids"))?;
     Ok(connection)
 }
 

@@ -91,6 +91,21 @@ pub(super) fn id(row: &Row<'_>, at: usize) -> rusqlite::Result<StoredMessageId> 
     ))
 }
 
+/// The id of the account's imported message that has this foreign id.
+pub(crate) fn by_foreign_id(
+    connection: &Connection,
+    account: &str,
+    foreign_id: &str,
+) -> rusqlite::Result<Option<StoredMessageId>> {
+    let number = IndexedAccount::read(connection, account)?.number;
+    let sql = "SELECT ord, salt FROM foreign_ids INDEXED BY foreign_ids_by_id CROSS JOIN rows USING (account, ord)
+        WHERE account = ?1 AND id = ?2 ORDER BY ord DESC LIMIT 1";
+    let mut statement = connection.prepare_cached(sql)?;
+    statement
+        .query_row((number, foreign_id), |row| id(row, 0))
+        .optional()
+}
+
 // === impl IndexedAccount ===
 
 impl IndexedAccount {

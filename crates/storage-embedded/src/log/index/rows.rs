@@ -33,6 +33,7 @@ pub(super) struct NewIndexRow {
     bare: i64,
     full: Option<i64>,
     origin: Option<u32>,
+    foreign_id: Option<Box<str>>,
     pub(super) archived: bool,
     pub(super) owed: bool,
 }
@@ -124,6 +125,11 @@ impl<'a> IndexRowWriter<'a> {
         if new == 1 {
             self.adjust_segment_counts(row.place.segment, 1, 1);
         }
+        if let Some(id) = &row.foreign_id {
+            let sql = "INSERT OR IGNORE INTO foreign_ids (account, ord, id) VALUES (?1, ?2, ?3)";
+            let mut statement = self.connection.prepare_cached(sql)?;
+            statement.execute((row.account, signed(row.id.order()), id))?;
+        }
         Ok(())
     }
 
@@ -200,6 +206,7 @@ impl NewIndexRow {
             bare: hash(bare),
             full: resource.map(|_| hash(&row.with)),
             origin: message.origin,
+            foreign_id: row.foreign_id.as_deref().map(Into::into),
             archived: row.archived,
             owed: row.owed,
         }

@@ -11,9 +11,10 @@ use rookery_stanza::BareJid;
 
 use super::{
     AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageDirection, DEDUP_WINDOW_MS,
-    LastIdAndUndeliveredCount, MAX_ORIGIN_SCAN, MessageIdDigest, MessageLog, MessageLogOpenOutcome,
-    MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow, MessageStoragePurpose,
-    NewMessageRow, RetentionOutcome, StanzaDedupId, StoredMessageId, StoredMessageSet,
+    ForeignArchiveId, LastIdAndUndeliveredCount, MAX_ORIGIN_SCAN, MessageIdDigest, MessageLog,
+    MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow,
+    MessageStoragePurpose, NewMessageRow, RetentionOutcome, StanzaDedupId, StoredMessageId,
+    StoredMessageSet,
 };
 use crate::error::StoreError;
 
@@ -184,6 +185,18 @@ impl MessageLog for MemoryMessageLog {
         self.query(account, |log| log.matching(&filter).take(limit).count())
     }
 
+    async fn find_foreign(
+        &self,
+        account: &BareJid,
+        id: &ForeignArchiveId,
+    ) -> Result<Option<StoredMessageId>, StoreError> {
+        self.query(account, |log| {
+            let rows = log.rows.values().filter(|kept| kept.archived);
+            let mut rows = rows.map(|kept| &kept.row);
+            Some(rows.rfind(|row| row.foreign_id.as_ref() == Some(id))?.id)
+        })
+    }
+
     async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError> {
         self.query(account, |log| {
             let everything = ArchiveFilter::default();
@@ -279,6 +292,7 @@ impl MemoryAccountLog {
                 with: message.with,
                 purpose: message.purpose,
                 payload: message.payload,
+                foreign_id: None,
             },
         };
         self.rows.insert(id, kept);
@@ -391,6 +405,7 @@ impl MemoryMessageRow {
         let purpose = MessageStoragePurpose::of(self.archived, routed.map(<[String]>::to_vec))?;
         Some(MessageRow {
             purpose,
+            foreign_id: self.row.foreign_id.clone().filter(|_| self.archived),
             ..self.row.clone()
         })
     }

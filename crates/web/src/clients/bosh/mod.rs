@@ -17,7 +17,7 @@ use data_encoding::BASE64URL_NOPAD;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
-use rookery_delivery::ForwardedBoshHandler;
+use rookery_delivery::ForwardedRequestHandler;
 use rookery_lifecycle::ReloadableSettings;
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -272,7 +272,7 @@ impl BoshSessions {
     }
 }
 
-impl ForwardedBoshHandler for BoshSessions {
+impl ForwardedRequestHandler for BoshSessions {
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes> {
         let sessions = self.clone();
         let answered = async move {

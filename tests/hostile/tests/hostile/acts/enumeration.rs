@@ -140,6 +140,7 @@ pub(super) async fn the_same_work_is_done_for_who_does_not_exist(
     accounts.push("asker");
     let server = TestServers::dedicated("[auth]\nfailures_per_address = 1000\n", &accounts).await?;
     let mut asker = super::bound(&server, servers::source(99, 3), "asker").await?;
+    wait_for_last_login_write(&server).await?;
     let mut costs = Vec::new();
     for users in [&known, &unknown] {
         let before = work(&server).await?;
@@ -178,6 +179,18 @@ async fn log_in_wrongly(server: &Server, source: IpAddr, user: &str) -> Result<(
         .await?;
     client.element().await?;
     Ok(())
+}
+
+/// Waits until the server has stored the time of a successful login, which it does in the background.
+async fn wait_for_last_login_write(server: &Server) -> Result<(), Box<dyn Error>> {
+    let is_stored = |(name, count): (&String, &f64)| name.contains("update_data") && *count > 0.0;
+    tokio::time::timeout(Duration::from_secs(10), async {
+        while !work(server).await?.iter().any(is_stored) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Ok(())
+    })
+    .await?
 }
 
 /// Reads the current work counters.

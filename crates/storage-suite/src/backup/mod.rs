@@ -1,5 +1,9 @@
 //! Conformance tests for backup export and import.
 
+mod foreign_ids;
+
+pub use foreign_ids::*;
+
 use rookery_stanza::{BareJid, Jid};
 
 use super::{credentials, jid};
@@ -50,6 +54,7 @@ macro_rules! backup_suite {
             a_restore_skips_an_existing_account
             entities_without_keys_or_localpart_are_exported_and_restored
             a_log_is_restored_unchanged
+            foreign_ids_are_kept_and_found_while_their_messages_are_archived
             a_restored_log_continues_above_its_last_id
             logs_are_read_in_parts_of_bounded_size
             export_lists_all_hosts_and_accounts

@@ -1,19 +1,25 @@
-//! Tests of a server that uses the Redis store.
+//! Tests of a server that uses PostgreSQL or Redis.
+#![cfg(test)]
 
-use rookery_testkit::{Redis, Server, ServerOptions};
+use rookery_testkit::{Postgres, Redis, Server, ServerOptions};
 
-fn options(redis: &Redis) -> ServerOptions {
+fn options(store: &str) -> ServerOptions {
     ServerOptions {
-        extra: format!("\n[auth]\niterations = 4096\n{}", redis.configuration()),
+        extra: format!("\n[auth]\niterations = 4096\n{store}"),
         accounts: vec!["alice".to_owned(), "bob".to_owned()],
         ..ServerOptions::default()
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn accounts_and_messages_in_redis_survive_a_server_restart() {
-    let redis = Redis::start().unwrap();
-    let mut server = Server::start(options(&redis)).await.unwrap();
+async fn accounts_and_messages_survive_a_server_restart() {
+    let (postgres, redis) = (Postgres::start().unwrap(), Redis::start().unwrap());
+    restart(&postgres.configuration(), "postgres").await;
+    restart(&redis.configuration(), "redis").await;
+}
+
+async fn restart(store: &str, backend: &str) {
+    let mut server = Server::start(options(store)).await.unwrap();
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     let message = "<message to='bob@localhost' type='chat'><body>still here</body></message>";
     alice.send(message).await.unwrap();
@@ -22,7 +28,7 @@ async fn accounts_and_messages_in_redis_survive_a_server_restart() {
     alice.send(ping).await.unwrap();
     while alice.element().await.unwrap().attribute("id") != Some("p") {}
     drop(alice);
-    let up = "rookery_store_up{backend=\"redis\"}";
+    let up = &format!("rookery_store_up{{backend=\"{backend}\"}}");
     assert_eq!(server.metric(up).await.unwrap(), Some(1.0));
     server.signal("TERM").unwrap();
     assert_eq!(
@@ -46,8 +52,13 @@ async fn accounts_and_messages_in_redis_survive_a_server_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_account_gets_messages_although_a_burst_raced_its_deletion() {
-    let redis = Redis::start().unwrap();
-    let server = Server::start(options(&redis)).await.unwrap();
+    let (postgres, redis) = (Postgres::start().unwrap(), Redis::start().unwrap());
+    race_deletion(&postgres.configuration()).await;
+    race_deletion(&redis.configuration()).await;
+}
+
+async fn race_deletion(store: &str) {
+    let server = Server::start(options(store)).await.unwrap();
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     let message = |id: &str| {
         format!("<message id='{id}' to='bob@localhost' type='chat'><body>hello</body></message>")

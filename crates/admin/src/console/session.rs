@@ -1,0 +1,65 @@
+//! Console logins. The cookie is signed with the server's secret, so it works on every node.
+//!
+//! It names no token. It is valid while a configured token matches its signature, so removing the token ends it.
+
+use data_encoding::HEXLOWER;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use sha2::Sha256;
+use subtle::ConstantTimeEq as _;
+
+use super::ConsoleRequest;
+use crate::access::{self, AdminCaller, AdminTokens, TokenHash};
+use crate::services::AdminServices;
+
+/// How long a login lasts.
+const LIFETIME_MILLIS: u64 = 8 * 60 * 60 * 1000;
+
+/// A user's login to the console.
+pub(super) struct ConsoleSession {
+    pub(super) caller: AdminCaller,
+    /// The value that every form carries, which another site cannot know.
+    pub(super) csrf: String,
+}
+
+/// Makes the cookie for a token that was just authenticated: the end of the login, and its signature.
+pub(super) fn cookie(services: &AdminServices, token: &str) -> String {
+    let end = (services.now() + LIFETIME_MILLIS).to_string();
+    format!("{end}.{}", sign_login(services, &access::hash(token), &end))
+}
+
+impl ConsoleSession {
+    /// Finds the login that the request's cookie stands for.
+    pub(super) fn resume(
+        services: &AdminServices,
+        tokens: &AdminTokens,
+        request: &ConsoleRequest,
+    ) -> Option<Self> {
+        let (cookie, now) = (request.cookie.as_deref()?, services.now());
+        let (end, signature) = cookie.split_once('.')?;
+        end.parse::<u64>().ok().filter(|end| now < *end)?;
+        let is_signed = |hash: &TokenHash| is_equal(&sign_login(services, hash, end), signature);
+        let caller = tokens.find(is_signed, request.from, now)?;
+        let csrf = sign(services, &[b"console form", cookie.as_bytes()]);
+        Some(Self { caller, csrf })
+    }
+
+    /// Whether a form with this value was made for this login.
+    pub(super) fn is_own_form(&self, value: Option<&str>) -> bool {
+        value.is_some_and(|value| is_equal(&self.csrf, value))
+    }
+}
+
+fn sign_login(services: &AdminServices, token: &TokenHash, end: &str) -> String {
+    sign(services, &[b"console login", token, end.as_bytes()])
+}
+
+/// Returns an empty text, which equals nothing, if the key is refused. HMAC accepts every key.
+fn sign(services: &AdminServices, parts: &[&[u8]]) -> String {
+    let mac = Hmac::<Sha256>::new_from_slice(&services.secret).ok();
+    let signature = mac.map(|mac| mac.chain_update(parts.concat()).finalize().into_bytes());
+    signature.map(|it| HEXLOWER.encode(&it)).unwrap_or_default()
+}
+
+fn is_equal(expected: &str, given: &str) -> bool {
+    !expected.is_empty() && expected.as_bytes().ct_eq(given.as_bytes()).into()
+}

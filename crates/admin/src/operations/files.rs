@@ -1,0 +1,105 @@
+//! Lists and deletes uploaded files (XEP-0363).
+
+use rookery_files::UploadManager;
+
+use super::prelude::*;
+
+/// List an account's uploaded files, in the order of their tokens.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListFiles {
+    /// The account's JID.
+    jid: BareAddress,
+    /// Start after this token.
+    after: Option<String>,
+    /// The maximum number of files.
+    #[serde(default)]
+    limit: PageLimit,
+}
+
+/// A page of files.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct FilePage {
+    files: Vec<File>,
+    /// The value of `after` for the next page; absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct File {
+    /// The file's token. Anyone can download the file from `/upload/TOKEN/ANY_NAME` on the HTTP listener.
+    file: String,
+    bytes: u64,
+    uploaded: Timestamp,
+    expires: Option<Timestamp>,
+}
+
+impl Operation for ListFiles {
+    type Answer = FilePage;
+    const SPEC: OperationSpec = OperationSpec::read("list_files", "files", SUPPORT)
+        .host_field("jid")
+        .command("file", "list");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<FilePage> {
+        cx.check_account(&self.jid.0).await?;
+        let mut files = uploads(cx)?.files_of(&self.jid.0).await?;
+        files.retain(|it| self.after.as_ref().is_none_or(|after| it.token > *after));
+        files.sort_by(|one, other| one.token.cmp(&other.token));
+        let next = cut_page(&mut files, self.limit.count(), |it| it.token.clone());
+        let time = |seconds: u64| Timestamp(seconds.saturating_mul(1000));
+        let files = files.into_iter().map(|it| File {
+            file: it.token,
+            bytes: it.bytes,
+            uploaded: time(it.uploaded),
+            expires: it.expires.map(time),
+        });
+        Ok(FilePage {
+            files: files.collect(),
+            next,
+        })
+    }
+}
+
+/// Delete an uploaded file.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DeleteFile {
+    /// The file's URL or token.
+    file: String,
+    /// The account that uploaded the file. A token for one host must name it.
+    jid: Option<BareAddress>,
+}
+
+impl Operation for DeleteFile {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("delete_file", "done", SUPPORT)
+        .host_field("jid")
+        .command("file", "delete")
+        .message("the file is deleted");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        let owner = self.jid.map(|it| it.0);
+        if owner.as_ref().is_some_and(|it| it.local().is_none()) {
+            return Err(AdminError::invalid(
+                "jid",
+                "must be the account that uploaded the file",
+            ));
+        }
+        let path = self
+            .file
+            .rsplit_once("/upload/")
+            .map_or(&*self.file, |(_, path)| path);
+        let token = path.split('/').next().unwrap_or_default();
+        let deleted = uploads(cx)?.delete_file(token, owner.as_ref()).await?;
+        deleted
+            .then_some(Done {})
+            .ok_or_else(|| AdminError::refused("there is no such file"))
+    }
+}
+
+fn uploads<'a>(cx: &'a OperationContext<'_>) -> AdminResult<&'a UploadManager> {
+    cx.files
+        .as_ref()
+        .ok_or_else(|| AdminError::refused("uploads are off: see [uploads]"))
+}

@@ -1,0 +1,176 @@
+//! The operations. To add one, implement [`Operation`](crate::Operation) and list the type in `ALL`.
+
+mod announce;
+mod bans;
+mod blocking;
+mod cluster;
+mod export;
+mod failed_logins;
+mod files;
+mod messages;
+mod room_options;
+mod rooms;
+mod roster;
+mod server;
+mod sessions;
+mod stored_xml;
+mod streams;
+mod trace;
+mod unused_users;
+mod user_details;
+mod users;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use self::cluster::{
+    ClusterStatus, DrainNode, Leader, Rebalance, RemoveNode, TransferLeader, UndrainNode,
+};
+pub use self::rooms::{CreateRoom, ListRooms, RoomPage, SetAffiliation, ShowRoom};
+pub use self::server::{CompareSettings, Hosts, ListHosts, SettingsComparison};
+pub use self::streams::{CloseStreams, ClosedStreams, ListStreams, Streams};
+pub use self::users::{
+    AddUser, DeleteUser, Existence, ImportResult, ImportUsers, ListUsers, MAX_USERS_PER_BATCH,
+    NewUser, SetPassword, UserExists, UserPage,
+};
+use crate::node_queries::AnyNodeQuery;
+use crate::operation::AnyOperation;
+
+/// All operations, in the order of the documentation.
+pub(crate) const ALL: &[AnyOperation] = &[
+    AnyOperation::of::<AddUser>(),
+    AnyOperation::of::<DeleteUser>(),
+    AnyOperation::of::<SetPassword>(),
+    AnyOperation::of::<UserExists>(),
+    AnyOperation::of::<ListUsers>(),
+    AnyOperation::of::<ImportUsers>(),
+    AnyOperation::of::<user_details::SearchUsers>(),
+    AnyOperation::of::<user_details::ShowUser>(),
+    AnyOperation::of::<bans::BanUser>(),
+    AnyOperation::of::<bans::UnbanUser>(),
+    AnyOperation::of::<export::ExportUser>(),
+    AnyOperation::of::<unused_users::RemoveUnusedUsers>(),
+    AnyOperation::of::<sessions::ListSessions>(),
+    AnyOperation::of::<sessions::Disconnect>(),
+    AnyOperation::of::<failed_logins::ListFailedLogins>(),
+    AnyOperation::of::<trace::StartTrace>(),
+    AnyOperation::of::<trace::ShowTrace>(),
+    AnyOperation::of::<roster::ListContacts>(),
+    AnyOperation::of::<roster::SetContact>(),
+    AnyOperation::of::<roster::RemoveContact>(),
+    AnyOperation::of::<blocking::ListBlocked>(),
+    AnyOperation::of::<blocking::Block>(),
+    AnyOperation::of::<blocking::Unblock>(),
+    AnyOperation::of::<stored_xml::ShowVcard>(),
+    AnyOperation::of::<stored_xml::SetVcard>(),
+    AnyOperation::of::<stored_xml::ShowPrivateXml>(),
+    AnyOperation::of::<stored_xml::SetPrivateXml>(),
+    AnyOperation::of::<files::ListFiles>(),
+    AnyOperation::of::<files::DeleteFile>(),
+    AnyOperation::of::<messages::SendMessage>(),
+    AnyOperation::of::<messages::SendStanza>(),
+    AnyOperation::of::<announce::Announce>(),
+    AnyOperation::of::<ListRooms>(),
+    AnyOperation::of::<ShowRoom>(),
+    AnyOperation::of::<CreateRoom>(),
+    AnyOperation::of::<rooms::DestroyRoom>(),
+    AnyOperation::of::<SetAffiliation>(),
+    AnyOperation::of::<rooms::EraseMessages>(),
+    AnyOperation::of::<rooms::KickOccupant>(),
+    AnyOperation::of::<room_options::ListRoomOptions>(),
+    AnyOperation::of::<room_options::ConfigureRoom>(),
+    AnyOperation::of::<ListHosts>(),
+    AnyOperation::of::<server::NodeHealth>(),
+    AnyOperation::of::<CompareSettings>(),
+    AnyOperation::of::<ListStreams>(),
+    AnyOperation::of::<CloseStreams>(),
+    AnyOperation::of::<ClusterStatus>(),
+    AnyOperation::of::<DrainNode>(),
+    AnyOperation::of::<UndrainNode>(),
+    AnyOperation::of::<Rebalance>(),
+    AnyOperation::of::<RemoveNode>(),
+    AnyOperation::of::<TransferLeader>(),
+];
+
+/// The parts of operations that run on every node.
+pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
+    AnyNodeQuery::of::<sessions::ListSessions>(),
+    AnyNodeQuery::of::<sessions::Disconnect>(),
+    AnyNodeQuery::of::<failed_logins::ListFailedLogins>(),
+    AnyNodeQuery::of::<trace::StartTrace>(),
+    AnyNodeQuery::of::<trace::ShowTrace>(),
+    AnyNodeQuery::of::<trace::DiscardTrace>(),
+    AnyNodeQuery::of::<server::NodeHealth>(),
+];
+
+/// The operation succeeded.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[expect(
+    clippy::empty_structs_with_brackets,
+    reason = "serde writes a JSON object only for braces"
+)]
+pub struct Done {}
+
+/// What every operation's file imports.
+mod prelude {
+    pub(super) use schemars::JsonSchema;
+    pub(super) use serde::{Deserialize, Serialize};
+
+    pub(super) use super::Done;
+    pub(super) use crate::access::AdminRole;
+    pub(super) use crate::error::{AdminError, AdminResult};
+    pub(super) use crate::node_queries::{NodeQuery, NodeRows};
+    pub(super) use crate::operation::{Operation, OperationSpec};
+    pub(super) use crate::services::{LocalNode, OperationContext};
+    pub(super) use crate::values::{
+        AnyAddress, BareAddress, Bounded, PageLimit, Timestamp, cut_page,
+    };
+
+    pub(super) const EVERYONE: &[AdminRole] = &[
+        AdminRole::Read,
+        AdminRole::Operate,
+        AdminRole::Viewer,
+        AdminRole::Support,
+    ];
+    pub(super) const OPERATORS: &[AdminRole] = &[AdminRole::Operate];
+    pub(super) const VIEWERS: &[AdminRole] = &[AdminRole::Viewer, AdminRole::Support];
+    pub(super) const SUPPORT: &[AdminRole] = &[AdminRole::Support];
+    pub(super) const ADMINS: &[AdminRole] = &[];
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::AdminRole;
+
+    #[test]
+    fn every_definition_is_complete_and_names_only_its_own_fields() {
+        let names: BTreeSet<_> = ALL.iter().map(|it| it.spec.name).collect();
+        assert_eq!(names.len(), ALL.len());
+        for operation in ALL {
+            let (spec, request) = (operation.spec, operation.describe());
+            assert!(request.summary.ends_with('.'), "{}", spec.name);
+            assert!(
+                request.fields.iter().all(|it| !it.description.is_empty()),
+                "{}",
+                spec.name
+            );
+            let is_field = |name| request.fields.iter().any(|it| it.name == name);
+            assert!(spec.host_field.is_none_or(is_field), "{}", spec.name);
+            let only_views = |role| matches!(role, &AdminRole::Read | &AdminRole::Viewer);
+            assert!(
+                !(spec.is_mutating && spec.roles.iter().any(only_views)),
+                "{}",
+                spec.name
+            );
+            assert_eq!(
+                operation.inline_request_schema()["additionalProperties"],
+                false,
+                "{}",
+                spec.name
+            );
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Lists, creates, moderates and destroys rooms.
+
+use rookery_stanza::BareJid;
+
+use super::prelude::*;
+use crate::rooms::{MAX_ROOMS_PER_PAGE, Room};
+
+/// List rooms in order, at most 512.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListRooms {
+    /// Only the rooms at the direct subdomains of this host.
+    pub host: Option<String>,
+    /// Start after this room.
+    pub after: Option<String>,
+}
+
+/// A page of rooms.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RoomPage {
+    /// The rooms' JIDs, in order.
+    pub rooms: Vec<String>,
+    /// The value of `after` for the next page; absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+impl Operation for ListRooms {
+    type Answer = RoomPage;
+    const SPEC: OperationSpec = OperationSpec::read("list_rooms", "rooms", VIEWERS)
+        .host_field("host")
+        .command("room", "list");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<RoomPage> {
+        let host = self.host.map(|host| cx.host(&host)).transpose()?;
+        let rooms = cx
+            .rooms()?
+            .list(host.as_ref().map(BareJid::domain), self.after.as_deref())
+            .await?;
+        let next = rooms
+            .last()
+            .filter(|_| rooms.len() == MAX_ROOMS_PER_PAGE)
+            .cloned();
+        Ok(RoomPage { rooms, next })
+    }
+}
+
+/// Show a room with its occupants and affiliations.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ShowRoom {
+    /// The room's JID.
+    pub jid: String,
+}
+
+impl Operation for ShowRoom {
+    type Answer = Room;
+    const SPEC: OperationSpec = OperationSpec::read("show_room", "room", VIEWERS).host_field("jid");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Room> {
+        cx.rooms()?.show(&self.jid).await
+    }
+}
+
+/// Create a persistent room.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateRoom {
+    /// The JID of the new room.
+    pub jid: String,
+    /// The JID of the account that owns the room.
+    pub owner: String,
+    /// The room's display name.
+    pub name: Option<String>,
+}
+
+impl Operation for CreateRoom {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("create_room", "done", ADMINS)
+        .host_field("jid")
+        .message("{jid} created");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        cx.rooms()?
+            .create(&self.jid, &self.owner, self.name)
+            .await?;
+        Ok(Done {})
+    }
+}
+
+/// Remove all occupants, then the room and its archive.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DestroyRoom {
+    /// The room's JID.
+    jid: String,
+    /// The reason, which is sent to the occupants.
+    reason: Option<String>,
+}
+
+impl Operation for DestroyRoom {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("destroy_room", "done", ADMINS)
+        .host_field("jid")
+        .command("room", "destroy")
+        .message("{jid} removed");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        cx.rooms()?.destroy(&self.jid, self.reason).await?;
+        Ok(Done {})
+    }
+}
+
+/// Set an account's affiliation with a room.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetAffiliation {
+    /// The room's JID.
+    pub jid: String,
+    /// The JID of the account whose affiliation changes.
+    pub user: String,
+    /// The new affiliation: `owner`, `admin`, `member`, `outcast`, or `none`.
+    pub affiliation: String,
+}
+
+impl Operation for SetAffiliation {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("set_affiliation", "done", SUPPORT)
+        .host_field("jid")
+        .message("{user}: {affiliation}");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        cx.rooms()?
+            .affiliate(&self.jid, &self.user, &self.affiliation)
+            .await?;
+        Ok(Done {})
+    }
+}
+
+/// Erase all of an account's messages in a room, and notify the occupants.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EraseMessages {
+    /// The room's JID.
+    jid: String,
+    /// The JID of the account whose messages are erased.
+    user: String,
+}
+
+/// Messages were erased.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct ErasedMessages {
+    /// The number of erased messages.
+    messages: usize,
+}
+
+impl Operation for EraseMessages {
+    type Answer = ErasedMessages;
+    const SPEC: OperationSpec = OperationSpec::write("erase_messages", "erased", SUPPORT)
+        .host_field("jid")
+        .command("room", "erase")
+        .message("{messages} messages are erased");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<ErasedMessages> {
+        let messages = cx.rooms()?.erase(&self.jid, &self.user).await?;
+        Ok(ErasedMessages { messages })
+    }
+}
+
+/// Remove an occupant from a room. The user may join again.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct KickOccupant {
+    /// The room's JID.
+    jid: BareAddress,
+    /// The occupant's nickname.
+    nick: String,
+    /// The reason, which is sent to the occupants.
+    reason: Option<String>,
+}
+
+impl Operation for KickOccupant {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("kick_occupant", "done", SUPPORT)
+        .host_field("jid")
+        .command("room", "kick")
+        .message("{nick} was removed from {jid}");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        cx.rooms()?
+            .kick(&self.jid.0, &self.nick, self.reason)
+            .await?;
+        Ok(Done {})
+    }
+}

@@ -1,0 +1,182 @@
+//! Lists and ends the sessions of all nodes.
+
+use rookery_delivery::{RegisteredSession, SessionCloseReason};
+use rookery_stanza::BareJid;
+
+use super::prelude::*;
+
+/// List sessions in the order of their JIDs.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListSessions {
+    /// Only the sessions of this account or host.
+    pub(super) jid: Option<AnyAddress>,
+    /// Only the sessions on the node with this id.
+    pub(super) node: Option<u64>,
+    /// Start after this full JID.
+    pub(super) after: Option<String>,
+    /// The maximum number of sessions.
+    #[serde(default)]
+    pub(super) limit: PageLimit,
+}
+
+/// A page of sessions.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct SessionPage {
+    pub(super) sessions: Vec<Session>,
+    /// The nodes that did not answer, whose sessions are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    missing_nodes: Vec<u64>,
+    /// The value of `after` for the next page; absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+}
+
+/// A session. The details of its connection are null after a move to another node, until the client resumes it.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct Session {
+    pub(super) jid: String,
+    node: u64,
+    /// False while the session waits for its client to resume it (XEP-0198).
+    connected: bool,
+    /// The client's IP address and port.
+    address: Option<String>,
+    /// The listener: `c2s` (STARTTLS), `c2s_tls`, `websocket` or `bosh`.
+    transport: Option<String>,
+    /// The software that the client has named (XEP-0388).
+    client: Option<String>,
+    /// When the client bound or resumed the session.
+    since: Option<Timestamp>,
+    /// The bytes that the client has not yet read or acknowledged.
+    queued_bytes: usize,
+}
+
+impl ListSessions {
+    pub(super) fn of(account: &BareJid) -> Self {
+        Self {
+            jid: Some(AnyAddress(account.to_jid())),
+            node: None,
+            after: None,
+            limit: PageLimit::default(),
+        }
+    }
+}
+
+impl Operation for ListSessions {
+    type Answer = SessionPage;
+    const SPEC: OperationSpec = OperationSpec::read("list_sessions", "sessions", VIEWERS)
+        .host_field("jid")
+        .command("session", "list");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<SessionPage> {
+        let limit = self.limit.count();
+        let NodeRows {
+            rows: mut sessions,
+            missing_nodes,
+        } = cx.on_all_nodes(self).await?;
+        sessions.sort_by(|one, other| one.jid.cmp(&other.jid));
+        let next = cut_page(&mut sessions, limit, |it| it.jid.clone());
+        Ok(SessionPage {
+            sessions,
+            missing_nodes,
+            next,
+        })
+    }
+}
+
+impl NodeQuery for ListSessions {
+    type Row = Session;
+    const NAME: &'static str = "list_sessions";
+
+    fn answer(&self, node: &LocalNode, _: u64) -> Vec<Session> {
+        if self.node.is_some_and(|wanted| wanted != node.id) {
+            return Vec::new();
+        }
+        let found = find(
+            node,
+            self.jid.as_ref(),
+            self.after.as_deref(),
+            self.limit.count() + 1,
+        );
+        let describe = |RegisteredSession {
+                            jid,
+                            connection,
+                            port,
+                        }| Session {
+            jid: jid.to_string(),
+            node: node.id,
+            connected: connection.is_some() && !port.is_detached(),
+            address: connection.as_ref().map(|it| {
+                std::net::SocketAddr::new(it.peer.ip().to_canonical(), it.peer.port()).to_string()
+            }),
+            transport: connection.as_ref().map(|it| it.listener.to_owned()),
+            since: connection.as_ref().map(|it| Timestamp::rounded(it.since)),
+            client: connection.and_then(|it| it.software).map(String::from),
+            queued_bytes: port.queued(),
+        };
+        found.into_iter().map(describe).collect()
+    }
+}
+
+fn find(
+    node: &LocalNode,
+    within: Option<&AnyAddress>,
+    after: Option<&str>,
+    limit: usize,
+) -> Vec<RegisteredSession> {
+    let prefix = within
+        .filter(|it| it.0.local().is_some())
+        .map_or("", |it| it.0.as_str());
+    node.sessions.list(prefix, after, limit, |jid| {
+        within.is_none_or(|it| it.includes(jid))
+    })
+}
+
+/// End one session, or all sessions of an account.
+///
+/// The client may log in again at once. It gets the messages that it had not acknowledged.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Disconnect {
+    /// The full JID of a session, or the JID of an account.
+    jid: AnyAddress,
+}
+
+/// Sessions were ended.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct Disconnected {
+    /// The number of sessions.
+    sessions: usize,
+}
+
+impl Operation for Disconnect {
+    type Answer = Disconnected;
+    const SPEC: OperationSpec = OperationSpec::write("disconnect", "disconnected", SUPPORT)
+        .host_field("jid")
+        .command("session", "disconnect")
+        .message("sessions ended: {sessions}");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Disconnected> {
+        if self.jid.0.local().is_none() {
+            return Err(AdminError::invalid(
+                "jid",
+                "must be an account or a session, not a domain",
+            ));
+        }
+        let sessions = cx.on_all_nodes(self).await?.complete()?.into_iter().sum();
+        Ok(Disconnected { sessions })
+    }
+}
+
+impl NodeQuery for Disconnect {
+    type Row = usize;
+    const NAME: &'static str = "disconnect";
+
+    fn answer(&self, node: &LocalNode, _: u64) -> Vec<usize> {
+        let sessions = find(node, Some(&self.jid), None, usize::MAX);
+        for session in &sessions {
+            session.port.close(SessionCloseReason::Administrator);
+        }
+        vec![sessions.len()]
+    }
+}

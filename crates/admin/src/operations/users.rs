@@ -1,0 +1,218 @@
+//! Creates, lists and deletes accounts, and changes their passwords.
+
+use rookery_auth::{AccountError, NewAccount};
+use rookery_stanza::BareJid;
+
+use super::prelude::*;
+use super::trace::DiscardTrace;
+use crate::values::Secret;
+
+/// The maximum number of accounts in one import and in one page.
+pub const MAX_USERS_PER_BATCH: usize = 512;
+
+/// Create an account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AddUser {
+    /// The account's JID.
+    pub jid: String,
+    /// The account's password.
+    pub password: Secret,
+}
+
+/// An account to import.
+pub type NewUser = AddUser;
+
+impl Operation for AddUser {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("add_user", "done", ADMINS)
+        .host_field("jid")
+        .message("{jid} created");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        cx.accounts.create(&self.jid, self.password.0).await?;
+        Ok(Done {})
+    }
+}
+
+/// Erase an account and all that is stored for it, and end its sessions.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteUser {
+    /// The account's JID.
+    pub jid: String,
+}
+
+impl Operation for DeleteUser {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("delete_user", "done", ADMINS)
+        .host_field("jid")
+        .command("user", "delete")
+        .message("{jid} removed");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        cx.check_sessions_can_end()?;
+        let account = BareJid::parse(&self.jid).map_err(AccountError::from)?;
+        // End the sessions first, while the server still knows the account's contacts and can send them unavailable
+        // presence.
+        cx.end_sessions(&account).await;
+        let farewells = cx.accounts.removal_notifications(&account).await?;
+        let deleted = cx.accounts.delete(&self.jid).await;
+        if let (Ok(_), Some(sessions)) = (&deleted, &cx.sessions) {
+            sessions.send(farewells).await;
+        }
+        // Call `end_sessions` again, because it also updates the deleted account's contacts. Do so even if the account
+        // was already gone: an earlier deletion may have been interrupted before that update.
+        cx.end_sessions(&account).await;
+        deleted?;
+        // A trace is only in memory, so there is none without a running server.
+        drop(cx.on_all_nodes(DiscardTrace(BareAddress(account))).await);
+        Ok(Done {})
+    }
+}
+
+/// Change a password and end the account's sessions.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetPassword {
+    /// The account's JID.
+    pub jid: String,
+    /// The new password.
+    pub password: Secret,
+}
+
+impl Operation for SetPassword {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("set_password", "done", SUPPORT)
+        .host_field("jid")
+        .message("password of {jid} changed");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        cx.check_sessions_can_end()?;
+        let account = cx.accounts.parse_account_jid(&self.jid)?;
+        if cx.is_admin_account(&account) && cx.caller.role != AdminRole::Admin {
+            let reason =
+                "this account is in admin.accounts, so this needs the role admin".to_owned();
+            return Err(AdminError::Forbidden { reason });
+        }
+        cx.accounts.set_password(&self.jid, self.password.0).await?;
+        cx.end_sessions(&account).await;
+        Ok(Done {})
+    }
+}
+
+/// Check whether an account exists.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserExists {
+    /// The account's JID.
+    pub jid: String,
+}
+
+/// Whether an account exists.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Existence {
+    /// True if the account exists.
+    pub exists: bool,
+}
+
+impl Operation for UserExists {
+    type Answer = Existence;
+    const SPEC: OperationSpec =
+        OperationSpec::read("user_exists", "exists", VIEWERS).host_field("jid");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Existence> {
+        let exists = cx.accounts.exists(&self.jid).await?;
+        Ok(Existence { exists })
+    }
+}
+
+/// List the accounts of a host in order, at most 512.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListUsers {
+    /// The domain whose accounts are listed.
+    pub host: String,
+    /// Start after this localpart.
+    pub after: Option<String>,
+}
+
+/// A page of accounts.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct UserPage {
+    /// The accounts' JIDs, in order.
+    pub users: Vec<String>,
+    /// The value of `after` for the next page; absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+impl Operation for ListUsers {
+    type Answer = UserPage;
+    const SPEC: OperationSpec =
+        OperationSpec::read("list_users", "users", VIEWERS).host_field("host");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<UserPage> {
+        let host = cx.host(&self.host)?;
+        let (users, next) = page(cx, &host, self.after.as_deref(), MAX_USERS_PER_BATCH).await?;
+        let users = users.iter().map(BareJid::to_string).collect();
+        Ok(UserPage { users, next })
+    }
+}
+
+/// Reads a page of a host's accounts, and the cursor of the next page.
+pub(super) async fn page(
+    cx: &OperationContext<'_>,
+    host: &BareJid,
+    after: Option<&str>,
+    limit: usize,
+) -> AdminResult<(Vec<BareJid>, Option<String>)> {
+    let mut users = cx.accounts.list(host.domain(), after, limit + 1).await?;
+    let next = cut_page(&mut users, limit, |it| {
+        it.local().unwrap_or_default().to_owned()
+    });
+    Ok((users, next))
+}
+
+/// Create up to 512 accounts.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ImportUsers {
+    /// The accounts to create, with their passwords.
+    pub users: Vec<NewUser>,
+}
+
+/// The result of an import.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ImportResult {
+    /// For each account, in order: null if it was created, else the reason why it was not.
+    pub refused: Vec<Option<String>>,
+}
+
+impl Operation for ImportUsers {
+    type Answer = ImportResult;
+    const SPEC: OperationSpec =
+        OperationSpec::write("import_users", "imported", ADMINS).host_field("users");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<ImportResult> {
+        if self.users.len() > MAX_USERS_PER_BATCH {
+            return Err(AdminError::refused(format!(
+                "users: at most {MAX_USERS_PER_BATCH} accounts can be imported in one request"
+            )));
+        }
+        let new = |user: NewUser| NewAccount {
+            jid: user.jid,
+            password: user.password.0,
+        };
+        let results = cx
+            .accounts
+            .import(self.users.into_iter().map(new).collect())
+            .await;
+        let refused = results
+            .into_iter()
+            .map(|it| it.err().map(|error| error.to_string()));
+        Ok(ImportResult {
+            refused: refused.collect(),
+        })
+    }
+}

@@ -1,0 +1,199 @@
+//! Performs the message log reads of archive queries, for accounts and rooms.
+
+use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery};
+use rookery_stanza::payload::result_set::PagePosition;
+use rookery_stanza::{BareJid, Condition, StanzaError};
+use rookery_storage::StoreError;
+use rookery_storage::message_log::{
+    ArchivePageDirection, ForeignArchiveId, MessageLog, MessageLogPagingExt as _, MessageRow,
+};
+use rookery_storage::records::to_stanza_error;
+
+use crate::query::{
+    self, ArchiveOwnerAndRequester, ArchiveQuery, ArchiveQueryLimits, ArchiveQueryStep,
+    ArchiveResultIter, ArchiveStoreRead, ArchiveStoreReadResult,
+};
+
+/// Answers queries of one archive for one requester.
+#[derive(Clone, Copy, Debug)]
+pub struct ArchiveReader<'a> {
+    /// The message logs.
+    pub log: &'a dyn MessageLog,
+    /// The archive and the requester.
+    pub parties: ArchiveOwnerAndRequester<'a>,
+    /// The limits of a query.
+    pub limits: ArchiveQueryLimits,
+    /// Edits what was read before the requester gets it, for example to hide addresses. Also gets the paging direction.
+    pub edit: fn(ArchiveStoreReadResult, ArchivePageDirection) -> ArchiveStoreReadResult,
+}
+
+impl ArchiveReader<'_> {
+    /// Answers a query. Its ids may be this server's, or those that imported messages had on another server.
+    ///
+    /// # Errors
+    /// The error for the requester: see [`ArchiveQuery`]. The store can also fail.
+    pub async fn answer(&self, mut query: MamQuery) -> Result<ArchiveResultIter, StanzaError> {
+        // Try the ids as this server's first, so that only a query with a foreign id costs further reads.
+        let answer = self.run(query.clone()).await;
+        if answer
+            .as_ref()
+            .is_err_and(|it| it.condition == Condition::ItemNotFound)
+        {
+            let translated = self.translate_ids(&mut query).await;
+            if translated.map_err(|error| to_stanza_error(&error))? {
+                return self.run(query).await;
+            }
+        }
+        answer
+    }
+
+    async fn run(&self, query: MamQuery) -> Result<ArchiveResultIter, StanzaError> {
+        let (mut query, mut read) = ArchiveQuery::new(query, self.parties, &self.limits)?;
+        loop {
+            let result = self.read(read).await;
+            match query.on_read_result(result.map_err(|error| to_stanza_error(&error))?)? {
+                ArchiveQueryStep::Read(next, another) => (query, read) = (next, another),
+                ArchiveQueryStep::Send(results) => return Ok(results),
+            }
+        }
+    }
+
+    async fn read(&self, read: ArchiveStoreRead) -> Result<ArchiveStoreReadResult, StoreError> {
+        let (log, archive) = (self.log, self.parties.archive);
+        let direction = match &read {
+            ArchiveStoreRead::Page(page) | ArchiveStoreRead::Search(page, _) => page.end,
+            _ => ArchivePageDirection::Oldest,
+        };
+        let result = match read {
+            ArchiveStoreRead::Rows(ids) => {
+                ArchiveStoreReadResult::Rows(log.rows(archive, ids).await?)
+            }
+            ArchiveStoreRead::Page(page) => {
+                ArchiveStoreReadResult::Page(log.page(archive, page).await?)
+            }
+            ArchiveStoreRead::Search(page, text) => {
+                let found = log.search(archive, page, &text).await?;
+                found.map_or(
+                    ArchiveStoreReadResult::SearchLimitReached,
+                    ArchiveStoreReadResult::Page,
+                )
+            }
+            ArchiveStoreRead::Count(filter, limit) => {
+                ArchiveStoreReadResult::Count(log.count(archive, filter, limit).await?)
+            }
+        };
+        Ok((self.edit)(result, direction))
+    }
+
+    /// Replaces the foreign ids in a query with this server's. Returns whether it found any.
+    async fn translate_ids(&self, query: &mut MamQuery) -> Result<bool, StoreError> {
+        let cursor = match &mut query.page.position {
+            PagePosition::After(id) | PagePosition::Before(id) => Some(id),
+            PagePosition::First | PagePosition::Last | PagePosition::Index(_) => None,
+        };
+        let bounds = query.after_id.iter_mut().chain(&mut query.before_id);
+        let ids: Vec<&mut Box<str>> = bounds.chain(cursor).chain(&mut query.ids).collect();
+        let mut has_changed = false;
+        for id in ids {
+            let Some(foreign) = ForeignArchiveId::parse(id) else {
+                continue;
+            };
+            if let Some(own) = self
+                .log
+                .find_foreign(self.parties.archive, &foreign)
+                .await?
+            {
+                (*id, has_changed) = (own.to_string().into(), true);
+            }
+        }
+        Ok(has_changed)
+    }
+}
+
+/// Reads the first and the last message of an archive, with the ids that its queries show (XEP-0313 §5).
+///
+/// # Errors
+/// The error for the requester if the store fails.
+pub async fn metadata(
+    log: &dyn MessageLog,
+    archive: &BareJid,
+) -> Result<ArchiveMetadata, StanzaError> {
+    let read = async {
+        let span = log.span(archive).await?;
+        let mut metadata = query::metadata(span);
+        if let Some((span, extent)) = span.zip(metadata.extent.as_mut()) {
+            for (id, mark) in [
+                (span.first, &mut extent.start),
+                (span.last, &mut extent.end),
+            ] {
+                let row = log.rows(archive, vec![id]).await?.pop().flatten();
+                if let Some(id) = row.as_ref().map(MessageRow::archive_id) {
+                    mark.id = id;
+                }
+            }
+        }
+        Ok(metadata)
+    };
+    read.await.map_err(|error| to_stanza_error(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_stanza::payload::result_set::ResultSetRequest;
+    use rookery_storage::backup::MessageLogImportStore;
+    use rookery_storage::message_log::MemoryMessageLog;
+    use rookery_storage_suite::backup::{FOREIGN_IDS, rows_with_foreign_ids};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn clients_see_foreign_ids_and_page_by_them() {
+        let (log, archive) = (
+            MemoryMessageLog::new(),
+            BareJid::parse("a@b.example").unwrap(),
+        );
+        let rows = rows_with_foreign_ids();
+        let own = rows.last().unwrap().row.id.to_string();
+        log.import_rows(&archive, rows, None).await.unwrap();
+        let reader = ArchiveReader {
+            log: &log,
+            parties: ArchiveOwnerAndRequester {
+                archive: &archive,
+                requester: archive.as_jid(),
+            },
+            limits: ArchiveQueryLimits::default(),
+            edit: |result, _| result,
+        };
+        let page = |position| MamQuery {
+            page: ResultSetRequest {
+                max: Some(1),
+                position,
+            },
+            ..MamQuery::default()
+        };
+        let only_id = async |query| {
+            let mut results = reader.answer(query).await.unwrap();
+            let id = results.finish().page.bounds.clone().unwrap().last;
+            let result = results.next().unwrap().children().unwrap().remove(0);
+            assert_eq!(result.attribute("id"), Some(&*id));
+            id
+        };
+        let all: Vec<&str> = FOREIGN_IDS.into_iter().chain([own.as_str()]).collect();
+        for (one, next) in all.iter().copied().zip(all.iter().copied().skip(1)) {
+            assert_eq!(&*only_id(page(PagePosition::After(one.into()))).await, next);
+            assert_eq!(
+                &*only_id(page(PagePosition::Before(next.into()))).await,
+                one
+            );
+            let by_id = MamQuery {
+                ids: vec![one.into()],
+                ..MamQuery::default()
+            };
+            assert_eq!(&*only_id(by_id).await, one);
+        }
+        let unknown = reader.answer(page(PagePosition::After("7".into()))).await;
+        assert_eq!(unknown.unwrap_err().condition, Condition::ItemNotFound);
+        let extent = metadata(&log, &archive).await.unwrap().extent.unwrap();
+        assert_eq!([&*extent.start.id, &*extent.end.id], [all[0], &own]);
+    }
+}

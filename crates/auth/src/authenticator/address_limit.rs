@@ -1,0 +1,58 @@
+//! Limits the failed logins of each IP address.
+
+use std::net::IpAddr;
+
+use parking_lot::MutexGuard;
+use rookery_lifecycle::IpRateLimiter;
+use rookery_stream::SaslCondition;
+
+use super::{Authenticator, LoginFailure};
+use crate::exchange::SaslFailure;
+use crate::login::SaslLogin;
+use crate::mechanism::SaslMechanism;
+use crate::metrics::LoginResult;
+
+impl Authenticator {
+    /// Refuses the login if its IP address has had too many failed logins.
+    pub(super) fn check_address_not_blocked(
+        &self,
+        login: &SaslLogin,
+        mechanism: SaslMechanism,
+    ) -> Result<(), LoginFailure> {
+        let now = self.inner.clock.now();
+        if !self.failures().is_blocked(login.origin().address, now) {
+            return Ok(());
+        }
+        Err(LoginFailure {
+            failure: SaslFailure {
+                condition: SaslCondition::TemporaryAuthFailure,
+                text: Some("too many failed logins; try again later"),
+            },
+            text: None,
+            mechanism: Some(mechanism),
+            result: LoginResult::Policy,
+            close: true,
+        })
+    }
+
+    /// Locks the per-IP limiter of failed logins, and updates its limit from the current settings.
+    fn failures(&self) -> MutexGuard<'_, IpRateLimiter> {
+        let config = self.inner.settings.get();
+        let mut failures = self.inner.failures.lock();
+        failures.set_limit(config.failures_per_address, config.window());
+        failures
+    }
+
+    pub(super) fn remember_failure(&self, address: IpAddr) {
+        let now = self.inner.clock.now();
+        let mut failures = self.failures();
+        let was_blocked = failures.is_blocked(address, now);
+        failures.count(address, now);
+        if !was_blocked && failures.is_blocked(address, now) {
+            tracing::warn!(%address, "IP address temporarily blocked after too many failed logins");
+        }
+        let networks = i64::try_from(failures.networks()).unwrap_or(i64::MAX);
+        drop(failures);
+        self.inner.metrics.addresses.set(networks);
+    }
+}

@@ -1,0 +1,94 @@
+//! Enforces bans at login, and records successful and failed logins.
+
+use rookery_stanza::{BareJid, date};
+use rookery_storage::StoreError;
+use rookery_stream::SaslCondition;
+
+use super::{Authenticator, LoginFailure};
+use crate::failed_logins::FailedLogin;
+use crate::login::SaslLogin;
+use crate::mechanism::SaslMechanism;
+use crate::metrics::LoginResult;
+use crate::status::{AccountStatus, StatusChange};
+
+impl Authenticator {
+    /// Reads the status of the account that a client claims.
+    pub(crate) async fn read_status(
+        &self,
+        account: Option<&BareJid>,
+    ) -> Result<AccountStatus, StoreError> {
+        let now = self.inner.clock.unix_millis();
+        match account {
+            Some(account) => AccountStatus::read(&*self.inner.store, account, now).await,
+            None => Ok(AccountStatus::default()),
+        }
+    }
+
+    /// Stores the time of a successful login in the background.
+    pub(super) fn record_success(&self, login: &SaslLogin) {
+        let (claimed, now) = (login.claimed(), self.inner.clock.unix_millis());
+        let Some(account) = claimed
+            .account
+            .clone()
+            .filter(|_| claimed.status.is_last_login_outdated(now))
+        else {
+            return;
+        };
+        let store = self.inner.store.clone();
+        let write = async move {
+            if let Err(error) = StatusChange::LoggedIn(now).write(&*store, account).await {
+                tracing::debug!(%error, "cannot store the time of a login; the next login tries again");
+            }
+        };
+        if let Err(error) = self.inner.scope.spawn("last login", write) {
+            tracing::debug!(%error, "cannot store the time of a login; the next login tries again");
+        }
+    }
+
+    pub(super) fn record_failure(
+        &self,
+        login: &SaslLogin,
+        mechanism: Option<SaslMechanism>,
+        refusal: &LoginFailure,
+    ) {
+        let host = || BareJid::from_prepared(login.host());
+        self.inner.failed_logins.record(FailedLogin {
+            at: self.inner.clock.unix_millis(),
+            account: login.claimed().account.clone().unwrap_or_else(host),
+            address: login.origin().address.to_canonical(),
+            mechanism,
+            cause: cause(login, refusal),
+        });
+    }
+}
+
+/// Refuses a banned account (RFC 6120 §6.5.2). Call it only after the client has proved its identity, so that
+/// strangers learn nothing.
+pub(crate) fn refuse_if_banned(login: &SaslLogin) -> Result<(), LoginFailure> {
+    let Some(ban) = &login.claimed().status.ban else {
+        return Ok(());
+    };
+    let until = ban.until.and_then(|until| i64::try_from(until).ok());
+    let until = until.map(|until| format!(" until {}", date::format(until)));
+    let reason = ban.reason.as_ref().map(|reason| format!(": {reason}"));
+    let (until, reason) = (until.unwrap_or_default(), reason.unwrap_or_default());
+    Err(LoginFailure {
+        text: Some(format!("this account is banned{until}{reason}")),
+        ..LoginFailure::new(SaslCondition::AccountDisabled.into(), LoginResult::Policy)
+    })
+}
+
+fn cause(login: &SaslLogin, refusal: &LoginFailure) -> &'static str {
+    let (claimed, exists) = (login.claimed(), login.stored_key_info().salt.is_some());
+    match (refusal.failure.condition, refusal.result) {
+        (SaslCondition::AccountDisabled, _) => "banned",
+        (SaslCondition::CredentialsExpired, _) => "invalid_token",
+        (SaslCondition::NotAuthorized, _) if claimed.has_keys => "wrong_password",
+        (SaslCondition::NotAuthorized, _) if exists => "no_keys_for_mechanism",
+        (SaslCondition::NotAuthorized, _) if claimed.is_looked_up => "unknown_account",
+        (SaslCondition::TemporaryAuthFailure, LoginResult::Policy) => "address_blocked",
+        (SaslCondition::TemporaryAuthFailure, LoginResult::StoreError) => "store_unavailable",
+        (SaslCondition::TemporaryAuthFailure, _) => "server_busy",
+        (condition, _) => condition.as_str(),
+    }
+}

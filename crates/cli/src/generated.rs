@@ -1,0 +1,142 @@
+//! The commands that derive from the definitions of `rookery_admin`'s operations.
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use rookery_admin::fields::{RequestField, RequestFieldKind};
+use rookery_admin::{AnyOperation, JsonFields};
+use rookery_config::RookeryConfig;
+use serde_json::Value;
+
+use crate::exit::CliError;
+use crate::format::OutputFormat;
+use crate::output;
+use crate::target::AdminRequestTarget;
+
+/// The groups that have only generated commands, with their help texts.
+const GROUPS: [(&str, &str); 9] = [
+    ("session", "List and end sessions, and list failed logins"),
+    ("trace", "Follow one account's stanzas"),
+    ("roster", "Read and change an account's contacts"),
+    ("blocklist", "Read and change an account's block list"),
+    ("vcard", "Read and replace an account's vCard"),
+    ("private", "Read and replace an account's private XML"),
+    ("message", "Send messages, stanzas and announcements"),
+    ("file", "List and delete uploaded files"),
+    ("host", "List the served hosts"),
+];
+
+/// Adds the generated commands to the hand-written ones.
+pub(crate) fn add_to(mut root: Command) -> Command {
+    // List the groups between `user` and `room`.
+    let order = root
+        .find_subcommand("user")
+        .map_or(0, Command::get_display_order);
+    root = root.mut_subcommand("config", |it| it.display_order(order.saturating_sub(2)));
+    root = root.mut_subcommand("user", |it| it.display_order(order.saturating_sub(1)));
+    for (name, about) in GROUPS {
+        let group = Command::new(name).about(about).display_order(order);
+        root = root.subcommand(group.subcommand_required(true).arg_required_else_help(true));
+    }
+    for operation in AnyOperation::all() {
+        if let Some([group, name]) = operation.spec.command {
+            root = root.mut_subcommand(group, |group| group.subcommand(command(name, operation)));
+        }
+    }
+    root
+}
+
+/// Required fields become arguments, and the others options. If no field is required, the first one is an optional
+/// argument.
+fn command(name: &'static str, operation: AnyOperation) -> Command {
+    let request = operation.describe();
+    let has_required = request.fields.iter().any(|it| it.is_required);
+    let arguments =
+        request.fields.iter().enumerate().map(|(index, field)| {
+            argument(field, field.is_required || index == 0 && !has_required)
+        });
+    let summary = request.summary.trim_end_matches('.').to_owned();
+    Command::new(name)
+        .about(summary)
+        .long_about(request.description.clone())
+        .args(arguments)
+}
+
+fn argument(field: &RequestField, is_positional: bool) -> Arg {
+    let help = field.description.trim_end_matches('.').to_owned();
+    let mut argument = Arg::new(field.name.clone())
+        .help(help)
+        .required(field.is_required);
+    if !is_positional {
+        argument = argument.long(field.name.replace('_', "-"));
+    }
+    if field.name == "confirmed" {
+        argument = argument.visible_alias("yes");
+    }
+    match field.kind {
+        RequestFieldKind::Switch => argument.action(ArgAction::SetTrue),
+        RequestFieldKind::List => argument
+            .action(ArgAction::Append)
+            .value_name(field.name.to_uppercase()),
+        _ => argument.value_name(field.name.to_uppercase()),
+    }
+}
+
+/// Finds the operation that a command line names, unless its command is hand-written.
+pub(crate) fn find(root: &ArgMatches) -> Option<(AnyOperation, &ArgMatches)> {
+    let (group, matches) = root.subcommand()?;
+    let (name, matches) = matches.subcommand()?;
+    let operation = AnyOperation::all().find(|it| it.spec.command == Some([group, name]))?;
+    Some((operation, matches))
+}
+
+/// Runs an operation, and prints its answer. Fetches all pages, unless the command has `--limit`.
+pub(crate) fn execute(
+    operation: AnyOperation,
+    matches: &ArgMatches,
+    config: &RookeryConfig,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let known = operation.describe().fields;
+    let pairs = known.iter().flat_map(|field| {
+        let texts = matches.get_raw(&field.name).into_iter().flatten();
+        texts.map(|text| (field.name.clone(), text.to_string_lossy().into_owned()))
+    });
+    let mut request = operation.fields_from_text(pairs)?;
+    let is_limited = request.contains_key("limit");
+    let mut target = AdminRequestTarget::open(config)?;
+    let mut answer = target.request(operation, request.clone())?;
+    while let Some(next) = answer.get("next").filter(|_| !is_limited).cloned() {
+        request.insert("after".to_owned(), next);
+        match target.request(operation, request.clone()) {
+            Ok(page) => merge(&mut answer, page),
+            Err(error) => {
+                format.print_answer(&operation.spec, &request, &answer)?;
+                return Err(error);
+            }
+        }
+    }
+    format.print_answer(&operation.spec, &request, &answer)?;
+    let Some(nodes) = answer.get("missing_nodes") else {
+        return Ok(());
+    };
+    output::print_error("the list is incomplete");
+    Err(CliError::Partial(format!(
+        "these nodes did not answer: {}",
+        rookery_admin::fields::to_text(nodes)
+    )))
+}
+
+/// Adds a page to the earlier ones: joins the lists, and adds up the counts.
+fn merge(all: &mut JsonFields, page: JsonFields) {
+    all.shift_remove("next");
+    for (name, value) in page {
+        match (all.get_mut(&name), value) {
+            (Some(_), _) if name == "missing_nodes" => {}
+            (Some(Value::Array(items)), Value::Array(more)) => items.extend(more),
+            (Some(Value::Number(count)), Value::Number(more)) => {
+                *count =
+                    (count.as_u64().unwrap_or_default() + more.as_u64().unwrap_or_default()).into();
+            }
+            (_, value) => drop(all.insert(name, value)),
+        }
+    }
+}

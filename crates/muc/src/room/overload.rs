@@ -1,0 +1,48 @@
+//! Removes a client whose account is too overloaded to accept the room's stanzas.
+//!
+//! The client has missed stanzas, and must find out by being outside the room. But after a crash, its node may resend
+//! its join, which would admit it again unnoticed. The room therefore stores that join as revoked.
+
+use rookery_stanza::Jid;
+
+use super::join::RESENT_JOIN_WINDOW_MS;
+use super::record::RevokedJoin;
+use super::step::RoomInputOutcome;
+use super::{IncomingRoomStanza, Room};
+
+/// Maximum number of revoked joins that a room stores. At the limit, the oldest is dropped.
+const MAX_REVOKED_JOINS: usize = 100;
+
+impl Room {
+    /// Removes the client, and revokes its join if that may still be resent.
+    pub(super) fn remove_overloaded_client(
+        &mut self,
+        jid: &Jid,
+        now: u64,
+        step: &mut RoomInputOutcome,
+    ) {
+        let join = self.client(jid).map(|client| RevokedJoin {
+            number: client.join_number,
+            joined_at: client.joined_at,
+        });
+        self.remove_lost_client(jid, step);
+        let may_be_resent =
+            |it: &RevokedJoin| it.number > 0 && now < it.joined_at + RESENT_JOIN_WINDOW_MS;
+        // An empty room has no progress record.
+        let Some(join) = join.filter(|it| may_be_resent(it) && !self.occupants.is_empty()) else {
+            return;
+        };
+        let revoked = &mut self.checkpoint.revoked_joins;
+        if revoked.len() == MAX_REVOKED_JOINS {
+            revoked.remove(0);
+        }
+        revoked.push(join);
+        self.write_checkpoint(now, step);
+    }
+
+    /// Whether this presence is a copy of a join that has been revoked.
+    pub(super) fn is_revoked_join(&self, join: IncomingRoomStanza<'_>) -> bool {
+        let mut revoked = self.checkpoint.revoked_joins.iter();
+        revoked.any(|it| it.number == join.presence_number)
+    }
+}

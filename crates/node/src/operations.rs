@@ -1,0 +1,124 @@
+//! Connects the administrative operations to the running node.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, ready};
+use rookery_admin::{AdminOperations, HealthReporter, LocalNode, SessionControl};
+use rookery_auth::Authenticator;
+use rookery_delivery::{AccountActors, ForwardedRequestHandler};
+use rookery_shards::AccountRouter;
+use rookery_stanza::{BareJid, Stanza};
+use rookery_web::{NodeHealth, ReadinessGate};
+
+use crate::accounts::AccountDependencies;
+use crate::administration::ClusterAdmin;
+use crate::build;
+use crate::cluster::JoinedCluster;
+use crate::context::NodeContext;
+use crate::federation::FederationAdmin;
+use crate::rooms::RoomAdmin;
+use crate::stores::OpenedStores;
+
+#[derive(Debug)]
+struct SessionAdmin(AccountRouter);
+
+#[derive(Debug)]
+struct HealthAdmin {
+    health: NodeHealth,
+    stores: OpenedStores,
+}
+
+/// Answers the operations of other nodes.
+#[derive(Debug)]
+struct NodeQueryHandler(AdminOperations);
+
+impl NodeContext {
+    /// Adds the parts of the running node to the services that need only the store.
+    pub(crate) fn operations(
+        &self,
+        accounts: &AccountDependencies<'_>,
+        authenticator: &Authenticator,
+        router: &AccountRouter,
+        homes: &Arc<dyn AccountActors>,
+        cluster: Option<&JoinedCluster>,
+    ) -> AdminOperations {
+        let mut services = accounts.admin_services(authenticator);
+        services.node = Some(LocalNode {
+            id: cluster.map_or(1, |cluster| cluster.node.id().0),
+            version: build::VERSION,
+            started: self.clock.unix_millis(),
+            sessions: self.sessions.clone(),
+            failed_logins: authenticator.failed_logins().clone(),
+            homes: Arc::clone(homes),
+            health: Arc::new(HealthAdmin {
+                health: self.health.clone(),
+                stores: accounts.stores.clone(),
+            }),
+            metrics: self.registry.clone(),
+        });
+        let admins = services.admin_accounts.clone();
+        admins.set(self.config.admin.parse_accounts().unwrap_or_default());
+        self.settings
+            .on_change(move |config| admins.set(config.admin.parse_accounts().unwrap_or_default()));
+        services.sessions = Some(Arc::new(SessionAdmin(router.clone())));
+        services.rooms = Some(Arc::new(RoomAdmin(self.built_in.rooms.clone())));
+        services.settings = Some(Arc::new(self.settings.clone()));
+        if self.config.federation.is_enabled() {
+            services.streams = Some(Arc::new(FederationAdmin(self.federation.clone())));
+        }
+        if let Some(cluster) = cluster {
+            services.cluster = Some(Arc::new(ClusterAdmin {
+                node: Arc::clone(&cluster.node),
+                health: self.health.clone(),
+                peer_sessions: cluster.peer_sessions(),
+            }));
+        }
+        let operations = AdminOperations::new(services, &self.registry);
+        self.ad_hoc_administration.open(operations.clone());
+        if let Some(cluster) = cluster {
+            cluster
+                .peer_sessions()
+                .open_administration(Arc::new(NodeQueryHandler(operations.clone())));
+        }
+        operations
+    }
+}
+
+#[async_trait]
+impl SessionControl for SessionAdmin {
+    async fn end(&self, account: &BareJid) {
+        self.0.close_account(account).await;
+    }
+
+    async fn send(&self, stanzas: Vec<Stanza>) {
+        self.0.send_all(stanzas).await;
+    }
+}
+
+impl HealthReporter for HealthAdmin {
+    fn problems(&self) -> Vec<String> {
+        let closed = self.health.gates().filter(|(_, is_open)| !is_open);
+        let gates = closed.filter_map(|(gate, _)| match gate {
+            ReadinessGate::Config | ReadinessGate::Listeners => Some("the node is starting"),
+            ReadinessGate::Cluster => Some("the node has no lease from a majority of the voters"),
+            ReadinessGate::Certificate => Some("the node has no certificate that is valid now"),
+            ReadinessGate::NotDraining => Some("the node is draining or stopping"),
+            // The store's own error says more, and comes earlier.
+            ReadinessGate::Store => None,
+        });
+        let store = self.stores.health().err().map(|error| error.to_string());
+        gates
+            .chain(self.health.failure())
+            .map(str::to_owned)
+            .chain(store)
+            .collect()
+    }
+}
+
+impl ForwardedRequestHandler for NodeQueryHandler {
+    fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes> {
+        Box::pin(ready(self.0.answer_node(&request)))
+    }
+}

@@ -1,0 +1,200 @@
+//! XEP-0133: administration from an XMPP client.
+
+use rookery_testkit::{Client, Cluster, Server};
+use serde_json::json;
+
+use crate::fixture::{expect, online, options, request, run};
+
+const ADMIN: &str = "http://jabber.org/protocol/admin";
+
+const DAVE: &str =
+    "accountjid=dave@localhost password=r0m30-and-juliet password-verify=r0m30-and-juliet";
+
+/// Commands in order: the node, the submitted values, and a text that the reply must have.
+const EXCHANGES: [(&str, Option<&str>, &str); 14] = [
+    ("add-user", None, "var='password-verify'"),
+    ("add-user", Some("accountjid=dave@localhost"), "bad-payload"),
+    (
+        "add-user",
+        Some("accountjid=dave@localhost password=one-word password-verify=another"),
+        "<bad-request",
+    ),
+    ("add-user", Some(DAVE), "completed"),
+    ("add-user", Some(DAVE), "<conflict"),
+    ("get-registered-users-num", None, "<value>4</value>"),
+    ("get-online-users-num", None, "<value>2</value>"),
+    (
+        "get-registered-users-list",
+        Some("max_items=2"),
+        "<value>bob@localhost</value></field>",
+    ),
+    (
+        "get-online-users-list",
+        Some("max_items=none"),
+        "'><value>alice@localhost</value><value>carol@localhost<",
+    ),
+    (
+        "user-stats",
+        Some("accountjid=alice@localhost"),
+        "<value>laptop</value><value>phone</value>",
+    ),
+    (
+        "get-user-roster",
+        Some("accountjids=alice@localhost"),
+        "<group>Friends</group>",
+    ),
+    (
+        "get-user-lastlogin",
+        Some("accountjids=alice@localhost"),
+        "Z</value>",
+    ),
+    ("announce", Some("announcement=one,two"), "completed"),
+    (
+        "end-user-session",
+        Some("accountjids=alice@localhost/phone"),
+        "completed",
+    ),
+];
+
+/// Runs a command with the fields of `values`, written as `name=value name=value`, and returns the reply as XML.
+async fn command(client: &mut Client, node: &str, values: Option<&str>) -> String {
+    let fields = values
+        .into_iter()
+        .flat_map(|it| it.split(' '))
+        .map(|field| {
+            let (name, values) = field.split_once('=').unwrap();
+            format!(
+                "<field var='{name}'><value>{}</value></field>",
+                values.replace(',', "</value><value>")
+            )
+        });
+    let form = values.map(|_| {
+        format!(
+            "<x xmlns='jabber:x:data' type='submit'>{}</x>",
+            fields.collect::<Vec<_>>().concat()
+        )
+    });
+    let form = form.unwrap_or_default();
+    let payload = format!(
+        "<command xmlns='http://jabber.org/protocol/commands' node='{ADMIN}#{node}'>{form}</command>"
+    );
+    client
+        .send(format!(
+            "<iq type='set' id='c' to='localhost'>{payload}</iq>"
+        ))
+        .await
+        .unwrap();
+    expect(client, "id='c'").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_administrators_see_and_run_the_commands_and_only_for_their_host() {
+    let server = Server::start(options()).await.unwrap();
+    let list = "<iq type='get' id='d' to='localhost'><query xmlns='http://jabber.org/protocol/disco#items' \
+                node='http://jabber.org/protocol/commands'/></iq>";
+    for (user, is_admin) in [("bob", false), ("carol", true)] {
+        let mut client = server.log_in(user, "pc").await.unwrap();
+        client.send(list).await.unwrap();
+        assert_eq!(
+            expect(&mut client, "id='d'")
+                .await
+                .contains("admin#add-user"),
+            is_admin
+        );
+        let reply = command(
+            &mut client,
+            "disable-user",
+            Some("accountjids=alice@localhost"),
+        )
+        .await;
+        assert!(
+            reply.contains(if is_admin {
+                "status='completed'"
+            } else {
+                "<forbidden"
+            }),
+            "{reply}"
+        );
+        assert_eq!(
+            run(&server, "user show alice@localhost")["ban"]["by"] == "carol@localhost",
+            is_admin
+        );
+        let elsewhere =
+            "accountjid=eve@example.org password=secret-word password-verify=secret-word";
+        assert!(
+            command(&mut client, "add-user", Some(elsewhere))
+                .await
+                .contains("<forbidden")
+        );
+    }
+    // The role `support` must not become an administrator through that account's password.
+    let takeover = json!({ "jid": "Carol@localhost", "password": "secret-word" });
+    assert_eq!(
+        request(&server, "support", "set_password", &takeover)
+            .await
+            .0,
+        403
+    );
+    assert_eq!(
+        request(&server, "admin", "set_password", &takeover).await.0,
+        200
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_work_for_users_on_other_nodes() {
+    let cluster = Cluster::start(3, options()).await.unwrap();
+    let [first, second, third] = &cluster.nodes[..] else {
+        panic!()
+    };
+    let mut admin = online(first, "carol", "pc").await;
+    let (mut phone, mut laptop) = (
+        online(second, "alice", "phone").await,
+        online(third, "alice", "laptop").await,
+    );
+    run(
+        first,
+        "roster set alice@localhost bob@localhost --groups Friends",
+    );
+    for (node, values, expected) in EXCHANGES {
+        let reply = command(&mut admin, node, values).await;
+        assert!(reply.contains(expected), "{node}: {reply}");
+    }
+    expect(&mut phone, "policy-violation").await;
+    expect(&mut laptop, "one\ntwo").await;
+    laptop.ping("localhost").await.unwrap();
+
+    command(
+        &mut admin,
+        "disable-user",
+        Some("accountjids=dave@localhost,alice@localhost"),
+    )
+    .await;
+    expect(&mut laptop, "not-authorized").await;
+    third.log_in("dave", "pc").await.unwrap_err();
+    command(
+        &mut admin,
+        "reenable-user",
+        Some("accountjids=dave@localhost"),
+    )
+    .await;
+    third.log_in("dave", "pc").await.unwrap();
+    assert_eq!(run(first, "user show alice@localhost")["contacts"], 1);
+    command(
+        &mut admin,
+        "change-user-password",
+        Some("accountjid=dave@localhost password=another-word"),
+    )
+    .await;
+    third.log_in("dave", "pc").await.unwrap_err();
+    command(
+        &mut admin,
+        "delete-user",
+        Some("accountjids=dave@localhost,bob@localhost"),
+    )
+    .await;
+    assert_eq!(
+        run(second, "user list")["users"],
+        json!(["alice@localhost", "carol@localhost"])
+    );
+}

@@ -1,0 +1,12 @@
+//! Day-to-day administration of running servers: through the API, the commands and the console.
+#![cfg(test)]
+
+mod access;
+mod ad_hoc;
+mod console;
+mod files;
+mod fixture;
+mod manual;
+mod messages;
+mod sessions;
+mod users;

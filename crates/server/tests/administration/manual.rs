@@ -1,0 +1,59 @@
+//! Runs the commands of the manual's administration pages.
+
+use std::path::Path;
+use std::process::Command;
+
+use rookery_testkit::Server;
+
+use crate::fixture::{options, run, token};
+
+const PAGES: [&str; 4] = [
+    "administration.md",
+    "cannot-log-in.md",
+    "abuse.md",
+    "backend.md",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_on_the_pages_succeeds() {
+    let server = Server::start(options()).await.unwrap();
+    for user in ["alice", "bob", "mallory"] {
+        run(
+            &server,
+            &format!("user add {user}@example.org --password correct-horse"),
+        );
+    }
+    run(
+        &server,
+        "room create lobby@conference.example.org --owner alice@example.org",
+    );
+    let binaries = Path::new(env!("CARGO_BIN_EXE_rookery")).parent().unwrap();
+    for page in PAGES {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../docs/operations")
+            .join(page);
+        let text = std::fs::read_to_string(path).unwrap();
+        let blocks: Vec<_> = text
+            .split("```sh\n")
+            .skip(1)
+            .filter_map(|it| it.split("```").next())
+            .collect();
+        assert!(!blocks.is_empty(), "{page}");
+        let script = blocks
+            .concat()
+            .replace("127.0.0.1:9091", &server.ops.to_string());
+        let output = Command::new("bash")
+            .args(["-exc", &format!("PATH=$BINARIES:$PATH\n{script}")])
+            .current_dir(server.directory())
+            .env("BINARIES", binaries)
+            .env("TOKEN", token("admin"))
+            .env("no_proxy", "*")
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{page}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+}

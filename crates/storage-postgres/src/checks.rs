@@ -1,0 +1,115 @@
+//! Compares a server's settings and standbys with the configured durability.
+
+use rookery_storage::StoreError;
+use tokio_postgres::Row;
+
+use crate::config::PostgresDurability;
+use crate::statement::column;
+
+/// Reads [`ServerState`]. A role without `pg_monitor` sees that a standby is connected, but not its `sync_state`.
+pub(crate) const SERVER_STATE: &str = "
+    SELECT current_setting('server_version_num')::integer,
+        current_setting('transaction_read_only')::boolean,
+        current_setting('server_encoding'),
+        current_setting('fsync')::boolean,
+        current_setting('synchronous_commit'),
+        current_setting('synchronous_standby_names') <> '',
+        EXISTS (SELECT FROM pg_stat_replication WHERE coalesce(sync_state, 'sync') IN ('sync', 'quorum'))";
+
+/// What a health check learns about a server.
+#[derive(Clone, Debug)]
+pub(crate) struct ServerState {
+    version: i32,
+    pub(crate) is_read_only: bool,
+    encoding: String,
+    syncs_to_disk: bool,
+    synchronous_commit: String,
+    names_standbys: bool,
+    has_standby: bool,
+}
+
+impl ServerState {
+    pub(crate) fn from_row(row: &Row) -> Result<Self, StoreError> {
+        Ok(Self {
+            version: column(row, 0)?,
+            is_read_only: column(row, 1)?,
+            encoding: column(row, 2)?,
+            syncs_to_disk: column(row, 3)?,
+            synchronous_commit: column(row, 4)?,
+            names_standbys: column(row, 5)?,
+            has_standby: column(row, 6)?,
+        })
+    }
+
+    /// Why the node must not be ready with this primary, and what to do.
+    pub(crate) fn fault(&self, durability: PostgresDurability) -> Option<&'static str> {
+        let needs_standby = durability == PostgresDurability::Failover;
+        Some(if self.version < 140_000 {
+            "PostgreSQL 14 or later is required"
+        } else if !matches!(self.encoding.as_str(), "UTF8" | "SQL_ASCII") {
+            "the database's encoding is not UTF8; create the database with ENCODING 'UTF8'"
+        } else if !self.syncs_to_disk {
+            "fsync is off, so a power loss would lose acknowledged messages; turn it on"
+        } else if needs_standby && !self.names_standbys {
+            "synchronous_standby_names is empty, so a failover would lose acknowledged messages; \
+             configure a synchronous standby, or set store.postgres.durability = \"restart\""
+        } else if needs_standby && !self.has_standby {
+            "no synchronous standby is connected, so writes are refused; start the standby, and check that \
+             synchronous_standby_names names it"
+        } else {
+            return None;
+        })
+    }
+
+    /// What the operator should know about a usable primary.
+    pub(crate) fn warning(&self, durability: PostgresDurability) -> Option<String> {
+        let mode = self.synchronous_commit.as_str();
+        let is_too_weak = match durability {
+            PostgresDurability::Failover => !matches!(mode, "on" | "remote_apply"),
+            PostgresDurability::Restart => mode == "off",
+        };
+        is_too_weak.then(|| {
+            format!(
+                "synchronous_commit is {mode}, which is too weak for store.postgres.durability; \
+                 Rookery raises it for its own transactions"
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use PostgresDurability::{Failover, Restart};
+
+    fn state(change: fn(&mut ServerState)) -> ServerState {
+        let mut state = ServerState {
+            version: 140_000,
+            is_read_only: false,
+            encoding: "UTF8".to_owned(),
+            syncs_to_disk: true,
+            synchronous_commit: "on".to_owned(),
+            names_standbys: true,
+            has_standby: true,
+        };
+        change(&mut state);
+        state
+    }
+
+    #[test]
+    fn each_durability_is_refused_where_the_server_cannot_provide_it() {
+        for (state, expected) in [
+            (state(|_| {}), [false, false]),
+            (state(|it| it.version = 130_020), [true, true]),
+            (state(|it| it.encoding = "LATIN1".to_owned()), [true, true]),
+            (state(|it| it.syncs_to_disk = false), [true, true]),
+            (state(|it| it.names_standbys = false), [true, false]),
+            (state(|it| it.has_standby = false), [true, false]),
+        ] {
+            let faults = [Failover, Restart].map(|it| state.fault(it).is_some());
+            assert_eq!(faults, expected, "{state:?}");
+        }
+        let weak = state(|it| it.synchronous_commit = "remote_write".to_owned());
+        assert!(weak.warning(Failover).is_some() && weak.warning(Restart).is_none());
+    }
+}

@@ -1,0 +1,78 @@
+//! Classifies a failed statement by what may be done about it.
+
+use std::error::Error as _;
+
+use tokio_postgres::Error;
+
+/// Why a statement has no result. The text never contains a statement's parameters.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Failure {
+    /// The statement did not take effect, and may succeed later.
+    #[error("{0}")]
+    Temporary(String),
+    /// The write did not take effect, because no synchronous standby is connected.
+    #[error("PostgreSQL has no synchronous standby, which store.postgres.durability demands")]
+    NoStandby,
+    /// The connection is lost, or its server is no longer the primary. A write may have been committed.
+    #[error("{0}")]
+    ConnectionLost(String),
+    /// The primary has committed the write, but its wait for the standby was cancelled.
+    #[error("the commit's wait for the synchronous standby was cancelled")]
+    Unreplicated,
+    /// No partition of the archive exists for a message. Nothing was written.
+    #[error("the archive has no partition for a message")]
+    NoPartition,
+    /// A retry would fail in the same way.
+    #[error("{0}")]
+    Permanent(String),
+}
+
+impl Failure {
+    /// Adds the remedy to the errors that a wrong setup causes. They have no type of their own in tokio-postgres.
+    pub(crate) fn with_remedy(mut self) -> Self {
+        const REMEDIES: [(&str, &str); 4] = [
+            ("password missing", "set store.postgres.password_file"),
+            (
+                "UnknownIssuer",
+                "name the server's CA in store.postgres.tls.ca",
+            ),
+            (
+                "SQLSTATE 42501",
+                "grant the role USAGE on the schema rookery, and access to its tables",
+            ),
+            (
+                "SQLSTATE 53300",
+                "raise max_connections or the role's connection limit",
+            ),
+        ];
+        if let Self::Temporary(text) | Self::ConnectionLost(text) | Self::Permanent(text) =
+            &mut self
+            && let Some((_, remedy)) = REMEDIES.iter().find(|(sign, _)| text.contains(sign))
+            && !text.contains(remedy)
+        {
+            *text = format!("{text}; {remedy}");
+        }
+        self
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let Some(refusal) = error.as_db_error() else {
+            let cause = error.source().map(|cause| format!(": {cause}"));
+            return Self::ConnectionLost(format!("{error}{}", cause.unwrap_or_default()));
+        };
+        // Leave out the error's detail, which can quote a row.
+        let code = refusal.code().code();
+        let text = format!("{} (SQLSTATE {code})", refusal.message());
+        match code.split_at_checked(2).unwrap_or_default() {
+            ("55", "000") if refusal.message() == "no synchronous standby" => Self::NoStandby,
+            ("23", "514") if refusal.constraint().is_none() => Self::NoPartition,
+            // A broken connection, a shutdown or a cancellation; or a primary that was demoted.
+            ("08" | "57", _) | ("25", "006") => Self::ConnectionLost(text),
+            // A deadlock; no disk space, memory or connection slot; or a lock timeout.
+            ("40" | "53" | "55", _) => Self::Temporary(text),
+            _ => Self::Permanent(text),
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! `MessageLog` implementation for PostgreSQL.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use rookery_stanza::BareJid;
+use rookery_storage::StoreError;
+use rookery_storage::message_log::{
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ForeignArchiveId, LastIdAndUndeliveredCount,
+    MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult, MessageRetention,
+    MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId, StoredMessageSet, WordFilter,
+};
+use tokio_postgres::Row;
+
+use super::batch::Confirmation;
+use super::columns::{self, optional_id};
+use super::scan::{self, PageLimits};
+use crate::maintenance::purge_erased;
+use crate::statement::{Statement, bound, column, only, optional, unsigned, value};
+use crate::store::PostgresStore;
+
+/// Reads archived messages by id, until their payloads reach `$5` bytes. Returns a row of nulls for an unknown id. The
+/// constant array of sort keys lets the planner skip the other partitions.
+const GET_ARCHIVED: &str = "
+    WITH state AS MATERIALIZED (SELECT id, first_key FROM rookery.logs WHERE host = $1 AND localpart = $2),
+    found AS MATERIALIZED (
+        SELECT sort_key, salt, dedup_session, dedup_count, received, origin, correspondent, foreign_id, payload, true,
+            (SELECT resources FROM rookery.undelivered WHERE log = a.log AND sort_key = a.sort_key)
+        FROM rookery.archive AS a
+        WHERE log = (SELECT id FROM state) AND sort_key = ANY ($3) AND sort_key >= (SELECT first_key FROM state)
+    ) SELECT * FROM (
+        SELECT found.*, number, sum(length(payload)) OVER (ORDER BY number ROWS UNBOUNDED PRECEDING EXCLUDE CURRENT ROW)
+        FROM unnest($3, $4) WITH ORDINALITY AS wanted (sort_key, salt, number) LEFT JOIN found USING (sort_key, salt)
+    ) AS page WHERE sum IS NULL OR sum < $5 ORDER BY number";
+
+/// Like [`GET_ARCHIVED`], for undelivered messages.
+const GET_UNDELIVERED: &str = "
+    WITH found AS MATERIALIZED (
+        SELECT sort_key, salt, dedup_session, dedup_count, received, NULL::integer AS origin, correspondent,
+            NULL::text AS foreign_id, payload, (was_archived AND sort_key >= first_key) IS TRUE, resources
+        FROM rookery.logs JOIN rookery.undelivered ON log = id
+        WHERE host = $1 AND localpart = $2 AND sort_key = ANY ($3)
+    ) SELECT * FROM (
+        SELECT found.*, number, sum(length(payload)) OVER (ORDER BY number ROWS UNBOUNDED PRECEDING EXCLUDE CURRENT ROW)
+        FROM unnest($3, $4) WITH ORDINALITY AS wanted (sort_key, salt, number) LEFT JOIN found USING (sort_key, salt)
+    ) AS page WHERE sum IS NULL OR sum < $5 ORDER BY number";
+
+#[async_trait]
+impl MessageLog for PostgresStore {
+    async fn open(
+        &self,
+        account: &BareJid,
+        epoch: u64,
+    ) -> Result<MessageLogOpenOutcome, StoreError> {
+        let open = Statement::write(
+            "SELECT last_key, last_salt, undelivered, epoch FROM rookery.begin_write($1), rookery.open_log($3, $4, $5)",
+        );
+        let open = open.with_address(account).with(epoch.cast_signed());
+        let rows = self.database.run(open).await?;
+        let row = only(&rows)?;
+        Ok(match unsigned(row, 3)? {
+            stored if stored == epoch => MessageLogOpenOutcome::Home(tail(row)?),
+            epoch => MessageLogOpenOutcome::Fenced { epoch },
+        })
+    }
+
+    async fn tail(&self, account: &BareJid) -> Result<LastIdAndUndeliveredCount, StoreError> {
+        let read = Statement::read(
+            "SELECT last_key, last_salt, (SELECT count(*) FROM rookery.undelivered WHERE log = id)
+            FROM rookery.logs WHERE host = $1 AND localpart = $2",
+        );
+        let rows = self.database.run(read.with_address(account)).await?;
+        Ok(rows.first().map(tail).transpose()?.unwrap_or_default())
+    }
+
+    async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>, StoreError> {
+        self.appender.append(rows).await
+    }
+
+    fn commits_across_entities(&self) -> bool {
+        true
+    }
+
+    async fn confirm(
+        &self,
+        account: &BareJid,
+        ids: Vec<StoredMessageId>,
+    ) -> Result<(), StoreError> {
+        let account = account.clone();
+        self.appender.confirm(Confirmation { account, ids }).await
+    }
+
+    async fn scan(
+        &self,
+        account: &BareJid,
+        scan: MessageLogScan,
+        rows: usize,
+        bytes: usize,
+    ) -> Result<MessageLogScanResult, StoreError> {
+        self.read_page(account, scan, None, PageLimits { rows, bytes })
+            .await
+    }
+
+    async fn scan_by_words(
+        &self,
+        account: &BareJid,
+        scan: MessageLogScan,
+        words: WordFilter,
+        rows: usize,
+        bytes: usize,
+    ) -> Result<MessageLogScanResult, StoreError> {
+        self.read_page(account, scan, Some(words), PageLimits { rows, bytes })
+            .await
+    }
+
+    async fn get(
+        &self,
+        account: &BareJid,
+        set: StoredMessageSet,
+        ids: &[StoredMessageId],
+        bytes: usize,
+    ) -> Result<Vec<Option<MessageRow>>, StoreError> {
+        let read = Statement::read(match set {
+            StoredMessageSet::Archived => GET_ARCHIVED,
+            StoredMessageSet::Owed => GET_UNDELIVERED,
+        })
+        .with_address(account)
+        .with(
+            ids.iter()
+                .map(|id| id.order().cast_signed())
+                .collect::<Vec<_>>(),
+        )
+        .with(
+            ids.iter()
+                .map(|id| id.salt().cast_signed())
+                .collect::<Vec<_>>(),
+        )
+        .with(bound(bytes));
+        let message = |row| match optional_id(row, 0)? {
+            Some(_) => Ok(Some(columns::message(row)?.row)),
+            None => Ok(None),
+        };
+        let rows = self.database.run(read).await?;
+        rows.iter().map(message).collect()
+    }
+
+    async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError> {
+        let read = Statement::read(
+            "SELECT coalesce(sum(length(payload)), 0) FROM rookery.undelivered
+            WHERE log = (SELECT id FROM rookery.logs WHERE host = $1 AND localpart = $2)",
+        );
+        unsigned(
+            only(&self.database.run(read.with_address(account)).await?)?,
+            0,
+        )
+    }
+
+    async fn count(
+        &self,
+        account: &BareJid,
+        filter: ArchiveFilter,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        let read = if filter == ArchiveFilter::default() {
+            Statement::read(
+                "SELECT archived_rows FROM rookery.logs WHERE host = $1 AND localpart = $2",
+            )
+            .with_address(account)
+        } else {
+            let sql = "SELECT count(*) FROM rookery.read_archive($1, $2, 0, NULL, false, $3, NULL, $4, $5, $6, $7)";
+            scan::with_filter(
+                Statement::read(sql)
+                    .with_address(account)
+                    .with(bound(limit)),
+                &filter,
+            )
+        };
+        let count: Option<i64> = optional(&self.database.run(read).await?)?;
+        Ok(size(count.unwrap_or_default()).min(limit))
+    }
+
+    async fn find_foreign(
+        &self,
+        account: &BareJid,
+        id: &ForeignArchiveId,
+    ) -> Result<Option<StoredMessageId>, StoreError> {
+        let find = Statement::read("SELECT * FROM rookery.find_foreign($1, $2, $3)");
+        let rows = self
+            .database
+            .run(find.with_address(account).with(id.as_str().to_owned()))
+            .await?;
+        rows.first().map(|row| columns::id(row, 0)).transpose()
+    }
+
+    async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError> {
+        let read = Statement::read(
+            "SELECT first_key, first_salt, newest_key, newest_salt FROM rookery.logs
+            WHERE host = $1 AND localpart = $2 AND first_key IS NOT NULL",
+        );
+        let rows = self.database.run(read.with_address(account)).await?;
+        let span = |row| {
+            let (first, last) = (columns::id(row, 0)?, columns::id(row, 2)?);
+            Ok(ArchiveIdRange { first, last })
+        };
+        rows.first().map(span).transpose()
+    }
+
+    async fn replace(
+        &self,
+        account: &BareJid,
+        id: StoredMessageId,
+        payload: Bytes,
+    ) -> Result<bool, StoreError> {
+        let [words_high, words_low] = self.searchable.words(account, &payload);
+        let replace = Statement::write(
+            "WITH state AS MATERIALIZED (SELECT id, first_key FROM rookery.logs WHERE host = $3 AND localpart = $4),
+            archived AS (
+                UPDATE rookery.archive SET payload = $7, words_high = $8, words_low = $9
+                WHERE log = (SELECT id FROM state) AND sort_key = $5 AND salt = $6
+                RETURNING sort_key >= (SELECT first_key FROM state) AS is_visible
+            ), undelivered AS (
+                UPDATE rookery.undelivered SET payload = $7
+                WHERE log = (SELECT id FROM state) AND sort_key = $5 AND salt = $6 RETURNING 1
+            ) SELECT EXISTS (SELECT FROM archived WHERE is_visible) OR EXISTS (SELECT FROM undelivered)
+            FROM rookery.begin_write($1)",
+        )
+        .with_address(account)
+        .with(id.order().cast_signed())
+        .with(id.salt().cast_signed())
+        .with(payload.to_vec())
+        .with(words_high)
+        .with(words_low);
+        value(&self.database.run(replace).await?)
+    }
+
+    async fn trim(
+        &self,
+        account: &BareJid,
+        retention: MessageRetention,
+        limit: usize,
+    ) -> Result<RetentionOutcome, StoreError> {
+        // The function calls `begin_write` itself, and only if something has expired.
+        let trim = Statement::write("SELECT * FROM rookery.trim_log($1, $3, $4, $5, $6, $7, $8)")
+            .with_address(account)
+            .with(bound(retention.oldest_archived()))
+            .with(bound(retention.max_archived_rows))
+            .with(bound(retention.oldest_owed()))
+            .with(bound(limit));
+        let rows = self.database.run(trim).await?;
+        let row = only(&rows)?;
+        Ok(RetentionOutcome {
+            removed: size(column(row, 0)?),
+            lost: size(column(row, 1)?),
+            has_more: column(row, 2)?,
+        })
+    }
+
+    async fn list_logs(
+        &self,
+        host: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<BareJid>, StoreError> {
+        let list = "SELECT localpart FROM rookery.logs
+            WHERE host = $1 AND ($2 IS NULL OR localpart > $2) ORDER BY localpart LIMIT $3";
+        self.list_addresses(list, host, after, limit).await
+    }
+
+    async fn erase(&self, account: &BareJid) -> Result<(), StoreError> {
+        let erase =
+            Statement::write("SELECT rookery.erase_log($3, $4) FROM rookery.begin_write($1)");
+        match value(&self.database.run(erase.with_address(account)).await?)? {
+            // If this is interrupted, the next maintenance round deletes the rest.
+            log @ Some(_) => purge_erased(&self.database, log).await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl PostgresStore {
+    async fn read_page(
+        &self,
+        account: &BareJid,
+        scan: MessageLogScan,
+        words: Option<WordFilter>,
+        limits: PageLimits,
+    ) -> Result<MessageLogScanResult, StoreError> {
+        let found = self
+            .database
+            .run(scan::statement(account, scan, words, limits))
+            .await?;
+        let page = scan::page(&found, limits)?;
+        Ok(MessageLogScanResult {
+            is_last: page.len() == found.len(),
+            rows: page.into_iter().map(|message| message.row).collect(),
+        })
+    }
+}
+
+/// Reads the last id and the number of undelivered messages from the first three columns.
+fn tail(row: &Row) -> Result<LastIdAndUndeliveredCount, StoreError> {
+    Ok(LastIdAndUndeliveredCount {
+        last: optional_id(row, 0)?,
+        owed: unsigned(row, 2)?,
+    })
+}
+
+fn size(count: i64) -> usize {
+    usize::try_from(count).unwrap_or_default()
+}

@@ -1,0 +1,88 @@
+//! Builds the statements that read pages of a log, and cuts their results to size.
+
+use rookery_stanza::BareJid;
+use rookery_storage::StoreError;
+use rookery_storage::backup::MessageRowBackup;
+use rookery_storage::message_log::{
+    ArchiveFilter, ArchivePageDirection, MAX_ORIGIN_SCAN, MessageLogScan, StoredMessageId,
+    WordFilter,
+};
+use tokio_postgres::Row;
+
+use super::columns::{self, conversation};
+use crate::statement::{Statement, bound};
+
+/// How much one read returns at most. It may exceed `bytes` by one message.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PageLimits {
+    pub(super) rows: usize,
+    pub(super) bytes: usize,
+}
+
+/// Builds the statement for a scan. Its result has one extra row if more messages match.
+pub(super) fn statement(
+    account: &BareJid,
+    scan: MessageLogScan,
+    words: Option<WordFilter>,
+    limits: PageLimits,
+) -> Statement {
+    let (rows, bytes) = (bound(limits.rows), bound(limits.bytes));
+    match scan {
+        MessageLogScan::Owed { after } => {
+            let read = Statement::read("SELECT * FROM rookery.read_undelivered($1, $2, $3, $4, $5)");
+            read.with_address(account).with(key_after(after)).with(rows).with(bytes)
+        }
+        MessageLogScan::Archive { filter, after, before, end } => {
+            let read = Statement::read(
+                "SELECT * FROM rookery.read_archive($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)",
+            )
+            .with_address(account)
+            .with(key_after(after))
+            .with(before.map(|id| bound(id.order()) - 1))
+            .with(end == ArchivePageDirection::Newest)
+            .with(rows)
+            .with(bytes);
+            let [high, low] = words.map_or([None; 2], |it| it.halves().map(|half| Some(half.cast_signed())));
+            with_filter(read, &filter).with(high).with(low)
+        }
+        MessageLogScan::Origin { with, origin } => Statement::read(
+            "SELECT * FROM (
+                SELECT * FROM rookery.read_archive($1, $2, 0, NULL, true, $3, NULL, NULL, NULL, $4, $5) LIMIT $3
+            ) AS newest WHERE origin = $6 ORDER BY sort_key DESC LIMIT $7 + 1",
+        )
+        .with_address(account)
+        .with(bound(MAX_ORIGIN_SCAN))
+        .with(conversation(with.as_jid()))
+        .with(with.to_string())
+        .with(origin.bits().cast_signed())
+        .with(rows),
+    }
+}
+
+/// Adds the four parameters of a filter: two times, and the correspondent's hash and JID.
+pub(super) fn with_filter(statement: Statement, filter: &ArchiveFilter) -> Statement {
+    statement
+        .with(filter.start.map(bound))
+        .with(filter.end.map(bound))
+        .with(filter.with.as_ref().map(conversation))
+        .with(filter.with.as_ref().map(ToString::to_string))
+}
+
+/// The lowest sort key after a cursor.
+pub(super) fn key_after(cursor: Option<StoredMessageId>) -> i64 {
+    cursor.map_or(0, |id| bound(id.order()) + 1)
+}
+
+/// Reads messages from result rows until a limit is reached.
+pub(super) fn page(rows: &[Row], limits: PageLimits) -> Result<Vec<MessageRowBackup>, StoreError> {
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    for row in rows.iter().take(limits.rows) {
+        let message = columns::message(row)?;
+        bytes += message.row.payload.len();
+        page.push(message);
+        if bytes >= limits.bytes {
+            break;
+        }
+    }
+    Ok(page)
+}

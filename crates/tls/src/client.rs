@@ -1,0 +1,35 @@
+//! TLS for connections to a database.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use rustls::sign::SingleCertAndKey;
+
+use crate::certificate::CertificateChainAndKey;
+use crate::error::CertificateError;
+use crate::files::FileContents;
+use crate::servers::trusted_roots;
+
+/// Reads the files for a TLS client that verifies the server's certificate and name. Blocks on I/O.
+///
+/// The client trusts the CAs in the PEM file `authorities`, or else the system's CAs. `certificate_and_key` names the
+/// files of a client certificate.
+///
+/// # Errors
+/// A file cannot be read or has the wrong content.
+pub fn client_config(
+    authorities: Option<&Path>,
+    certificate_and_key: Option<[&Path; 2]>,
+) -> Result<ClientConfig, CertificateError> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(trusted_roots(authorities)?);
+    let Some(paths) = certificate_and_key else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let paths = paths.map(Path::to_owned);
+    let pair = CertificateChainAndKey::make(&paths, &FileContents::read(&paths)?, &provider)?;
+    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair.certified))))
+}

@@ -1,0 +1,104 @@
+// The operator's console in Chromium: a support engineer clicks through it, and all users' text is markup.
+// With TEST_SCREENSHOTS set to a directory, each page is saved there at the width of a laptop and of a phone.
+import assert from "node:assert/strict";
+import { library, until } from "./library.mjs";
+import { person, play, xml } from "./person.mjs";
+
+const puppeteer = await library("puppeteer-core");
+
+const MARKUP = `"'><img src=x id=injected>`;
+const ROOM = "orchard@conference.localhost";
+
+async function click(page, text) {
+  const target = await page.waitForSelector(`::-p-xpath(//*[self::a or self::button][text()="${text}"])`);
+  await Promise.all([page.waitForNavigation(), target.click()]);
+}
+
+/** Checks that the page shows the texts, contains no injected element, and fits a phone. */
+async function check(page, name, ...texts) {
+  const shown = await page.$eval("main", (main) => main.innerText);
+  for (const text of texts) assert.ok(shown.includes(text), `${name} lacks ${text}: ${shown}`);
+  assert.equal(await page.$("#injected"), null, name);
+  for (const width of [390, 1280]) {
+    await page.setViewport({ width, height: 800 });
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is wider than ${width}`);
+    if (process.env.TEST_SCREENSHOTS) await page.screenshot({ path: `${process.env.TEST_SCREENSHOTS}/${name}-${width}.png`, fullPage: true });
+  }
+}
+
+async function submit(page, button, values) {
+  for (const [name, value] of Object.entries(values)) await page.type(`[name=${name}]`, value);
+  await click(page, button);
+}
+
+async function logIn(page) {
+  await page.goto(`${process.env.TEST_CONSOLE}/console`);
+  await submit(page, "Log in", { token: MARKUP });
+  await check(page, "login", "not known");
+  await submit(page, "Log in", { token: process.env.TEST_TOKEN });
+  const line = () => page.$eval("[data-chart=messages] polyline", (it) => it.points.length);
+  await until("the charts", async () => (await line()) > 1);
+  assert.equal(await page.$eval("[data-chart=sessions] output", (it) => it.textContent), "1");
+  await check(page, "overview", "All is well", "localhost");
+}
+
+async function moderate(page) {
+  await click(page, "Rooms");
+  await click(page, ROOM);
+  await click(page, "Configure room");
+  await submit(page, "Configure room", { options: `roomname=${MARKUP}\nroomdesc=${MARKUP}\npersistentroom=1` });
+  await click(page, "Back");
+  await check(page, "room", MARKUP, "Occupants");
+  await click(page, "Kick");
+  await submit(page, "Kick occupant", { reason: MARKUP });
+  await check(page, "kicked", `${MARKUP} was removed`);
+}
+
+async function help(page) {
+  await click(page, "Users");
+  await submit(page, "Search", { query: MARKUP });
+  assert.equal(await page.$eval("[name=query]", (it) => it.value), MARKUP);
+  await check(page, "no-users", "None");
+  await click(page, "Users");
+  await submit(page, "Search", { query: "rom" });
+  await click(page, "romeo@localhost");
+  await check(page, "user", `romeo@localhost/${MARKUP}`);
+  await click(page, "List contacts");
+  await check(page, "contacts", MARKUP);
+  await click(page, "Back");
+  await click(page, "Ban user");
+  await check(page, "form", "Reason");
+  await submit(page, "Ban user", { reason: MARKUP, hours: "2" });
+  await click(page, "Back");
+  await check(page, "banned", `reason: ${MARKUP}`);
+}
+
+async function support() {
+  const romeo = person("romeo", { resource: MARKUP });
+  await romeo.start();
+  const item = xml("item", { jid: "juliet@localhost", name: MARKUP }, xml("group", {}, MARKUP));
+  await romeo.iqCaller.set(xml("query", { xmlns: "jabber:iq:roster" }, item));
+  await romeo.send(xml("presence", { to: `${ROOM}/${MARKUP}` }, xml("x", { xmlns: "http://jabber.org/protocol/muc" })));
+  await romeo.iqCaller.set(xml("query", { xmlns: "http://jabber.org/protocol/muc#owner" }, xml("x", { xmlns: "jabber:x:data", type: "submit" })), ROOM);
+
+  const browser = await puppeteer.launch({ executablePath: "/usr/bin/chromium", headless: true, args: ["--no-sandbox", "--disable-gpu"] });
+  const page = await browser.newPage();
+  const problems = [];
+  page.on("request", (request) => request.url().startsWith(process.env.TEST_CONSOLE) || problems.push(request.url()));
+  page.on("console", (message) => message.text().includes("Content Security Policy") && problems.push(message.text()));
+  page.on("pageerror", (error) => problems.push(error.message));
+  await logIn(page);
+  for (const [name, text] of [["Sessions", MARKUP], ["Federation", "Streams"], ["All operations", "Send message"]]) {
+    await click(page, name);
+    await check(page, name.toLowerCase().replace(" ", "-"), text);
+  }
+  await moderate(page);
+  await help(page);
+  await click(page, "Log out");
+  await page.goto(`${process.env.TEST_CONSOLE}/console/users`);
+  await check(page, "logged-out", "Token");
+  assert.deepEqual(problems, []);
+  await browser.close();
+}
+
+play({ support });
