@@ -611,8 +611,24 @@ node:
         unit: bytes
         queries:
           '{{instance}} {{backend}}': sum by (instance, backend) (rookery_store_bytes)
-      - title: Redis reconnects
-        question: How often does a node reconnect to Redis?
+      - title: 'PostgreSQL: archive partitions'
+        question: How many partitions does the archive have?
+        unit: short
+        queries:
+          partitions: max(rookery_postgres_archive_partitions)
+      - title: 'PostgreSQL: failed maintenance'
+        question: How many maintenance rounds failed in the last half hour?
+        unit: short
+        thresholds: {alert: RookeryStoreMaintenanceFailing, warning: '> 2'}
+        queries:
+          failures: sum(increase(rookery_postgres_maintenance_failures_total[30m]))
+      - title: 'PostgreSQL: unknown commits'
+        question: How often is a write repeated because its outcome is unknown?
+        unit: ops
+        queries:
+          '{{instance}}': sum by (instance) (rate(rookery_postgres_unknown_commits_total[$__rate_interval]))
+      - title: Store reconnects
+        question: How often does a node reconnect to PostgreSQL or Redis?
         unit: ops
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_store_reconnects_total[$__rate_interval]))

@@ -1,5 +1,6 @@
 # Three pods in three zones, tolerating the loss of one. Requires cert-manager, the Prometheus operator in the namespace
-# `monitoring`, and a Redis with two replicas, named in `config.store.redis.urls`.
+# `monitoring`, and a store: either PostgreSQL (see values-cloudnativepg.yaml), or a Redis with two replicas, named in
+# `config.store.redis.urls`.
 replicaCount: 3
 config:
   store: {kind: redis}

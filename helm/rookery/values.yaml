@@ -4,7 +4,7 @@
 # domains. These settings override the ones that the chart generates.
 config: {}
 
-# -- Number of pods. More than one requires `config.store.kind: redis`.
+# -- Number of pods. More than one requires `config.store.kind` to be `postgres` or `redis`.
 replicaCount: 1
 
 image:
@@ -143,6 +143,16 @@ clusterTls:
   # -- Have cert-manager issue the certificate from a dedicated CA.
   certManager: false
 
+postgres:
+  # -- A Secret with the PostgreSQL connection URL, including the password. Overrides `config.store.postgres.url`.
+  existingSecret: ""
+  # -- Key of the URL in that Secret. Defaults to `uri`.
+  urlKey: ""
+  # -- Key of a password in that Secret. If set, the URL comes from `config.store.postgres.url` instead.
+  passwordKey: ""
+  # -- A Secret whose `ca.crt` verifies PostgreSQL's certificate, if that comes from a private CA.
+  caSecret: ""
+
 redis:
   # -- A Secret with the Redis credentials. Set the Redis addresses in `config.store.redis.urls`.
   existingSecret: ""
@@ -240,8 +250,8 @@ networkPolicy:
     - podSelector: {}
   # -- NetworkPolicy peers allowed to send SIP. Empty allows the addresses that `sip.domains` trusts.
   sipFrom: []
-  # -- Allowed egress ports: for Redis, a bucket, and federated servers on ports other than 5269 and 5270.
-  egressPorts: [443, 6379]
+  # -- Allowed egress ports: for the store, a bucket, and federated servers on ports other than 5269 and 5270.
+  egressPorts: [443, 5432, 6379]
   # -- Additional ingress rules.
   extraIngress: []
   # -- Additional egress rules.

@@ -22,6 +22,7 @@ VALUES = {
     "cluster": [SOURCE / "values-ha.yaml", PROFILES / "cluster.yaml"],
     "everything": [PROFILES / "everything.yaml"],
     "bucket": [PROFILES / "bucket.yaml"],
+    "postgres": [SOURCE / "values-ha.yaml", SOURCE / "values-cloudnativepg.yaml", PROFILES / "postgres.yaml"],
 }
 
 RULE = """groups:

@@ -118,5 +118,6 @@ def fill(place):
     command += ["-subj", "/CN=sample", "-addext", names, "-keyout", "tls.key", "-out", "tls.crt"]
     subprocess.run(command, cwd=place, check=True, capture_output=True)
     shutil.copy(place / "tls.crt", place / "ca.crt")
+    (place / "uri").write_text("postgresql://app:something@rookery-db-rw.xmpp:5432/app")
     for name in ["password", "sentinel", "irc"]:
         (place / name).write_text("something")

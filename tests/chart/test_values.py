@@ -113,12 +113,17 @@ class Values(unittest.TestCase):
                 self.assertEqual(template(profile, *absent).stdout, template(profile).stdout)
                 self.assertEqual(notes(profile, *absent), notes(profile))
 
+    def test_a_release_from_before_postgresql_can_be_upgraded(self):
+        self.assertEqual(template("cluster", "--set=postgres=null").stdout, template("cluster").stdout)
+
     def test_contradictions_are_refused(self):
         for profile, argument, message in [
             ("alone", "config.host=[]", "config.host: name the domains"),
             ("alone", "replicaCount=2", "more than one pod"),
             ("alone", "autoscaling.enabled=true", "more than one pod"),
             ("alone", 'config.store.kind="redis"', "set the Redis addresses"),
+            ("alone", 'config.store.kind="postgres"', "a Secret with the connection URL"),
+            ("postgres", 'postgres.passwordKey="password"', "a Secret with the connection URL"),
             ("cluster", "clusterTls.certManager=false", "a certificate to trust each other"),
             ("alone", 'ingress.className="nginx"', "source addresses of the Ingress"),
             ("everything", 'service.http.tlsProxiesFrom=["10.0.0.0/8"]', "set only one of them"),

@@ -260,6 +260,13 @@ RookeryReplicasMissing:
   silent:  # one failover
     'rookery_store_degraded_writes_total{backend="redis"}': 0+0x15 9x5
 
+RookeryStoreMaintenanceFailing:
+  after: 1h
+  fires:
+    'rookery_postgres_maintenance_failures_total': 0+0.2x60
+  silent:  # one failover
+    'rookery_postgres_maintenance_failures_total': 0+0x20 2x40
+
 RookeryArchiveTrimHeldBack:
   after: 1h
   fires:

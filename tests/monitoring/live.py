@@ -1,11 +1,15 @@
-"""A server that is alone, a cluster with Redis, and a Prometheus that watches them: all on loopback, for one test."""
+"""A server that is alone, a cluster with PostgreSQL, and a Prometheus that watches them: all on loopback, for one test."""
 
 import contextlib
 import itertools
 import json
+import os
 import random
+import shutil
+import signal
 import socket
 import subprocess
+import tempfile
 import time
 import urllib.error
 import urllib.parse
@@ -45,6 +49,7 @@ class Setup:
         self.folder = folder
         self.processes: list[subprocess.Popen] = []
         self.prometheus = free_port()
+        self.cleanups = contextlib.ExitStack()
 
     def start(self, name: str, command: list, port: int, path: str) -> None:
         """Starts a program and waits until it answers."""
@@ -124,14 +129,24 @@ class Setup:
         for process in self.processes:
             process.kill()
             process.wait()
+        self.cleanups.close()
+
+    def postgres(self) -> int:
+        """Starts a PostgreSQL, which refuses to run as root; returns its port."""
+        port, data = free_port(), self.cleanups.enter_context(tempfile.TemporaryDirectory())
+        programs, user = max(Path("/usr/lib/postgresql").glob("*/bin")), "nobody" if os.getuid() == 0 else os.getuid()
+        shutil.chown(data, user)
+        subprocess.run([programs / "initdb", "--no-sync", "--username=rookery", "--encoding=UTF8", "--locale=C", data],
+                       user=user, cwd="/", check=True, capture_output=True)
+        command = [programs / "postgres", "-D", data, "-p", str(port), "-k", ""]
+        server = self.cleanups.enter_context(subprocess.Popen(command, user=user, cwd="/", stderr=subprocess.DEVNULL))
+        self.cleanups.callback(server.send_signal, signal.SIGQUIT)
+        return port
 
 
 def cluster(setup: Setup) -> list[tuple[int, int]]:
-    """Starts nodes that share a Redis."""
-    redis, first = free_port(), free_port()
-    setup.processes.append(subprocess.Popen(
-        ["redis-server", "--port", str(redis), "--bind", "127.0.0.1", "--save", "", "--dir", setup.folder, "--loglevel", "warning"],
-        stdout=subprocess.DEVNULL))
+    """Starts nodes that share a PostgreSQL."""
+    postgres, first = setup.postgres(), free_port()
     nodes = []
     for number in range(CLUSTER):
         listen = free_port() if number else first
@@ -139,10 +154,10 @@ def cluster(setup: Setup) -> list[tuple[int, int]]:
         certificate = f'[tls]\ncertificate = "{tls}/certificate.pem"\nkey = "{tls}/key.pem"\n' if number else ""
         nodes.append(setup.rookery(f"node-{number}", f"""
 [store]
-kind = "redis"
-[store.redis]
-urls = ["redis://127.0.0.1:{redis}"]
-durability = "reply"
+kind = "postgres"
+[store.postgres]
+url = "postgresql://rookery@127.0.0.1:{postgres}/postgres"
+durability = "restart"
 [cluster]
 listen = "127.0.0.1:{listen}"
 peers = ["127.0.0.1:{first}"]

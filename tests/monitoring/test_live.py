@@ -20,9 +20,8 @@ QUIET = {"overview: Alerts", "node: Failing readiness gates", "cluster: Unreacha
 class Live(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        for program in ("prometheus", "redis-server"):
-            if shutil.which(program) is None:
-                raise AssertionError(f"{program} is missing: it is in the Debian package of that name")
+        if shutil.which("prometheus") is None or not any(Path("/usr/lib/postgresql").glob("*/bin/postgres")):
+            raise AssertionError("Prometheus or PostgreSQL is missing: run .ci/setup test")
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         cls.setup = Setup(Path(folder.name))

@@ -1,4 +1,4 @@
-# Alerts for the store of accounts and messages: embedded or Redis.
+# Alerts for the store of accounts and messages: embedded, PostgreSQL or Redis.
 groups:
   - name: rookery-store
     rules:
@@ -38,9 +38,18 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Too few Redis replicas acknowledge writes
-          description: 'Writes of {{ $labels.job }} are not acknowledged by enough Redis replicas.'
+          summary: Too few replicas of the store acknowledge writes
+          description: 'Writes of {{ $labels.job }} are not acknowledged by enough Redis replicas or PostgreSQL standbys.'
           runbook_url: https://runbooks.example.com/rookery/RookeryReplicasMissing.md
+      - alert: RookeryStoreMaintenanceFailing
+        expr: sum by (namespace, job) (increase(rookery_postgres_maintenance_failures_total[30m])) > 2
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Maintenance of the PostgreSQL store keeps failing
+          description: 'Expired and erased messages of {{ $labels.job }} are not removed from PostgreSQL.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryStoreMaintenanceFailing.md
       - alert: RookeryArchiveTrimHeldBack
         expr: increase(rookery_archive_trims_held_back_total[1h]) > 0
         labels:

@@ -4,14 +4,20 @@
 {{- fail "config.host: name the domains that are served, such as --set config.host[0].name=example.org" -}}
 {{- end -}}
 {{- if include "rookery.isCluster" . -}}
-{{- if not (dig "store" "redis" "urls" list .Values.config) -}}
+{{- if eq .Values.config.store.kind "postgres" -}}
+{{- $postgres := .Values.postgres | default dict -}}
+{{- $settings := .Values.config.store.postgres | default dict -}}
+{{- if not (or $settings.url $settings.url_file (and $postgres.existingSecret (not $postgres.passwordKey))) -}}
+{{- fail "postgres.existingSecret: name a Secret with the connection URL, or set config.store.postgres.url" -}}
+{{- end -}}
+{{- else if not (dig "store" "redis" "urls" list .Values.config) -}}
 {{- fail "config.store.redis.urls: set the Redis addresses, such as [redis://redis:6379]" -}}
 {{- end -}}
 {{- if not (or (include "rookery.clusterTlsSecret" .) (dig "cluster" "plaintext" false .Values.config)) -}}
 {{- fail "clusterTls: the pods need a certificate to trust each other; set existingSecret or certManager" -}}
 {{- end -}}
 {{- else if or .Values.autoscaling.enabled (gt (int .Values.replicaCount) 1) -}}
-{{- fail "config.store.kind: more than one pod requires \"redis\" as the shared store" -}}
+{{- fail "config.store.kind: more than one pod requires \"postgres\" or \"redis\" as the shared store" -}}
 {{- end -}}
 {{- if and .Values.ingress.className (not .Values.service.http.tlsProxiesFrom) -}}
 {{- fail "service.http.tlsProxiesFrom: set the source addresses of the Ingress, such as [10.0.0.0/8]" -}}

@@ -1,6 +1,6 @@
-{{/* Whether the pods form a cluster, which they do if the store is Redis: "true" or empty. */}}
+{{/* Whether the pods form a cluster, which they do if the store is PostgreSQL or Redis: "true" or empty. */}}
 {{- define "rookery.isCluster" -}}
-{{- if eq (dig "store" "kind" "embedded" .Values.config) "redis" -}}
+{{- if ne (dig "store" "kind" "embedded" .Values.config) "embedded" -}}
 true
 {{- end -}}
 {{- end -}}
@@ -95,8 +95,22 @@ cluster:
     ca: /etc/rookery/cluster/ca.crt
   {{- end }}
 {{- end }}
-{{- if .Values.redis.existingSecret }}
+{{- $postgres := .Values.postgres | default dict }}
+{{- if or $postgres.existingSecret $postgres.caSecret .Values.redis.existingSecret }}
 store:
+{{- end }}
+{{- if or $postgres.existingSecret $postgres.caSecret }}
+  postgres:
+    {{- if and $postgres.existingSecret $postgres.passwordKey }}
+    password_file: {{ printf "/etc/rookery/postgres/%s" $postgres.passwordKey | quote }}
+    {{- else if $postgres.existingSecret }}
+    url_file: {{ printf "/etc/rookery/postgres/%s" ($postgres.urlKey | default "uri") | quote }}
+    {{- end }}
+    {{- if $postgres.caSecret }}
+    tls: {ca: /etc/rookery/postgres-ca/ca.crt}
+    {{- end }}
+{{- end }}
+{{- if .Values.redis.existingSecret }}
   redis:
     {{- with .Values.redis }}
     {{- if .passwordKey }}

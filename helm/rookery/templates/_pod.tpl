@@ -84,6 +84,12 @@ true
 {{- if and (include "rookery.isCluster" .) (include "rookery.clusterTlsSecret" .) }}
 - {name: cluster-tls, mountPath: /etc/rookery/cluster, readOnly: true}
 {{- end }}
+{{- if (.Values.postgres).existingSecret }}
+- {name: postgres, mountPath: /etc/rookery/postgres, readOnly: true}
+{{- end }}
+{{- if (.Values.postgres).caSecret }}
+- {name: postgres-ca, mountPath: /etc/rookery/postgres-ca, readOnly: true}
+{{- end }}
 {{- if .Values.redis.existingSecret }}
 - {name: redis, mountPath: /etc/rookery/redis, readOnly: true}
 {{- end }}
@@ -107,6 +113,13 @@ true
 {{- with include "rookery.clusterTlsSecret" . }}
 - {name: cluster-tls, secret: {secretName: {{ . | quote }}}}
 {{- end }}
+{{- end }}
+{{- with (.Values.postgres).existingSecret }}
+- {name: postgres, secret: {secretName: {{ . | quote }}}}
+{{- end }}
+{{- /* The Secret may also hold the CA's private key. */}}
+{{- with (.Values.postgres).caSecret }}
+- {name: postgres-ca, secret: {secretName: {{ . | quote }}, items: [{key: ca.crt, path: ca.crt}]}}
 {{- end }}
 {{- with .Values.redis.existingSecret }}
 - {name: redis, secret: {secretName: {{ . | quote }}}}
