@@ -1,0 +1,235 @@
+#!/usr/bin/env python3
+"""Measures the PostgreSQL store: archived chat beside ejabberd on the same server, and pages of large archives.
+
+Needs Debian's PostgreSQL, and takes about ten minutes and 8 GB of disk.
+"""
+
+import argparse
+import json
+import os
+import pwd
+import random
+import re
+import signal
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from accounts import Group
+from archive import Client
+from servers import BINARY, ArchivingEjabberd, ArchivingRookery, Server, free_ports
+
+#: With this body, a stored stanza has about 300 bytes.
+BODY_BYTES = 190
+CHAT_USERS = 200
+PAGED_USERS = 1000
+PAGE = 50
+DAY_MS = 24 * 60 * 60 * 1000
+
+# Three years of messages for each account. Consecutive rows belong to different accounts, as on a real server.
+FILL = """
+TRUNCATE rookery.logs, rookery.archive RESTART IDENTITY;
+INSERT INTO rookery.logs (host, localpart) SELECT host, localpart FROM rookery.entities;
+SELECT rookery.add_partitions(ARRAY(SELECT rookery.key_at(generate_series({start}, {end}, {day}))), 30);
+INSERT INTO rookery.archive (log, sort_key, salt, dedup_session, dedup_count, received, conversation, correspondent,
+    payload)
+SELECT n % {users} + 1, rookery.key_at(received), n, 1, n, received, n % 7, 'user1@localhost/phone',
+    convert_to('<message type="chat"><body>' || repeat('x', 256) || '</body></message>', 'UTF8')
+FROM generate_series(0, {rows}::bigint - 1) AS n,
+    LATERAL (SELECT {start} + n * ({end} - {start}) / {rows}) AS _ (received);
+VACUUM ANALYZE rookery.archive;
+UPDATE rookery.logs SET
+    (first_key, first_salt) = (SELECT sort_key, salt FROM rookery.archive WHERE log = id ORDER BY 1 LIMIT 1),
+    (newest_key, newest_salt) = (SELECT sort_key, salt FROM rookery.archive WHERE log = id ORDER BY 1 DESC LIMIT 1);
+UPDATE rookery.logs SET last_key = newest_key, last_salt = newest_salt, oldest_stored_key = first_key,
+    archived_rows = {rows} / {users};
+CHECKPOINT;
+"""
+MIDDLE_IDS = """
+SELECT localpart, lpad(to_hex(sort_key), 16, '0') || lpad(to_hex(salt), 16, '0') FROM rookery.logs, LATERAL (
+    SELECT sort_key, salt FROM rookery.archive WHERE log = id AND sort_key > first_key / 2 + newest_key / 2
+    ORDER BY sort_key LIMIT 1) AS middle
+"""
+
+
+class Postgres:
+    """A PostgreSQL with synchronous commit, 1 GB of buffers, and otherwise its default settings."""
+
+    def __init__(self, directory: Path):
+        programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
+        (self.port,) = free_ports(1)
+        # PostgreSQL refuses to run as root.
+        user = pwd.getpwnam("nobody").pw_uid if os.getuid() == 0 else os.getuid()
+        os.chown(directory, user, -1)
+        init: list[str | Path] = [
+            programs / "initdb",
+            "--username=bench",
+            "--auth=trust",
+            "--encoding=UTF8",
+            "--locale=C",
+            directory,
+        ]
+        subprocess.run(init, user=user, cwd="/", check=True, capture_output=True)
+        settings = ["-c", "shared_buffers=1GB", "-c", "max_wal_size=8GB", "-c", "log_min_messages=fatal"]
+        command = [str(programs / "postgres"), "-D", str(directory), "-p", str(self.port), "-k", "", *settings]
+        self.process = subprocess.Popen(command, user=user, cwd="/")
+        ready = [str(programs / "pg_isready"), "--quiet", "--dbname", self.url("postgres")]
+        while subprocess.run(ready, check=False).returncode != 0 and self.process.poll() is None:
+            time.sleep(0.1)
+
+    def url(self, database: str) -> str:
+        return f"postgresql://bench@127.0.0.1:{self.port}/{database}"
+
+    def sql(self, database: str, text: str) -> list[list[str]]:
+        command = ["psql", "-XAtq", "--set=ON_ERROR_STOP=1", self.url(database)]
+        done = subprocess.run(command, input=text, check=True, stdout=subprocess.PIPE, text=True)
+        return [line.split("|") for line in done.stdout.splitlines()]
+
+
+class RookeryOnPostgres(ArchivingRookery):
+    def __init__(self, directory: Path, group: Group, postgres: Postgres):
+        super().__init__(directory, [group])
+        postgres.sql("postgres", f"CREATE DATABASE {directory.name}")
+        self.url = postgres.url(directory.name)
+
+    def keys(self, plain: bool) -> dict[str, str]:
+        store = {"store.kind": "postgres", "store.postgres.url": self.url, "store.postgres.durability": "restart"}
+        return super().keys(plain) | store | {"archive.max_age_days": "0"}
+
+
+class EjabberdOnPostgres(ArchivingEjabberd):
+    """With archives and offline messages in PostgreSQL, in its default schema."""
+
+    def __init__(self, directory: Path, group: Group, postgres: Postgres):
+        super().__init__(directory, [group])
+        postgres.sql("postgres", f"CREATE DATABASE {directory.name}")
+        postgres.sql(directory.name, Path("/usr/share/ejabberd/sql/pg.sql").read_text())
+        self.port = postgres.port
+
+    def fill(self, template: str, **words: object) -> Path:
+        file = super().fill(template, **words)
+        text = file.read_text().replace("default: always", "default: always\n    db_type: sql")
+        text = text.replace("mod_offline: {}", "mod_offline: {db_type: sql}")
+        server = f"sql_type: pgsql\nsql_server: 127.0.0.1\nsql_port: {self.port}\n"
+        file.write_text(f"{text}\n{server}sql_database: {self.directory.name}\nsql_username: bench\n")
+        return file
+
+
+class TimedClient(Client):
+    """Adds up how long it has waited for the server's answers."""
+
+    waited_ms = 0.0
+
+    def ask(self, text: str, end: str) -> str:
+        start = time.perf_counter()
+        answer = super().ask(text, end)
+        self.waited_ms += (time.perf_counter() - start) * 1000
+        return answer
+
+    def take_time(self) -> float:
+        waited, self.waited_ms = self.waited_ms, 0.0
+        return waited
+
+
+@contextmanager
+def running(server: Server) -> Iterator[int]:
+    """Starts a server, and yields its process id."""
+    server.start()
+    try:
+        assert server.process is not None
+        yield server.process.pid
+    finally:
+        server.stop()
+
+
+def cpu_seconds(pid: int) -> float:
+    """CPU time of a process and its descendants, including those that have ended."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        children = [
+            child for task in Path(f"/proc/{pid}/task").glob("*/children") for child in task.read_text().split()
+        ]
+    except OSError:
+        return 0
+    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK") + sum(cpu_seconds(int(it)) for it in children)
+
+
+def chat(server: Server, postgres: Postgres, table: str, stanza: str, seconds: int) -> None:
+    server.seed()
+    with running(server) as pid:
+        command = [str(BINARY), "bench", "chat", *server.bench_arguments("starttls"), "--json", "-", "--warm-up", "0"]
+        command += ["--users", str(CHAT_USERS), "--body", str(BODY_BYTES), "--seconds", str(seconds)]
+        before = cpu_seconds(pid), cpu_seconds(postgres.process.pid)
+        report: dict[str, Any] = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+        used = cpu_seconds(pid) - before[0], cpu_seconds(postgres.process.pid) - before[1]
+    messages = report["balance"]["received"]
+    parts = f"SELECT '{table}'::regclass UNION SELECT relid FROM pg_partition_tree('{table}')"
+    size = f"SELECT sum(pg_total_relation_size(part)) FROM ({parts}) AS _ (part)"
+    sizes = f"SELECT count(*), round(({size}) / count(*)), round(avg(octet_length({stanza}))) FROM {table}"
+    ((rows, row_bytes, stanza_bytes),) = postgres.sql(server.directory.name, sizes)
+    own, database = (it / messages * 1e6 for it in used)
+    print(
+        f"{server.directory.name}: {messages / seconds:.0f} messages/s; CPU per message {own:.0f} µs + PostgreSQL "
+        f"{database:.0f} µs; {int(rows) / messages:.2f} rows per message, of {row_bytes} bytes for {stanza_bytes}",
+        flush=True,
+    )
+
+
+def pages(server: RookeryOnPostgres, postgres: Postgres, rows: int) -> None:
+    """Logs in once as each account, in random order, and reads two pages of its archive."""
+    database, end = server.directory.name, int(time.time() * 1000)
+    fill = FILL.format(rows=rows, users=PAGED_USERS, start=end - 3 * 365 * DAY_MS, end=end, day=DAY_MS)
+    postgres.sql(database, fill)
+    accounts = postgres.sql(database, MIDDLE_IDS)
+    random.Random(1).shuffle(accounts)
+    times: dict[str, list[float]] = {"login": [], "newest page": [], "middle page": []}
+    with running(server):
+        for name, middle in accounts:
+            client = TimedClient(server.tls, name)
+            times["login"].append(client.take_time())
+            for kind, page in [("newest page", "<before/>"), ("middle page", f"<after>{middle}</after>")]:
+                if len(re.findall("<result ", client.query(page=page, most=PAGE))) != PAGE:
+                    raise SystemExit(f"the {kind} of {name} is incomplete")
+                times[kind].append(client.take_time())
+            client.socket.close()
+    for kind, took in times.items():
+        centiles = statistics.quantiles(took, n=100)
+        print(f"{rows} rows: {kind}: p50 {centiles[49]:.1f} ms, p99 {centiles[98]:.1f} ms", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seconds", type=int, default=60, help="duration of each server's chat; 0 skips it")
+    parser.add_argument("--rows", type=int, nargs="*", default=[1_000_000, 10_000_000], help="sizes of the archive")
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory(prefix="postgres-") as data, tempfile.TemporaryDirectory() as servers:
+        postgres, folder, users = Postgres(Path(data)), Path(servers), Group("user", CHAT_USERS, 0)
+        try:
+            if arguments.seconds:
+                rookery = RookeryOnPostgres(folder / "rookery", users, postgres)
+                chat(rookery, postgres, "rookery.archive", "payload", arguments.seconds)
+                # Keep the vacuuming of these tables out of the next measurement.
+                postgres.sql("postgres", "DROP DATABASE rookery WITH (FORCE)")
+                chat(
+                    EjabberdOnPostgres(folder / "ejabberd", users, postgres),
+                    postgres,
+                    "archive",
+                    "xml",
+                    arguments.seconds,
+                )
+            paged = RookeryOnPostgres(folder / "pages", Group("user", PAGED_USERS, 0), postgres)
+            paged.seed()
+            for rows in arguments.rows:
+                pages(paged, postgres, rows)
+        finally:
+            postgres.process.send_signal(signal.SIGQUIT)
+            postgres.process.wait()
+
+
+if __name__ == "__main__":
+    main()
