@@ -8,24 +8,14 @@ help: ## this list
 run: ## start a development server on loopback
 	cargo run --profile quick
 
-cluster: ## start three nodes and a Redis on loopback, which are one server
-	.ci/setup cluster
+cluster: ## start three nodes and a Redis on loopback, which are one server; STORE=postgres for PostgreSQL
+	.ci/setup cluster $(STORE)
 	cargo build --release
-	deploy/cluster/run
+	STORE=$(STORE) deploy/cluster/run
 
 test: ## install what the tests need, then run all of them, cheap ones first
 	.ci/setup test
-	cargo test --workspace --lib --bins
-	cargo test --workspace --doc
-	cargo test --workspace --test '*'
-	TEST_NODES=3 cargo test --workspace --test scenes
-	TEST_NODES=2 TEST_MOVES=1 cargo test --package rookery-conformance --test scenes -- xep0045 xep0060
-	target/venv/bin/python tests/chart/run.py
-	target/venv/bin/python tests/monitoring/run.py
-	target/venv/bin/python tests/federation/run.py
-	target/venv/bin/python tests/sip/run.py
-	target/venv/bin/python tests/packages/run.py
-	fuzz/run same
+	.ci/test
 
 test-prosody: ## play the scenes of real clients on Debian's Prosody, and list the differences
 	.ci/setup prosody
@@ -47,7 +37,7 @@ check: ## everything that must hold besides the tests
 	cargo xtask layers
 	cargo xtask tidy
 	cargo xtask musts
-	cargo deny check --allow unused-wrapper licenses bans sources
+	target/cargo-deny/bin/cargo-deny check --allow unused-wrapper licenses bans sources
 	.ci/advisories
 	cargo clippy --workspace --all-targets -- --deny warnings
 	RUSTDOCFLAGS='--deny warnings' cargo doc --workspace --no-deps
