@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_lifecycle::ReloadableSettings;
-use rookery_stanza::{BareJid, PresenceType, StanzaType};
+use rookery_stanza::{BareJid, MessageType, PresenceType, StanzaType};
 use rookery_xml::{StreamNamespaces, XmlLimits};
 
 use super::*;
@@ -33,7 +33,19 @@ fn join_room(home: &mut TestLoadedRoom, name: &str, now: u64) {
     let join = format!(
         "<presence to='{ROOM}/{name}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
     );
+    let is_first = home.home.room.occupants() == 0;
     handle_stanza(home, &format!("{name}@users.example/x"), &join, now);
+    if is_first {
+        unlock(home, name, now);
+    }
+}
+
+/// Accepts the default configuration of a new room, so that others may join (XEP-0045 §10.1.2).
+fn unlock(home: &mut TestLoadedRoom, owner: &str, now: u64) {
+    let form = "<x xmlns='jabber:x:data' type='submit'/>";
+    let query = format!("<query xmlns='http://jabber.org/protocol/muc#owner'>{form}</query>");
+    let request = format!("<iq to='{ROOM}' type='set' id='unlock'>{query}</iq>");
+    handle_stanza(home, &format!("{owner}@users.example/x"), &request, now);
 }
 
 fn send_message(home: &mut TestLoadedRoom, name: &str, now: u64) {
@@ -75,6 +87,11 @@ fn flush(home: &mut TestLoadedRoom, rows: &[StoredMessageId]) -> Vec<(StanzaType
     sent
 }
 
+fn groupchat_to(name: &str) -> (StanzaType, String) {
+    let kind = StanzaType::Message(MessageType::Groupchat);
+    (kind, format!("{name}@users.example/x"))
+}
+
 /// Simulates loading the room from the store after a crash or a move to another cluster node.
 fn reopened(
     home: TestLoadedRoom,
@@ -97,7 +114,7 @@ fn a_replay_skips_an_occupant_who_joined_later_in_the_same_millisecond() {
     let mut home = new_home();
     join_room(&mut home, "romeo", 1_000);
     send_message(&mut home, "romeo", 1_000);
-    let said = home.steps[1].write.messages[0].received;
+    let said = home.steps.last().unwrap().write.messages[0].received;
     join_room(&mut home, "juliet", 1_000);
     flush(&mut home, &[StoredMessageId::from_halves(5, 1)]);
     let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
@@ -107,10 +124,7 @@ fn a_replay_skips_an_occupant_who_joined_later_in_the_same_millisecond() {
     };
     let mut next = reopened(home, vec![past], 5, 100_000);
     let sent = flush(&mut next, &[]);
-    assert!(
-        matches!(&sent[..], [(StanzaType::Message(_), to)] if to == "romeo@users.example/x"),
-        "{sent:?}"
-    );
+    assert_eq!(sent, [groupchat_to("romeo")]);
 }
 
 #[test]
@@ -135,10 +149,7 @@ fn a_resent_message_is_reflected_to_a_sender_whose_join_was_lost_in_the_crash() 
     flush(&mut next, &[]);
     send_message(&mut next, "juliet", 100_000);
     let sent = flush(&mut next, &[row_at(7_000)]);
-    assert!(
-        matches!(&sent[..], [(StanzaType::Message(_), to)] if to == "juliet@users.example/x"),
-        "{sent:?}"
-    );
+    assert_eq!(sent, [groupchat_to("juliet")]);
 }
 
 #[test]
@@ -155,15 +166,13 @@ fn a_resent_message_is_reflected_to_its_local_sender_only() {
         .home
         .handle(stanza("romeo@users.example/x", &join), session, 1_000);
     home.steps.push(step);
+    unlock(&mut home, "romeo", 1_000);
     join_room(&mut home, "juliet", 1_000);
     flush(&mut home, &[]);
     let mut next = reopened(home, Vec::new(), 9_000, 100_000);
     send_message(&mut next, "romeo", 100_000);
     let sent = flush(&mut next, &[row_at(7_000)]);
-    assert!(
-        matches!(&sent[..], [(StanzaType::Message(_), to)] if to == "romeo@users.example/x"),
-        "{sent:?}"
-    );
+    assert_eq!(sent, [groupchat_to("romeo")]);
 }
 
 #[test]
