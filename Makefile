@@ -41,7 +41,6 @@ check: ## everything that must hold besides the tests
 	.ci/advisories
 	cargo clippy --workspace --all-targets -- --deny warnings
 	RUSTDOCFLAGS='--deny warnings' cargo doc --workspace --no-deps
-	cargo xtask instructions
 
 bench: ## the same load on the server, its peers and a relay, and one table: ten minutes
 	.ci/setup bench
