@@ -152,7 +152,8 @@ impl Handler<SessionMailboxDrained> for SessionActor {
         if self.session.key().is_none() {
             return;
         }
-        if self.has_in_flight() {
+        // The unbind must not overtake a confirmation, or that message would go to another session.
+        if self.has_in_flight() || self.retried_confirmations > 0 {
             ctx.notify_later(SessionMailboxDrained, RETRY_INTERVAL);
             return;
         }

@@ -126,6 +126,8 @@ pub(crate) struct Checker {
     ever_unpersisted: BTreeSet<(BareJid, StoredMessageId)>,
     /// The stored messages whose receipt each client has confirmed, by the client's full JID.
     client_has: BTreeSet<(Jid, StoredMessageId)>,
+    /// Confirmations that a session must retry, because the mailbox of its account's actor was full.
+    refused_confirmations: BTreeSet<(StreamId, StoredMessageId)>,
     /// Messages that have triggered a push notification. `perhaps_pushed` holds those for which that is uncertain.
     pushed: BTreeSet<(BareJid, u64)>,
     perhaps_pushed: BTreeSet<(BareJid, u64)>,

@@ -126,10 +126,31 @@ impl Checker {
         }
     }
 
+    /// Records whether the account's actor has accepted a session's confirmation of these stored messages.
+    pub(crate) fn confirmation_sent(
+        &mut self,
+        stream: StreamId,
+        rows: &[StoredMessageId],
+        is_accepted: bool,
+    ) {
+        for row in rows {
+            if is_accepted {
+                self.refused_confirmations.remove(&(stream, *row));
+            } else {
+                self.refused_confirmations.insert((stream, *row));
+            }
+        }
+    }
+
     /// Records that a session ends. `rows` are the ids of the stored messages that it did not deliver.
     pub(crate) fn ends(&mut self, stream: StreamId, rows: &[StoredMessageId]) -> Vec<Hazard> {
         self.log_event(|| format!("   {stream:?} ends and returns {rows:?}"));
         self.may_end(stream);
+        // Regression (seed 12992234595628): such a message went to another session, although the client had it.
+        let has_retry = self.refused_confirmations.iter().any(|it| it.0 == stream);
+        self.require(!has_retry, || {
+            format!("{stream:?} ends before it has retried a confirmation")
+        });
         let Some(session) = self.sessions.remove(&stream) else {
             return Vec::new();
         };

@@ -227,7 +227,9 @@ impl rookery_delivery::AccountActors for InstrumentedAccountActors {
         if self.process.is_dead() {
             return Ok(());
         }
-        if self.is_busy(session) {
+        let is_busy = self.is_busy(session);
+        (self.context.checker()).confirmation_sent(StreamId(session.id.0), &rows, !is_busy);
+        if is_busy {
             return Err(AccountMailboxFull(rows));
         }
         self.context.checker().client_confirms(&session.jid, &rows);

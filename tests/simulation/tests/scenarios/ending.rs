@@ -155,6 +155,27 @@ fn a_home_is_reopened_while_a_session_moves_to_its_node() {
     });
 }
 
+/// Regression (seed 12992234595628): a session ended while its confirmation of a message waited to be retried. The
+/// message then went to the account's other session.
+#[test]
+fn a_session_ends_while_its_confirmation_is_retried() {
+    run_scenario(SimulationSetup { nodes: 1, ..CHAT }, async |sim| {
+        let juliet = sim.log_in("juliet/one", 0).await;
+        for name in ["romeo/one", "romeo/two", "romeo/three"] {
+            let romeo = sim.log_in(name, 0).await;
+            sim.stall(romeo);
+            (0..4).for_each(|_| sim.send_to(juliet, &sim.jid(romeo), false));
+            sim.run_for(200).await;
+            sim.set_store_failing(true);
+            sim.unstall(romeo);
+            sim.run_for(15).await;
+            sim.log_out(romeo);
+            sim.run_for(100).await;
+            sim.set_store_failing(false);
+        }
+    });
+}
+
 /// Regression: an account with a full queue refused the echo of its own room message, and the room removed it. The
 /// room's node then crashed. The resent join put the client back in the room, where it never got an answer.
 #[test]
