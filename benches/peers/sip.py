@@ -115,7 +115,8 @@ class Gateway(Rookery):
     def __init__(self, directory: Path, users: int, transport: str):
         super().__init__(directory, [Group("user", users, 0)])
         self.transport = transport
-        self.sip_port, self.proxy_port, self.ops_port = free_ports(3)
+        # Choose all ports in one call, because two calls can return the same port.
+        self.starttls, self.tls, self.sip_port, self.proxy_port, self.ops_port = free_ports(5)
 
     def keys(self, plain: bool) -> dict[str, str]:
         return super().keys(plain) | {"listener.ops.address": f"127.0.0.1:{self.ops_port}"}
