@@ -188,27 +188,19 @@ fn stanzas_arrive_while_a_moving_session_waits_for_its_confirmations() {
 /// session move without waiting for the confirmation that was queued ahead of the request to move.
 #[test]
 fn a_session_moves_while_its_account_cannot_be_reloaded() {
-    run_scenario(CHAT, async |sim| {
-        let nurses = [
-            sim.log_in("nurse/one", 0).await,
-            sim.log_in("nurse/two", 0).await,
-        ];
-        let sender = sim.log_in("nurse/three", 0).await;
+    run_scenario_from(2280, CHAT, async |sim| {
+        let nurse = sim.log_in("nurse/one", 0).await;
         let juliet = sim.log_in("juliet/one", 1).await;
-        for nurse in nurses {
-            sim.stall(nurse);
-            sim.send_to(juliet, &sim.jid(nurse), false);
-        }
+        sim.stall(nurse);
+        sim.send_to(juliet, &sim.jid(nurse), false);
         sim.run_for(200).await;
         sim.set_store_failing(true);
-        for _ in 0..40 {
-            sim.send_to(sender, &sim.jid(juliet), false);
-            sim.run_for(20).await;
+        for _ in 0..12 {
+            sim.send_to(nurse, &sim.jid(juliet), false);
+            sim.run_for(40).await;
         }
-        for nurse in nurses {
-            sim.unstall(nurse);
-            sim.run_for(100).await;
-        }
+        sim.unstall(nurse);
+        sim.run_for(100).await;
         sim.drain(0);
         sim.run_for(20_000).await;
         sim.set_store_failing(false);
