@@ -153,7 +153,7 @@ fn check_text(fields: &JsonFields) -> AdminResult<()> {
     }
 }
 
-/// What a request concerns, for the audit log.
+/// The subject of a request, for the audit log.
 fn subject(fields: &JsonFields) -> String {
     let named = AUDITED_FIELDS.iter().filter_map(|name| {
         let value = fields.get(*name).filter(|it| !it.is_null())?;

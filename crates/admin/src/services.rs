@@ -1,4 +1,4 @@
-//! What operations act on: the store, and the parts of a running node.
+//! Services that operations use: the store, and the parts of a running node.
 
 use std::fmt;
 use std::ops::Deref;
@@ -39,7 +39,7 @@ pub trait HealthReporter: Send + Sync + fmt::Debug {
 /// Finds the time of the last logout among an account's records, in Unix milliseconds.
 pub type LastLogoutReader = fn(&[AccountRecord]) -> Result<Option<u64>, StoreError>;
 
-/// What operations act on. The optional parts exist only in a running server.
+/// Services that operations use. The optional parts exist only in a running server.
 #[derive(Debug)]
 pub struct AdminServices {
     /// Creates, changes and deletes accounts.

@@ -16,7 +16,7 @@ pub(crate) const SERVER_STATE: &str = "
         current_setting('synchronous_standby_names') <> '',
         EXISTS (SELECT FROM pg_stat_replication WHERE coalesce(sync_state, 'sync') IN ('sync', 'quorum'))";
 
-/// What a health check learns about a server.
+/// The state of a PostgreSQL server, as read by a health check.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerState {
     version: i32,
@@ -61,7 +61,7 @@ impl ServerState {
         })
     }
 
-    /// What the operator should know about a usable primary.
+    /// A warning for the operator about a usable primary, if there is one.
     pub(crate) fn warning(&self, durability: PostgresDurability) -> Option<String> {
         let mode = self.synchronous_commit.as_str();
         let is_too_weak = match durability {

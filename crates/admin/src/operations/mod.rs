@@ -111,7 +111,7 @@ pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
 )]
 pub struct Done {}
 
-/// What every operation's file imports.
+/// Common imports of the operations.
 mod prelude {
     pub(super) use schemars::JsonSchema;
     pub(super) use serde::{Deserialize, Serialize};
