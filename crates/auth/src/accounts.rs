@@ -35,7 +35,7 @@ const MAX_APPROVALS: usize = 100_000;
 #[derive(Clone)]
 pub struct AccountManager {
     hosts: Arc<BTreeSet<String>>,
-    store: Arc<dyn AccountDataStore>,
+    pub(crate) store: Arc<dyn AccountDataStore>,
     log: Option<Arc<dyn MessageLog>>,
     /// Deletes the data that a removed account has outside the store.
     external_data: Option<Arc<dyn RemovedAccountCleanup>>,
@@ -44,7 +44,8 @@ pub struct AccountManager {
     parallel_hash_jobs: usize,
     clients: Option<ClientRegistry>,
     lists: AccountReferenceLocations,
-    clock: Clock,
+    pub(crate) clock: Clock,
+    reserves_deleted_names: bool,
 }
 
 /// Where to look for references to a removed account, such as the affiliation lists of rooms.
@@ -87,6 +88,15 @@ pub enum AccountError {
     /// An account with this JID already exists.
     #[error("the account exists already")]
     Exists,
+    /// The name is reserved.
+    #[error("the name is reserved; `rookery name release` frees it")]
+    Reserved,
+    /// The invitation or password reset cannot be used.
+    #[error("this link is unknown, was used, or has expired")]
+    InvalidLink,
+    /// The host's records have reached their size limit.
+    #[error("the host has too many reserved names or open invitations; remove some")]
+    HostFull,
     /// No account with this JID exists.
     #[error("there is no such account")]
     NoSuchAccount,
@@ -140,6 +150,7 @@ impl AccountManager {
             clients: None,
             lists: AccountReferenceLocations::default(),
             clock: Clock::system(),
+            reserves_deleted_names: config.reserve_deleted_names,
         }
     }
 
@@ -182,7 +193,16 @@ impl AccountManager {
     pub async fn create(&self, jid: &str, password: String) -> Result<BareJid, AccountError> {
         let account = self.parse_account_jid(jid)?;
         let credentials = self.hash(password).await?;
-        self.erase_leftover_messages(&account).await?;
+        self.prepare_name(&account, false).await?;
+        self.insert(account, credentials).await
+    }
+
+    /// Stores a new account, after [`Self::prepare_name`].
+    pub(crate) async fn insert(
+        &self,
+        account: BareJid,
+        credentials: ScramCredentials,
+    ) -> Result<BareJid, AccountError> {
         let created = self
             .store
             .create_accounts(vec![(account.clone(), credentials)])
@@ -235,6 +255,12 @@ impl AccountManager {
     /// even after a crash, a new account with the same name inherits no presence subscriptions.
     pub async fn delete(&self, jid: &str) -> Result<BareJid, AccountError> {
         let account = BareJid::parse(jid)?;
+        if account.local().is_none() && self.hosts.contains(account.domain()) {
+            return Err(AccountError::NoSuchAccount);
+        }
+        if self.reserves_deleted_names {
+            self.reserve_before_deletion(&account).await?;
+        }
         self.write_removal_records(&account).await?;
         if let Some(belongings) = &self.external_data {
             belongings.remove_account_data(&account).await?;
@@ -309,14 +335,26 @@ impl AccountManager {
         Ok(approving.map(|(contact, _)| contact).collect())
     }
 
-    /// Erases the messages that an earlier account of this name left behind because its deletion was interrupted.
+    /// Checks that a name is free, and erases the messages that the interrupted deletion of an earlier account left
+    /// behind. `is_invited` is true if an invitation holds the name for this caller.
     ///
     /// Must run before the new account is created. Afterwards it could erase messages that the new account received.
-    async fn erase_leftover_messages(&self, account: &BareJid) -> Result<(), StoreError> {
+    pub(crate) async fn prepare_name(
+        &self,
+        account: &BareJid,
+        is_invited: bool,
+    ) -> Result<(), AccountError> {
         if self.store.account_exists(account).await? {
-            return Ok(());
+            return Err(AccountError::Exists);
         }
-        self.erase_messages(account).await
+        let reservation = self
+            .host_records(account.domain())
+            .reservation(account)
+            .await?;
+        if reservation.is_some_and(|it| !is_invited || it.until.is_none()) {
+            return Err(AccountError::Reserved);
+        }
+        Ok(self.erase_messages(account).await?)
     }
 
     /// Erases the messages of an account that no longer exists.
@@ -331,7 +369,8 @@ impl AccountManager {
 
     /// Whether an account with this JID exists.
     pub async fn exists(&self, jid: &str) -> Result<bool, AccountError> {
-        Ok(self.store.account_exists(&BareJid::parse(jid)?).await?)
+        let account = BareJid::parse(jid)?;
+        Ok(account.local().is_some() && self.store.account_exists(&account).await?)
     }
 
     /// Lists up to `limit` accounts of `host`, ordered by localpart and starting after `after`.
@@ -341,6 +380,8 @@ impl AccountManager {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, AccountError> {
+        // The host itself is stored with an empty localpart.
+        let after = after.or(Some(""));
         Ok(self.store.list_accounts(host, after, limit).await?)
     }
 
@@ -358,7 +399,7 @@ impl AccountManager {
         }
     }
 
-    async fn hash(&self, password: String) -> Result<ScramCredentials, AccountError> {
+    pub(crate) async fn hash(&self, password: String) -> Result<ScramCredentials, AccountError> {
         let (iterations, password) = (self.iterations, Zeroizing::new(password));
         self.hashing
             .run(move || credentials(&password, iterations))
@@ -380,10 +421,8 @@ impl AccountManager {
         for (address, credentials) in self.hash_all(addressed).await {
             let new = match (address, credentials) {
                 (Ok(account), Ok(credentials)) => {
-                    match self.erase_leftover_messages(&account).await {
-                        Ok(()) => Ok((account, credentials)),
-                        Err(error) => Err(error.into()),
-                    }
+                    let prepared = self.prepare_name(&account, false).await;
+                    prepared.map(|()| (account, credentials))
                 }
                 (Err(error), _) | (_, Err(error)) => Err(error),
             };

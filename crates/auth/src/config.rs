@@ -33,6 +33,9 @@ pub struct AuthConfig {
     pub hashers: usize,
     /// Maximum number of logins queued for password hashing. Further ones get a temporary failure.
     pub hasher_queue: usize,
+    /// Whether the name of a deleted account stays reserved, so that nobody can take it and receive the former user's
+    /// messages. `rookery name release` frees a name.
+    pub reserve_deleted_names: bool,
     /// FAST login tokens.
     pub fast: FastConfig,
     /// Records of each account's clients.
@@ -126,6 +129,7 @@ impl Default for AuthConfig {
             addresses: 65_536,
             hashers: 0,
             hasher_queue: 1024,
+            reserve_deleted_names: false,
             fast: FastConfig::default(),
             clients: ClientRecordsConfig::default(),
         }

@@ -2,17 +2,21 @@
 
 use prost::Message;
 use rookery_stanza::BareJid;
-use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, StoreError,
     WriteFencingToken,
 };
+
+use crate::host_records::{HostMessageKind, record};
 
 /// The record kind. Each fact has a record of its own, so that a login cannot overwrite a concurrent ban.
 const KIND: &str = "account_status";
 const CREATED: &str = "created";
 const LAST_LOGIN: &str = "last_login";
 const BAN: &str = "ban";
+const MOTD: &str = "motd";
+const WELCOME: &str = "welcome";
 
 /// A login is stored only if the stored one is this old, which keeps reconnecting clients from causing writes.
 const LAST_LOGIN_PRECISION_MILLIS: u64 = 60 * 60 * 1000;
@@ -26,6 +30,10 @@ pub struct AccountStatus {
     pub last_login: Option<u64>,
     /// The ban in force.
     pub ban: Option<AccountBan>,
+    /// The `since` of the last message of the day that the account was sent.
+    pub motd: Option<u64>,
+    /// Whether the account was sent a welcome message.
+    pub is_welcomed: bool,
 }
 
 /// A ban, which keeps an account from logging in.
@@ -51,6 +59,7 @@ pub(crate) enum StatusChange {
     Created(u64),
     LoggedIn(u64),
     Ban(Option<AccountBan>),
+    Notified(HostMessageKind, u64),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -72,6 +81,8 @@ impl AccountStatus {
             match record.name.as_str() {
                 CREATED => status.created = time()?,
                 LAST_LOGIN => status.last_login = time()?,
+                MOTD => status.motd = time()?,
+                WELCOME => status.is_welcomed = true,
                 BAN => status.ban = Some(AccountBan::from_record(&record.value)?),
                 // A newer version may store further facts.
                 _ => {}
@@ -100,6 +111,12 @@ impl StatusChange {
         let (name, value) = match self {
             Self::Created(at) => (CREATED, Some(TimeRecord { at }.to_record())),
             Self::LoggedIn(at) => (LAST_LOGIN, Some(TimeRecord { at }.to_record())),
+            Self::Notified(HostMessageKind::Motd, at) => {
+                (MOTD, Some(TimeRecord { at }.to_record()))
+            }
+            Self::Notified(HostMessageKind::Welcome, at) => {
+                (WELCOME, Some(TimeRecord { at }.to_record()))
+            }
             Self::Ban(ban) => (BAN, ban.as_ref().map(AccountBan::to_record)),
         };
         let (kind, name, terms) = (KIND, name.to_owned(), Vec::new());
@@ -123,28 +140,5 @@ impl StatusChange {
     }
 }
 
-impl VersionedRecord for AccountBan {
-    const NAME: &'static str = "ban";
-    const VERSION: u32 = 1;
-
-    fn encode_body(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
-
-    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
-        Ok(Self::decode(body)?)
-    }
-}
-
-impl VersionedRecord for TimeRecord {
-    const NAME: &'static str = "account status";
-    const VERSION: u32 = 1;
-
-    fn encode_body(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
-
-    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
-        Ok(Self::decode(body)?)
-    }
-}
+record!(AccountBan, "ban");
+record!(TimeRecord, "account status");

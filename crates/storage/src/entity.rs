@@ -1,4 +1,4 @@
-//! The kinds of stored entity: accounts, rooms, pubsub services and SIP domains.
+//! The kinds of stored entity: accounts, rooms, pubsub services, SIP domains and hosts.
 
 use std::fmt;
 
@@ -15,6 +15,8 @@ pub enum StoredEntityKind {
     PubSub,
     /// A domain of the SIP gateway.
     SipDomain,
+    /// A host, for the records that belong to none of its accounts.
+    Host,
 }
 
 impl StoredEntityKind {
@@ -22,7 +24,7 @@ impl StoredEntityKind {
     pub fn credentials(&self) -> Option<&ScramCredentials> {
         match self {
             Self::Account(credentials) => Some(credentials),
-            Self::Room | Self::PubSub | Self::SipDomain => None,
+            Self::Room | Self::PubSub | Self::SipDomain | Self::Host => None,
         }
     }
 }
@@ -34,6 +36,7 @@ impl fmt::Display for StoredEntityKind {
             Self::Room => "a room",
             Self::PubSub => "a pubsub service",
             Self::SipDomain => "a SIP domain",
+            Self::Host => "a host",
         })
     }
 }

@@ -224,3 +224,45 @@ async fn store_failure_is_reported_for_each_valid_import_entry() {
     assert!(matches!(answers[0], Err(AccountError::Address(_))));
     assert!(matches!(answers[1], Err(AccountError::Store(_))));
 }
+
+#[tokio::test]
+async fn an_expired_token_is_refused_and_holds_no_name() {
+    let ((_, accounts), alice) = (accounts(), BareJid::parse("alice@localhost").unwrap());
+    let records = accounts.host_records("localhost");
+    let (_, token) = records.invite(Some(&alice), 1).await.unwrap();
+    assert_eq!(records.invitation(&token).await, Ok(None));
+    accounts
+        .create(alice.as_str(), "pencil".to_owned())
+        .await
+        .unwrap();
+    for (expires, is_valid) in [(1, false), (u64::MAX, true)] {
+        let token = accounts
+            .start_password_reset(&alice, expires, false)
+            .await
+            .unwrap();
+        assert_eq!(
+            accounts.password_reset(&alice, &token).await.is_ok(),
+            is_valid
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_invitation_that_two_clients_have_presented_creates_one_account() {
+    let (_, accounts) = accounts();
+    let records = accounts.host_records("localhost");
+    let (invitation, _) = records.invite(None, u64::MAX).await.unwrap();
+    let redeem = |jid| {
+        records.redeem(
+            &invitation,
+            BareJid::parse(jid).unwrap(),
+            "pencil".to_owned(),
+        )
+    };
+    redeem("alice@localhost").await.unwrap();
+    assert!(matches!(
+        redeem("bob@localhost").await,
+        Err(AccountError::InvalidLink)
+    ));
+    assert_eq!(accounts.list("localhost", None, 9).await.unwrap().len(), 1);
+}

@@ -9,7 +9,8 @@ mod tests;
 
 use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, HostDiscoNodes, IqAddressee, IqAnswer, IqContext,
-    IqHandler, IqHandlerScope, IqMethod, IqRequest, SupportStatus, SupportedStandard,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelationToAccount, SupportStatus,
+    SupportedStandard,
 };
 use rookery_stanza::payload::command::{AdHocCommandPayload, AdHocCommandStatus};
 use rookery_stanza::{Condition, StanzaError, ns};
@@ -56,7 +57,8 @@ impl IqHandler for AdHocCommandsFeature {
     type Request = AdHocCommandRequest;
     const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
-        account: None,
+        // Some clients, such as the XMPP Interop Testing suite, send commands to their own bare JID.
+        account: Some(SenderRelationToAccount::Own),
     };
 
     fn handle(

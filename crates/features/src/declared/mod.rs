@@ -294,6 +294,13 @@ const ROOMS: FeatureSpec = FeatureSpec {
             "1.0.1",
         ),
         complete("XEP-0425", "Moderated Message Retraction", "0.3.0"),
+        SupportedStandard {
+            document: "XEP-0433",
+            title: "Extended Channel Search",
+            version: "0.1.0",
+            status: SupportStatus::Complete,
+            note: "Each room service searches its own public rooms.",
+        },
         complete("XEP-0452", "MUC Mention Notifications", "0.2.2"),
         complete("XEP-0486", "MUC Avatars", "0.1.0"),
     ],

@@ -6,6 +6,7 @@
 
 mod command;
 mod records;
+mod registration;
 #[cfg(test)]
 mod tests;
 
@@ -20,8 +21,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::command::InviteCommand;
-pub(crate) use self::records::RegistrationInvitation;
 use self::records::{OpenInvitations, PendingSubscriptionToInviter};
+pub(crate) use self::registration::RegistrationInvitation;
 use crate::FeaturesConfigError;
 
 /// The element that holds a token (XEP-0379 §3.4).
@@ -98,7 +99,7 @@ impl Feature for InvitationsFeature {
                     title: "Ad-hoc Account Invitation Generation",
                     version: "0.6.0",
                     status: SupportStatus::Partial,
-                    note: "Users can invite contacts. There is no command to create accounts for others; operators do that.",
+                    note: "Users can invite contacts. Invitations to create an account come from `rookery invitation create`, not from an ad-hoc command; only they have a landing page.",
                 },
                 SupportedStandard {
                     document: "XEP-0379",

@@ -44,9 +44,9 @@ pub(super) struct PendingSubscriptionToInviter {
     pub(super) token: Element,
 }
 
-/// A valid invitation that an unauthenticated client has presented in order to register an account.
+/// A user's invitation that an unauthenticated client has presented in order to register an account.
 #[derive(Clone, Debug)]
-pub(crate) struct RegistrationInvitation {
+pub(crate) struct UserInvitation {
     inviter: BareJid,
     invitation: ContactInvitation,
 }
@@ -191,9 +191,9 @@ impl AccountData for PendingSubscriptionToInviter {
     }
 }
 
-// === impl RegistrationInvitation ===
+// === impl UserInvitation ===
 
-impl RegistrationInvitation {
+impl UserInvitation {
     /// Finds the invitation with this token on a host, if it is still valid for registration.
     pub(crate) async fn find(
         store: &Arc<dyn AccountDataStore>,

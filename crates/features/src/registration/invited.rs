@@ -116,7 +116,14 @@ impl PreLoginIqHandler for InvitationTokenHandler {
         let shown = async move {
             inner.check_name_limit(peer).map_err(|(_, error)| error)?;
             let now = inner.clock.unix_millis();
-            let found = RegistrationInvitation::find(&inner.store, host.name(), &token, now).await;
+            let found = RegistrationInvitation::find(
+                &inner.accounts,
+                &inner.store,
+                host.name(),
+                &token,
+                now,
+            )
+            .await;
             let Some(contact) = found.map_err(|error| to_stanza_error(&error))? else {
                 let error = StanzaError::new(Condition::ItemNotFound);
                 return Err(error.with_text("this invitation is unknown, was used, or has expired"));

@@ -162,7 +162,7 @@ impl RegistrationConfig {
     }
 
     /// Whether this normalised username is reserved.
-    fn is_reserved(&self, wanted: &str) -> bool {
+    pub fn is_reserved(&self, wanted: &str) -> bool {
         let mut names = self.reserved_names.iter();
         names.any(|name| enforce_localpart(name).is_ok_and(|name| name == wanted))
     }
@@ -309,14 +309,15 @@ impl AccountManagementIqHandler {
 /// Maps an account error to the stanza error for the client.
 fn stanza_error(error: &AccountError) -> StanzaError {
     let condition = match error {
-        AccountError::Exists => Condition::Conflict,
+        AccountError::Exists | AccountError::Reserved => Condition::Conflict,
+        AccountError::InvalidLink => Condition::NotAllowed,
         AccountError::NoSuchAccount => Condition::RegistrationRequired,
         AccountError::Address(_)
         | AccountError::NoLocalpart
         | AccountError::UnknownHost(_)
         | AccountError::Password(_)
         | AccountError::Keys(_) => Condition::NotAcceptable,
-        AccountError::Hashing(_) => Condition::ResourceConstraint,
+        AccountError::HostFull | AccountError::Hashing(_) => Condition::ResourceConstraint,
         AccountError::Store(error) => return to_stanza_error(error),
         AccountError::Randomness(_) => Condition::InternalServerError,
     };

@@ -19,6 +19,7 @@ use super::form::{self, RegistrationFields, RegistrationRequest};
 use super::invited::ConnectionsWithInviteToken;
 use super::{NAMESPACE, RegistrationAction, RegistrationOutcome, stanza_error};
 use crate::FeatureDependencies;
+use crate::invitations::RegistrationInvitation;
 
 /// The stream feature that advertises in-band registration (§8).
 const STREAM_FEATURE: &str = "http://jabber.org/features/iq-register";
@@ -39,7 +40,7 @@ pub(super) struct SignupHandler {
 
 #[derive(Debug)]
 pub(super) struct SignupState {
-    accounts: AccountManager,
+    pub(super) accounts: AccountManager,
     records: QuotaLimitedRecordStore,
     pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) clock: Clock,
@@ -153,7 +154,7 @@ impl SignupState {
             return Err((RegistrationOutcome::Refused, error.with_text(text)));
         }
         let made = self
-            .create_account(submission, host, peer, invited.is_some())
+            .create_account(submission, host, peer, invited.as_ref())
             .await;
         let Some(contact) = invited else { return made };
         match &made {
@@ -178,7 +179,7 @@ impl SignupState {
         submission: RegistrationFields,
         host: &VirtualHost,
         peer: SocketAddr,
-        is_invited: bool,
+        invited: Option<&RegistrationInvitation>,
     ) -> Result<BareJid, (RegistrationOutcome, StanzaError)> {
         let refused = |error: AccountError| {
             (
@@ -199,7 +200,8 @@ impl SignupState {
         let address = format!("{username}@{}", host.name());
         let account = self.accounts.parse_account_jid(&address).map_err(refused)?;
         let name = account.local().unwrap_or_default();
-        if self.settings.get().registration.is_reserved(name) {
+        let is_assigned = invited.is_some_and(|it| it.assigns(name));
+        if !is_assigned && self.settings.get().registration.is_reserved(name) {
             let error = StanzaError::new(Condition::NotAcceptable);
             return Err((
                 RegistrationOutcome::Refused,
@@ -215,8 +217,15 @@ impl SignupState {
         {
             return Err((RegistrationOutcome::Refused, Condition::Conflict.into()));
         }
-        if !is_invited {
+        if invited.is_none() {
             self.check_rate_limit(&self.account_limiter, 1, peer, TOO_MANY_ACCOUNTS)?;
+        }
+        if let Some(RegistrationInvitation::Host(invitation)) = invited {
+            let records = self.accounts.host_records(host.name());
+            return records
+                .redeem(invitation, account, password)
+                .await
+                .map_err(failed);
         }
         self.accounts
             .create(&address, password)

@@ -32,6 +32,9 @@ struct CredentialsProto {
     /// record has SCRAM keys, so that an account is encoded exactly as by earlier server versions.
     #[prost(enumeration = "EntityKindProto", tag = "4")]
     kind: i32,
+    /// Not a value of `kind`, because earlier versions refuse an unknown kind, and could then make no backup.
+    #[prost(bool, tag = "5")]
+    is_host: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
@@ -92,6 +95,7 @@ impl VersionedRecord for ScramCredentials {
             sha256: written(&self.sha256),
             sha512: written(&self.sha512),
             kind: EntityKindProto::Unspecified.into(),
+            is_host: false,
         };
         if !message.has_keys() {
             message.set_kind(EntityKindProto::Account);
@@ -114,9 +118,11 @@ impl StoredEntityKind {
             Self::Room => EntityKindProto::Room,
             Self::PubSub => EntityKindProto::PubSub,
             Self::SipDomain => EntityKindProto::SipDomain,
+            Self::Host => EntityKindProto::Unspecified,
         };
         let mut message = CredentialsProto::default();
         message.set_kind(kind);
+        message.is_host = *self == Self::Host;
         message.to_record()
     }
 
@@ -127,6 +133,7 @@ impl StoredEntityKind {
     pub fn from_record(address: &BareJid, record: &[u8]) -> Result<Self, StoreError> {
         let message = CredentialsProto::from_record(record)?;
         let entity = match EntityKindProto::try_from(message.kind) {
+            _ if message.is_host => Ok(Self::Host),
             // Earlier server versions did not store the kind. In their records, missing SCRAM keys
             // mean a room, or a pubsub service if the JID has no localpart.
             Ok(EntityKindProto::Unspecified) if !message.has_keys() => Ok(match address.local() {
@@ -183,6 +190,7 @@ mod tests {
             StoredEntityKind::Room,
             StoredEntityKind::PubSub,
             StoredEntityKind::SipDomain,
+            StoredEntityKind::Host,
         ] {
             assert_eq!(read("hall@a.example", &entity.to_record()), Ok(entity));
         }
