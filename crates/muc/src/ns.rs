@@ -44,3 +44,7 @@ pub(crate) const LEGACY_RETRACTION: &str = "urn:xmpp:message-retract:0";
 pub(crate) const FASTENING: &str = "urn:xmpp:fasten:0";
 /// XEP-0313: the disco feature for extended archive queries, which select by id and can reverse a page.
 pub(crate) const ARCHIVE_EXTENDED: &str = "urn:xmpp:mam:2#extended";
+/// XEP-0433: channel search.
+pub(crate) const CHANNEL_SEARCH: &str = "urn:xmpp:channel-search:0:search";
+/// The forerunner of XEP-0433, which Gajim uses.
+pub(crate) const LEGACY_CHANNEL_SEARCH: &str = "https://xmlns.zombofant.net/muclumbus/search/1.0";

@@ -154,7 +154,7 @@ impl LoadedPubsubDomain {
         let creates = config.create == NodeCreationPolicy::Accounts;
         let requester = PubsubRequester {
             jid: from,
-            is_account: false,
+            is_account: from.as_str() == self.handle.entity().as_str(),
             may_create: creates && self.shared.hosts.contains(from.domain()),
         };
         let service = PubsubRequestProcessor {

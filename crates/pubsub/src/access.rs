@@ -29,7 +29,7 @@ pub struct EmptyPepOwnerRoster;
 pub struct PubsubRequester<'a> {
     /// The requester's JID.
     pub jid: &'a Jid,
-    /// Whether the requester is the account that owns the nodes (PEP).
+    /// Whether the requester owns all nodes: the account for PEP, or a service's own JID, which operators use.
     pub is_account: bool,
     /// Whether the requester may create nodes.
     pub may_create: bool,

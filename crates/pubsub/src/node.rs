@@ -67,6 +67,11 @@ struct SubscriberOrAffiliateProto {
 // === impl PubsubNode ===
 
 impl PubsubNode {
+    /// The number of explicit subscriptions.
+    pub fn subscription_count(&self) -> usize {
+        self.subscriptions.len()
+    }
+
     /// Creates a node with the default configuration.
     pub(crate) fn new(profile: PubsubServiceKind, creator: BareJid, now: u64) -> Self {
         let affiliations = match profile {
@@ -132,7 +137,7 @@ impl PubsubNode {
     }
 
     /// The accounts with the `owner` affiliation.
-    pub(crate) fn owners(&self) -> impl Iterator<Item = &BareJid> {
+    pub fn owners(&self) -> impl Iterator<Item = &BareJid> {
         let owners = self.affiliations.iter();
         owners.filter_map(|(jid, it)| (*it == PubsubAffiliation::Owner).then_some(jid))
     }

@@ -43,9 +43,28 @@ impl Room {
             }
             _ if self.is_locked && self.role(from) == Role::None => refuse(Condition::ItemNotFound),
             _ if to.is_full() => self.private_message(incoming, step),
+            StanzaType::Message(MessageType::Groupchat) if self.is_operator(from) => {
+                self.post(stanza, from, step);
+                Ok(())
+            }
             StanzaType::Message(MessageType::Groupchat) => self.groupchat(stanza, from, now, step),
             _ => self.handle_room_message(stanza, from, step),
         }
+    }
+
+    /// Archives and broadcasts an operator's message, from the room's own JID.
+    fn post(&self, stanza: &Stanza, operator: &Jid, step: &mut RoomInputOutcome) {
+        let mut message = stanza.clone().with_from(self.jid.to_jid());
+        message.to = None;
+        step.append = Some(RoomArchiveEntry {
+            stanza: message.clone(),
+            with: operator.clone(),
+        });
+        step.effects.push(RoomEffect::Reflect {
+            stanza: message,
+            to: self.occupants.client_jids(),
+            is_history: true,
+        });
     }
 
     fn groupchat(

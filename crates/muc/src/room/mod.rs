@@ -103,7 +103,7 @@ pub struct Room {
     replaced_sessions: Vec<sessions::ReplacedSession>,
     late_departures: Vec<sessions::LateUnavailablePresence>,
     /// Whether the room is not configured yet, so that only its owner may join (XEP-0045 §10.1).
-    is_locked: bool,
+    pub(crate) is_locked: bool,
     /// The vCard and the hash of its avatar (XEP-0486).
     vcard: Option<vcard::RoomVCard>,
     hats: hats::RoomHats,

@@ -74,7 +74,7 @@ pub(crate) struct AffiliationRecord {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct OccupantRecord {
     #[prost(string, tag = "1")]
-    nick: String,
+    pub(crate) nick: String,
     #[prost(string, tag = "2")]
     role: String,
     #[prost(bytes = "vec", tag = "3")]

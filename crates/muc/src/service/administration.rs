@@ -9,6 +9,10 @@ use std::time::Duration;
 use rookery_delivery::{RoutedPayload, RoutedStanzas};
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, ns as names};
+use rookery_storage::message_log::{
+    ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
+    MessageLogPagingExt as _,
+};
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, EntityCreateOutcome, RecordUpdateOutcome, StoreError,
     StoredEntityKind, WriteFencingToken,
@@ -25,6 +29,11 @@ use crate::room::{Room, RoomEffect, RoomInputOutcome, erasure, record};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a room may take to carry out a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A post is looked for among this many of the newest posts.
+const MAX_CONCURRENT_POSTS: usize = 200;
+/// How far the clock of a room's node may be behind this node's.
+const MAX_CLOCK_SKEW_MILLIS: u64 = 60_000;
 
 /// Why an operator's request was not carried out.
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +116,10 @@ impl MucService {
             .store
             .load_account(room, record::KINDS)
             .await?;
-        let state = state.ok_or_else(|| RoomAdminError::NoRoom(room.clone()))?;
+        // A host has records too.
+        let state = state
+            .filter(|_| room.local().is_some())
+            .ok_or_else(|| RoomAdminError::NoRoom(room.clone()))?;
         Ok(Room::load(
             room.clone(),
             Arc::clone(&context.shared_config),
@@ -267,6 +279,48 @@ impl MucService {
             .map_err(|_| RoomAdminError::TimedOut)
     }
 
+    /// Posts a groupchat message from the room itself, and waits until it is archived. Its id must be unique.
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub async fn post(&self, room: &BareJid, message: Stanza) -> Result<(), RoomAdminError> {
+        if self.read(room).await?.is_locked {
+            return Err(RoomAdminError::NoRoom(room.clone()));
+        }
+        let service = BareJid::from_prepared(room.domain()).to_jid();
+        let start = self
+            .shared
+            .clock
+            .unix_millis()
+            .saturating_sub(MAX_CLOCK_SKEW_MILLIS);
+        let query = ArchivePageQuery {
+            filter: ArchiveFilter {
+                with: Some(service.clone()),
+                start: Some(start),
+                end: None,
+            },
+            end: ArchivePageDirection::Newest,
+            limit: MAX_CONCURRENT_POSTS,
+            ..ArchivePageQuery::default()
+        };
+        let (log, id) = (&self.context()?.store.log, message.id.clone());
+        self.send(message.with_from(service).with_to(room.to_jid()))?;
+        let has_post = |page| {
+            matches!(page, ArchivePageResult::Page(page) if page.rows.iter().any(|row| {
+                Stanza::parse_trusted(row.payload.clone()).is_ok_and(|it| it.id == id)
+            }))
+        };
+        let is_done = async {
+            while !has_post(log.page(room, query.clone()).await?) {
+                sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        };
+        timeout(REQUEST_TIMEOUT, is_done)
+            .await
+            .map_err(|_| RoomAdminError::TimedOut)?
+    }
+
     /// Returns a room's configuration form (XEP-0045 §10.2).
     ///
     /// # Errors
@@ -338,8 +392,11 @@ impl MucService {
     /// Sends an IQ from the service's JID to a room. The response may reach any node and is ignored, so callers poll
     /// the store for the result.
     fn send_request(&self, room: &BareJid, query: Element) -> Result<(), RoomAdminError> {
+        self.send(operator_request(room, IqType::Set, query)?)
+    }
+
+    fn send(&self, request: Stanza) -> Result<(), RoomAdminError> {
         let context = self.context()?;
-        let request = operator_request(room, IqType::Set, query)?;
         let routed = RoutedStanzas {
             content: RoutedPayload::One(request, None),
             permit: None,

@@ -14,7 +14,7 @@ use rookery_storage::SearchTerm;
 use rookery_storage::record::VersionedRecord;
 use rookery_xml::Element;
 
-use super::{RoomContext, RunningMucService};
+use super::{RoomContext, RunningMucService, search};
 use crate::ns;
 use crate::room::record::{RoomConfigRecord, RoomDeliveryProgressRecord};
 
@@ -23,17 +23,18 @@ const MAX_LISTED_ROOMS: usize = 10_000;
 /// Maximum number of rooms per response.
 const PAGE_SIZE: usize = 500;
 
-/// A room's JID and display name.
-type RoomListEntry = (BareJid, String);
+/// A room's JID and its details.
+type RoomListEntry<T> = (BareJid, T);
 
 /// The disco features of the service.
-const FEATURES: [&str; 8] = [
+const FEATURES: [&str; 9] = [
     names::DISCO_INFO,
     names::DISCO_ITEMS,
     ns::MUC,
     ns::STABLE_ID,
     ns::VCARD,
     ns::OCCUPANT_ID,
+    ns::CHANNEL_SEARCH,
     names::RESULT_SET,
     names::PING,
 ];
@@ -135,19 +136,20 @@ async fn answer(
     let has_node = payload
         .attribute("node")
         .is_some_and(|node| !node.is_empty());
+    let domain = stanza.to.as_ref().map(Jid::domain).unwrap_or_default();
     match (payload.name(), payload.namespace()) {
+        ("search", ns::CHANNEL_SEARCH | ns::LEGACY_CHANNEL_SEARCH) => {
+            Ok(Some(Some(search::answer(context, domain, &payload).await?)))
+        }
         _ if kind == IqType::Set => refused(Condition::ServiceUnavailable),
         ("ping", names::PING) => Ok(Some(None)),
         ("query", names::DISCO_INFO | names::DISCO_ITEMS) if has_node => {
             refused(Condition::ItemNotFound)
         }
         ("query", names::DISCO_INFO) => Ok(Some(Some(info()))),
-        ("query", names::DISCO_ITEMS) => {
-            let domain = stanza.to.as_ref().map(Jid::domain).unwrap_or_default();
-            items(context, domain, &payload)
-                .await
-                .map(|it| Some(Some(it)))
-        }
+        ("query", names::DISCO_ITEMS) => items(context, domain, &payload)
+            .await
+            .map(|it| Some(Some(it))),
         _ => refused(Condition::ServiceUnavailable),
     }
 }
@@ -171,32 +173,12 @@ async fn items(
 ) -> Result<Element, StanzaError> {
     let request = ResultSetRequest::of(query);
     let request = request.map_err(|_| StanzaError::new(Condition::BadRequest))?;
-    let public = SearchTerm {
-        field: RoomConfigRecord::PUBLIC,
-        text: String::new(),
-    };
-    let store = &context.store.store;
-    let found = store
-        .find_data(
-            domain,
-            RoomConfigRecord::KIND,
-            vec![public],
-            MAX_LISTED_ROOMS,
-        )
-        .await;
-    let found = found.map_err(|_| StanzaError::new(Condition::ResourceConstraint))?;
-    let rooms: Vec<RoomListEntry> = found
-        .into_iter()
-        .filter_map(|(room, datum)| {
-            let record = RoomConfigRecord::from_record(&datum.value).ok()?;
-            Some((room, record.name))
-        })
-        .collect();
-    let (page, set) = page(&rooms, &request)?;
+    let rooms = public_rooms(context, domain).await?;
+    let (page, set) = page(&rooms, &request, PAGE_SIZE)?;
     let answer = Element::new("query", names::DISCO_ITEMS);
-    let answer = page.iter().fold(answer, |answer, (room, name)| {
+    let answer = page.iter().fold(answer, |answer, (room, record)| {
         let item = Element::new("item", names::DISCO_ITEMS).with_attribute("jid", room.to_string());
-        let name = Some(name.as_str()).filter(|name| !name.is_empty());
+        let name = Some(record.name.as_str()).filter(|name| !name.is_empty());
         let name = name.or(room.local()).unwrap_or_default();
         answer.with_child(item.with_attribute("name", name.to_owned()))
     });
@@ -208,13 +190,40 @@ async fn items(
     })
 }
 
-/// Selects the page of the room list that a result set request (XEP-0059) asks for.
-fn page<'a>(
-    rooms: &'a [RoomListEntry],
+/// Reads the public rooms of a domain, sorted by localpart.
+pub(super) async fn public_rooms(
+    context: &RoomContext,
+    domain: &str,
+) -> Result<Vec<(BareJid, RoomConfigRecord)>, StanzaError> {
+    let public = SearchTerm {
+        field: RoomConfigRecord::PUBLIC,
+        text: String::new(),
+    };
+    let found = context
+        .store
+        .store
+        .find_data(
+            domain,
+            RoomConfigRecord::KIND,
+            vec![public],
+            MAX_LISTED_ROOMS,
+        )
+        .await;
+    let found = found.map_err(|_| StanzaError::new(Condition::ResourceConstraint))?;
+    let rooms = found.into_iter().filter_map(|(room, datum)| {
+        Some((room, RoomConfigRecord::from_record(&datum.value).ok()?))
+    });
+    Ok(rooms.collect())
+}
+
+/// Selects the page of a room list that a result set request (XEP-0059) asks for.
+pub(super) fn page<'a, T>(
+    rooms: &'a [RoomListEntry<T>],
     request: &ResultSetRequest,
-) -> Result<(&'a [RoomListEntry], ResultSetReply), StanzaError> {
-    let most = request.max.map_or(PAGE_SIZE, |max| {
-        usize::try_from(max).unwrap_or(PAGE_SIZE).min(PAGE_SIZE)
+    limit: usize,
+) -> Result<(&'a [RoomListEntry<T>], ResultSetReply), StanzaError> {
+    let most = request.max.map_or(limit, |max| {
+        usize::try_from(max).unwrap_or(limit).min(limit)
     });
     let at = |id: &str| {
         let found = rooms.iter().position(|(room, _)| room.as_str() == id);
