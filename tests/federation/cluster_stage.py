@@ -1,6 +1,7 @@
 """A cluster that is one server for others, and people who number what they write."""
 
 import asyncio
+import json
 import subprocess
 import time
 import urllib.request
@@ -102,7 +103,9 @@ class Cluster:
     def with_stream(self, domain: str, direction: str) -> Rookery:
         """The node that has the stream to a domain (`out`), or the one from there (`in`). All nodes have to run."""
         for node in self.nodes:
-            if any(stream["direction"] == direction and stream["address"] for stream in node.streams(domain)):
+            own = json.loads(node.ask("cluster", "status", "--output", "json"))["seen_by"]
+            streams = [stream for stream in node.streams(domain) if stream["node"] == own]
+            if any(stream["direction"] == direction and stream["address"] for stream in streams):
                 return node
         raise AssertionError(f"no node has a stream with {domain}")
 

@@ -96,6 +96,9 @@ impl From<AccountError> for AdminError {
             | AccountError::Password(_)
             | AccountError::Keys(_)
             | AccountError::Exists
+            | AccountError::Reserved
+            | AccountError::InvalidLink
+            | AccountError::HostFull
             | AccountError::NoSuchAccount => Self::refused(reason),
         }
     }

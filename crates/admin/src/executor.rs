@@ -14,7 +14,7 @@ use crate::operation::{AnyOperation, JsonFields, Operation, OperationSpec, to_fi
 use crate::services::{AdminServices, OperationContext};
 
 /// The request fields that the audit log names. All others may hold secrets or users' text.
-const AUDITED_FIELDS: [&str; 13] = [
+const AUDITED_FIELDS: [&str; 16] = [
     "jid",
     "host",
     "domain",
@@ -26,6 +26,9 @@ const AUDITED_FIELDS: [&str; 13] = [
     "nick",
     "affiliation",
     "days",
+    "id",
+    "reserve",
+    "welcome",
     "after",
     "confirmed",
 ];
@@ -36,7 +39,7 @@ const MAX_AUDITED_CHARS: usize = 256;
 #[derive(Clone, Debug)]
 pub struct AdminOperations {
     pub(crate) services: Arc<AdminServices>,
-    metrics: AdminMetrics,
+    pub(crate) metrics: AdminMetrics,
 }
 
 impl AdminOperations {

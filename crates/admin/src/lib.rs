@@ -5,6 +5,7 @@
 //! * [`AdminOperations`] checks the caller's [`access`], runs an operation and writes the audit log.
 //! * [`AdminServices`] is what operations act on, mostly through traits that the node implements.
 //! * [`ServiceAdministration`] offers operations to XMPP clients (XEP-0133).
+//! * [`landing`] renders the pages behind invitation and password-reset links.
 //! * [`AdminClient`] sends requests to a server on this machine.
 
 pub mod access;
@@ -16,6 +17,8 @@ pub mod console;
 mod error;
 mod executor;
 pub mod fields;
+pub mod landing;
+mod login_messages;
 mod metrics;
 mod node_queries;
 pub mod openapi;
@@ -35,6 +38,7 @@ pub use cluster::ClusterControl;
 pub use config::{AdminConfig, InvalidAdminAccount};
 pub use error::{AdminError, AdminResult};
 pub use executor::AdminOperations;
+pub use login_messages::LoginMessageQueue;
 pub use operation::{
     AnyOperation, JsonFields, MAX_BODY_BYTES, Operation, OperationSpec, PATH_PREFIX, to_fields,
 };

@@ -1,6 +1,6 @@
 //! Administration metrics.
 
-use rookery_telemetry::{CounterFamily2, MetricRegistry, label};
+use rookery_telemetry::{Counter, CounterFamily2, MetricRegistry, label};
 
 use crate::error::AdminError;
 use crate::operation::AnyOperation;
@@ -21,6 +21,7 @@ label! {
 #[derive(Clone, Debug)]
 pub(crate) struct AdminMetrics {
     requests: CounterFamily2<AnyOperation, AdminOutcomeLabel>,
+    pub(crate) postponed: Counter,
 }
 
 impl AdminMetrics {
@@ -30,7 +31,11 @@ impl AdminMetrics {
             "Administration requests, by operation and outcome. `refused`: invalid, forbidden or \
              not confirmed. `failed`: an error that a retry may overcome.",
         );
-        Self { requests }
+        let postponed = registry.counter("motd_postponed_total", "Checks for a message of the day that were left to a later login: the queue was full, or the store failed.");
+        Self {
+            requests,
+            postponed,
+        }
     }
 
     pub(crate) fn count(&self, operation: AnyOperation, error: Option<&AdminError>) {

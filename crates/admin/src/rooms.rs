@@ -3,8 +3,8 @@
 use std::fmt;
 
 use async_trait::async_trait;
-use rookery_stanza::BareJid;
 use rookery_stanza::payload::data_form::DataForm;
+use rookery_stanza::{BareJid, Stanza};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,9 @@ pub trait RoomControl: Send + Sync + fmt::Debug {
         nick: &str,
         reason: Option<String>,
     ) -> Result<(), AdminError>;
+
+    /// Posts a groupchat message from the room itself, and waits until it is archived.
+    async fn post(&self, room: &BareJid, message: Stanza) -> Result<(), AdminError>;
 
     /// Returns a room's configuration form (XEP-0045 §10.2).
     async fn configuration(&self, room: &BareJid) -> Result<DataForm, AdminError>;

@@ -13,9 +13,11 @@ use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::{AccountRecord, StoreAndMessageLog, StoreError};
 use rookery_telemetry::MetricRegistry;
 
-use crate::access::AdminCaller;
+use crate::access::{AdminCaller, AdminRole};
 use crate::cluster::ClusterControl;
 use crate::error::{AdminError, AdminResult};
+use crate::landing::LinkSettings;
+use crate::login_messages::LoginMessageQueue;
 use crate::rooms::RoomControl;
 use crate::settings::SettingsComparer;
 use crate::streams::FederationControl;
@@ -70,8 +72,6 @@ pub struct AdminServices {
     pub rooms: Option<Arc<dyn RoomControl>>,
     /// Compares the running settings with the file.
     pub settings: Option<Arc<dyn SettingsComparer>>,
-    /// The server-to-server streams, if federation is on.
-    pub streams: Option<Arc<dyn FederationControl>>,
 }
 
 /// The state that only this node has.
@@ -93,6 +93,12 @@ pub struct LocalNode {
     pub health: Arc<dyn HealthReporter>,
     /// The node's metrics.
     pub metrics: MetricRegistry,
+    /// The node's server-to-server streams, if federation is on.
+    pub streams: Option<Arc<dyn FederationControl>>,
+    /// The settings for invitation and password-reset links.
+    pub links: Arc<dyn LinkSettings>,
+    /// The accounts that may be due a message of the day.
+    pub login_messages: LoginMessageQueue,
 }
 
 /// The services and the caller of a running operation.
@@ -125,7 +131,6 @@ impl AdminServices {
             cluster: None,
             rooms: None,
             settings: None,
-            streams: None,
         }
     }
 
@@ -197,6 +202,16 @@ impl AdminServices {
 }
 
 impl OperationContext<'_> {
+    /// Fails if the caller could become an administrator by setting this account's password.
+    pub(crate) fn check_may_set_password(&self, account: &BareJid) -> AdminResult<()> {
+        if self.is_admin_account(account) && self.caller.role != AdminRole::Admin {
+            let reason =
+                "this account is in admin.accounts, so this needs the role admin".to_owned();
+            return Err(AdminError::Forbidden { reason });
+        }
+        Ok(())
+    }
+
     /// Fails if the caller is limited to a host, and `jid` is neither at that host nor at one of its services.
     pub(crate) fn check_host(&self, jid: &str) -> AdminResult<()> {
         let Some(own) = &self.caller.host else {

@@ -10,8 +10,8 @@ pub const MAX_LISTED_STREAMS: usize = 512;
 
 /// Administration of server-to-server streams.
 pub trait FederationControl: Send + Sync + fmt::Debug {
-    /// Lists the streams with `domain`, or all streams, ordered by domain.
-    fn list(&self, domain: Option<&str>) -> Vec<Stream>;
+    /// Lists the streams with `domain`, or all streams, ordered by domain. `node` is this node's id.
+    fn list(&self, node: u64, domain: Option<&str>) -> Vec<Stream>;
 
     /// Closes the streams with `domain`, and returns their number.
     fn close(&self, domain: &str) -> usize;
@@ -30,6 +30,9 @@ pub struct Stream {
     pub address: Option<String>,
     /// How many stanzas are queued or unacknowledged.
     pub waiting: usize,
+    /// The id of the node that has the stream.
+    #[serde(default)]
+    pub node: u64,
 }
 
 /// The direction of a stream.

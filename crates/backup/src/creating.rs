@@ -133,7 +133,7 @@ impl<W: Write, P: FnMut(&BackupSummary)> BackupWriter<'_, W, P> {
         copy: AccountBackup,
         end: Option<StoredMessageId>,
     ) -> Result<(), BackupError> {
-        self.summary.count_account(&copy.account);
+        self.summary.count_account(&copy);
         self.write(&BackupRecord::Account(Box::new(copy), end))?;
         (self.progress)(&self.summary);
         Ok(())

@@ -117,15 +117,14 @@ impl<R: Read> BackupReader<R> {
             }
             BackupRecord::Account(copy, _) => {
                 self.close(&copy.account)?;
-                self.summary.count_account(&copy.account);
+                self.summary.count_account(copy);
             }
             BackupRecord::Void(account) => {
                 self.close(account)?;
                 self.summary.discard_pending();
             }
             BackupRecord::End(end) => {
-                let is_all = self.current_account.is_none()
-                    && (&end.hosts, end.missing) == (&self.summary.hosts, self.summary.missing);
+                let is_all = self.current_account.is_none() && self.summary.agrees_with(end);
                 if !is_all {
                     return Err(self.from.damaged("its contents do not match its totals"));
                 }

@@ -9,7 +9,7 @@ use rookery_storage::backup::{
     AccountImportStore, MessageLogImportStore, UploadBackupStore, UploadedFileBackup,
 };
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
-use rookery_storage::{AccountStore, EntityCreateOutcome, StoreError};
+use rookery_storage::{AccountStore, EntityCreateOutcome, StoreError, StoredEntityKind};
 
 use crate::error::BackupError;
 use crate::reading::BackupReader;
@@ -47,6 +47,10 @@ pub enum RestoreScope {
 pub struct RestoreSummary {
     /// Accounts restored.
     pub accounts: u64,
+    /// Rooms restored.
+    pub rooms: u64,
+    /// Pubsub services, SIP domains and hosts whose own records were restored.
+    pub services: u64,
     /// Messages restored.
     pub messages: u64,
     /// Uploads restored, excluding those that already exist or have expired.
@@ -141,15 +145,26 @@ impl BackupRestorer<'_> {
                     .await?;
             }
             BackupRecord::Account(copy, end) => {
+                // A host keeps its current records, and is no skipped account.
+                if copy.entity == StoredEntityKind::Host
+                    && self.into.accounts.account_exists(&copy.account).await?
+                {
+                    return Ok(());
+                }
                 let current = self.begin(&copy.account).await?;
                 if current.is_skipped {
                     return Ok(());
                 }
                 let logs = self.into.put_logs;
                 logs.import_rows(&copy.account, Vec::new(), end).await?;
+                let count = match copy.entity {
+                    StoredEntityKind::Account(_) => &mut self.restored.accounts,
+                    StoredEntityKind::Room => &mut self.restored.rooms,
+                    _ => &mut self.restored.services,
+                };
                 match self.into.put_accounts.import_account(*copy).await? {
                     EntityCreateOutcome::New => {
-                        self.restored.accounts += 1;
+                        *count += 1;
                         self.restored.messages += current.messages;
                         self.restored.files += current.files.len() as u64;
                         self.restored.skipped_files += current.skipped_files;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use rookery_stanza::BareJid;
+use rookery_storage::StoredEntityKind;
+use rookery_storage::backup::AccountBackup;
 
 /// Metadata and totals of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,10 +27,28 @@ pub struct BackupSummary {
 pub struct BackupHostTotals {
     /// Number of accounts.
     pub accounts: u64,
+    /// Number of rooms.
+    pub rooms: u64,
+    /// Number of domains with records of their own: pubsub services, SIP domains and hosts.
+    pub services: u64,
     /// Number of stored messages. A message that is stored for several accounts counts once for each.
     pub messages: u64,
     /// Number of uploaded files.
     pub files: u64,
+}
+
+// === impl BackupHostTotals ===
+
+impl BackupHostTotals {
+    /// The totals as the end of a backup file has them, with one number for all entities.
+    pub(crate) fn as_stored(self) -> Self {
+        Self {
+            accounts: self.accounts + self.rooms + self.services,
+            rooms: 0,
+            services: 0,
+            ..self
+        }
+    }
 }
 
 // === impl BackupSummary ===
@@ -39,10 +58,19 @@ impl BackupSummary {
     pub fn total(&self) -> BackupHostTotals {
         let add = |sum: BackupHostTotals, host: &BackupHostTotals| BackupHostTotals {
             accounts: sum.accounts + host.accounts,
+            rooms: sum.rooms + host.rooms,
+            services: sum.services + host.services,
             messages: sum.messages + host.messages,
             files: sum.files + host.files,
         };
         self.hosts.values().fold(self.pending, add)
+    }
+
+    /// Whether these totals agree with those at the end of a backup file.
+    pub(crate) fn agrees_with(&self, end: &Self) -> bool {
+        let [counted, stored] =
+            [self, end].map(|it| it.hosts.iter().map(|(name, host)| (name, host.as_stored())));
+        counted.eq(stored) && self.missing == end.missing
     }
 
     /// Counts messages of the account that is being written or read. They are added to its host's
@@ -53,9 +81,16 @@ impl BackupSummary {
     }
 
     /// Adds a completed account, with its message and file counts, to the totals of its host.
-    pub(crate) fn count_account(&mut self, account: &BareJid) {
-        let host = self.hosts.entry(account.domain().to_owned()).or_default();
-        host.accounts += 1;
+    pub(crate) fn count_account(&mut self, copy: &AccountBackup) {
+        let host = self
+            .hosts
+            .entry(copy.account.domain().to_owned())
+            .or_default();
+        match copy.entity {
+            StoredEntityKind::Account(_) => host.accounts += 1,
+            StoredEntityKind::Room => host.rooms += 1,
+            _ => host.services += 1,
+        }
         host.messages += self.pending.messages;
         host.files += self.pending.files;
         self.missing += self.pending_missing;

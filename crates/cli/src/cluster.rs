@@ -55,7 +55,7 @@ pub(crate) fn execute(
         }),
         ClusterCommand::Check(flag) => check(format.or(flag), &cluster()?),
         ClusterCommand::Rebalance(options) => rebalance(options, config, format),
-        ClusterCommand::Reform { confirm } => reform(confirm.as_deref(), config),
+        ClusterCommand::Reform { confirm } => reform(confirm.as_deref(), config, format),
     }
 }
 

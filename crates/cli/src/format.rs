@@ -55,8 +55,13 @@ impl OutputFormat {
 
     /// Prints the last line of a command that has no other result.
     pub(crate) fn print_done(self, line: &str) -> Result<(), CliError> {
+        self.print_result(line, &serde_json::json!({ "answer": "done" }))
+    }
+
+    /// Prints a result as a line, or as `json`.
+    pub(crate) fn print_result(self, line: &str, json: &Value) -> Result<(), CliError> {
         self.print_progress(line)?;
-        self.print(&serde_json::json!({ "answer": "done" }), |_| String::new())
+        self.print(json, |_| String::new())
     }
 
     /// Prints the answer of an operation.

@@ -1,5 +1,6 @@
 //! The commands that derive from the definitions of `rookery_admin`'s operations.
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use rookery_admin::fields::{RequestField, RequestFieldKind};
 use rookery_admin::{AnyOperation, JsonFields};
@@ -12,7 +13,12 @@ use crate::output;
 use crate::target::AdminRequestTarget;
 
 /// The groups that have only generated commands, with their help texts.
-const GROUPS: [(&str, &str); 9] = [
+const GROUPS: [(&str, &str); 13] = [
+    (
+        "invitation",
+        "Create, list and revoke links that create an account",
+    ),
+    ("name", "List, reserve and release account names"),
     ("session", "List and end sessions, and list failed logins"),
     ("trace", "Follow one account's stanzas"),
     ("roster", "Read and change an account's contacts"),
@@ -20,6 +26,8 @@ const GROUPS: [(&str, &str); 9] = [
     ("vcard", "Read and replace an account's vCard"),
     ("private", "Read and replace an account's private XML"),
     ("message", "Send messages, stanzas and announcements"),
+    ("motd", "Set, show and delete the message of the day"),
+    ("pubsub", "List and delete pubsub and PEP nodes"),
     ("file", "List and delete uploaded files"),
     ("host", "List the served hosts"),
 ];
@@ -96,7 +104,11 @@ pub(crate) fn execute(
     format: OutputFormat,
 ) -> Result<(), CliError> {
     let known = operation.describe().fields;
-    let pairs = known.iter().flat_map(|field| {
+    // An unused switch is left out, because a server of the previous version may not know it.
+    let given = known
+        .iter()
+        .filter(|it| matches.value_source(&it.name) == Some(ValueSource::CommandLine));
+    let pairs = given.flat_map(|field| {
         let texts = matches.get_raw(&field.name).into_iter().flatten();
         texts.map(|text| (field.name.clone(), text.to_string_lossy().into_owned()))
     });

@@ -210,14 +210,17 @@ impl CliCommand {
     /// Whether the command can print JSON for `--output json`.
     fn has_json(&self) -> bool {
         match self {
-            Self::Cluster(command) => !matches!(command, cluster::ClusterCommand::Reform { .. }),
             Self::Config(command) => matches!(command, ConfigCommand::Diff(_)),
             Self::User(_)
             | Self::Room(_)
             | Self::S2s(_)
             | Self::Node(_)
             | Self::Raft(_)
-            | Self::Admin(_) => true,
+            | Self::Admin(_)
+            | Self::Cluster(_)
+            | Self::Backup(_)
+            | Self::Store(_)
+            | Self::Check(_) => true,
             _ => false,
         }
     }
@@ -249,11 +252,11 @@ fn execute(cli: Cli) -> Result<(), CliError> {
         CliCommand::Node(command) => node::execute(command, &load(file)?.config, format),
         CliCommand::Raft(command) => cluster::raft(command, &load(file)?.config, format),
         CliCommand::Admin(command) => admin::execute(command, format),
-        CliCommand::Backup(command) => backup::execute(command, &load(file)?.config),
-        CliCommand::Store(command) => store::execute(command, file),
+        CliCommand::Backup(command) => backup::execute(command, &load(file)?.config, format),
+        CliCommand::Store(command) => store::execute(command, file, format),
         CliCommand::Log(command) => log::execute(command, &load(file)?.config),
         CliCommand::Bench(command) => bench::execute(&command),
-        CliCommand::Check(command) => check::execute(command, || Ok(load(file)?.config)),
+        CliCommand::Check(command) => check::execute(command, || Ok(load(file)?.config), format),
         CliCommand::Metrics(MetricsCommand::List {
             format: MetricsListFormat::Text,
         }) => output::print_document(&documents::metrics_text()?),

@@ -3,13 +3,19 @@
 use rookery_admin::AdminClient;
 
 use crate::exit::CliError;
-use crate::output;
+use crate::format::OutputFormat;
+
 use crate::target::AdminRequestTarget;
 use rookery_config::RookeryConfig;
 use rookery_node::{DataDirectory, NodeError};
+use serde_json::json;
 
 /// Marks this node's cluster as having lost its quorum for good. At its next start, the node forms a new cluster.
-pub(crate) fn reform(confirmed: Option<&str>, config: &RookeryConfig) -> Result<(), CliError> {
+pub(crate) fn reform(
+    confirmed: Option<&str>,
+    config: &RookeryConfig,
+    format: OutputFormat,
+) -> Result<(), CliError> {
     DataDirectory::switch_to_owner(&config.data_dir)?;
     let directory = DataDirectory::prepare(&config.data_dir)?.cluster();
     let failed = |error: rookery_cluster::NodeIdentityError| {
@@ -31,10 +37,14 @@ pub(crate) fn reform(confirmed: Option<&str>, config: &RookeryConfig) -> Result<
         ]));
     }
     rookery_cluster::mark_lost(&directory, &cluster).map_err(failed)?;
-    output::print(&format!(
+    let line = format!(
         "cluster {cluster} is abandoned. Now restart this node gracefully (SIGTERM), so that its sessions \
          survive: it founds a new cluster, which all other nodes join when they restart\n"
-    ))
+    );
+    format.print_result(
+        &line,
+        &json!({ "answer": "abandoned", "cluster": &*cluster }),
+    )
 }
 
 /// Fails if the running node reports that its cluster still has a quorum. A node that is stopped or still joining

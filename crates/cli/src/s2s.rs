@@ -12,10 +12,13 @@ use rookery_config::RookeryConfig;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum S2sCommand {
-    /// List the server-to-server streams of the server or cluster node that runs here
+    /// List the server-to-server streams of all nodes
     List {
         /// List only the streams with this remote domain
         domain: Option<String>,
+        /// Only the streams of the node with this id
+        #[arg(long, value_name = "ID")]
+        node: Option<u64>,
         #[command(flatten)]
         form: JsonFlag,
     },
@@ -33,6 +36,9 @@ pub(crate) enum S2sCommand {
     Close {
         /// The remote domain
         domain: String,
+        /// Only the streams of the node with this id
+        #[arg(long, value_name = "ID")]
+        node: Option<u64>,
     },
 }
 
@@ -42,11 +48,13 @@ pub(crate) fn execute(
     format: OutputFormat,
 ) -> Result<(), CliError> {
     match command {
-        S2sCommand::List { domain, form } => {
-            let answer = AdminRequestTarget::connect(&load()?)?.call(&ListStreams { domain })?;
+        S2sCommand::List { domain, node, form } => {
+            let answer =
+                AdminRequestTarget::connect(&load()?)?.call(&ListStreams { domain, node })?;
             format
                 .or(form)
-                .print(&answer.streams, |streams| table(streams))
+                .print(&answer.streams, |streams| table(streams))?;
+            check_complete(&answer.missing_nodes)
         }
         S2sCommand::Check { domain, from } => {
             let config = load()?;
@@ -54,14 +62,27 @@ pub(crate) fn execute(
             let said = runtime.block_on(Box::pin(check(&config, &domain, from, format)))?;
             format.print_done(&said)
         }
-        S2sCommand::Close { domain } => {
-            let answer = AdminRequestTarget::connect(&load()?)?.call(&CloseStreams { domain })?;
+        S2sCommand::Close { domain, node } => {
+            let answer =
+                AdminRequestTarget::connect(&load()?)?.call(&CloseStreams { domain, node })?;
             format.print(&answer, |answer| match answer.streams {
                 1 => "closing 1 stream\n".to_owned(),
                 streams => format!("closing {streams} streams\n"),
-            })
+            })?;
+            check_complete(&answer.missing_nodes)
         }
     }
+}
+
+fn check_complete(missing_nodes: &[u64]) -> Result<(), CliError> {
+    if missing_nodes.is_empty() {
+        return Ok(());
+    }
+    let nodes: Vec<_> = missing_nodes.iter().map(u64::to_string).collect();
+    Err(CliError::Partial(format!(
+        "these nodes did not answer: {}",
+        nodes.join(", ")
+    )))
 }
 
 async fn check(
@@ -92,12 +113,12 @@ fn table(streams: &[Stream]) -> String {
         let domain = stream.domain.clone().unwrap_or_else(nothing);
         let host = stream.host.clone().unwrap_or_else(nothing);
         let address = stream.address.clone().unwrap_or_else(nothing);
-        let waiting = stream.waiting;
-        format!("{domain:<30} {direction:<4} {waiting:>7}  {address:<24} {host}\n")
+        let (waiting, node) = (stream.waiting, stream.node);
+        format!("{domain:<30} {direction:<4} {waiting:>7}  {address:<24} {host:<30} {node}\n")
     };
     let mut table = format!(
-        "{:<30} {:<4} {:>7}  {:<24} HOST\n",
-        "DOMAIN", "DIR", "WAITING", "ADDRESS"
+        "{:<30} {:<4} {:>7}  {:<24} {:<30} NODE\n",
+        "DOMAIN", "DIR", "WAITING", "ADDRESS", "HOST"
     );
     table.extend(streams.iter().map(line));
     if streams.len() == MAX_LISTED_STREAMS {

@@ -121,7 +121,7 @@ pub(crate) struct FederationAdmin(pub(crate) FederationService);
 // === impl FederationAdmin ===
 
 impl FederationControl for FederationAdmin {
-    fn list(&self, domain: Option<&str>) -> Vec<Stream> {
+    fn list(&self, node: u64, domain: Option<&str>) -> Vec<Stream> {
         let streams = self.0.streams().into_iter().map(|stream| {
             let (domain, host) = stream.domains.unzip();
             Stream {
@@ -134,6 +134,7 @@ impl FederationControl for FederationAdmin {
                 },
                 address: stream.peer.map(|peer| peer.to_string()),
                 waiting: stream.waiting,
+                node,
             }
         });
         let prepared = domain.and_then(|domain| BareJid::parse(domain).ok());

@@ -117,7 +117,7 @@ pub(crate) fn host_uploads(config: &RookeryConfig, host: &str) -> Option<HostUpl
 
 /// The public URL of the HTTP listener: the configured one, else HTTPS on the host, else plain HTTP if the server
 /// is loopback-only.
-fn url(config: &RookeryConfig, host: &str) -> Option<String> {
+pub(crate) fn url(config: &RookeryConfig, host: &str) -> Option<String> {
     let http = &config.listener.http;
     if let Some(url) = &http.url {
         return Some(url.trim_end_matches('/').to_owned());

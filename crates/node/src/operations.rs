@@ -5,9 +5,14 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
-use rookery_admin::{AdminOperations, HealthReporter, LocalNode, SessionControl};
+use rookery_admin::landing::LinkSettings;
+use rookery_admin::{
+    AdminOperations, FederationControl, HealthReporter, LocalNode, LoginMessageQueue,
+    SessionControl,
+};
 use rookery_auth::Authenticator;
 use rookery_delivery::{AccountActors, ForwardedRequestHandler};
+use rookery_extension::VirtualHosts;
 use rookery_shards::AccountRouter;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_web::{NodeHealth, ReadinessGate};
@@ -19,6 +24,7 @@ use crate::cluster::JoinedCluster;
 use crate::context::NodeContext;
 use crate::federation::FederationAdmin;
 use crate::rooms::RoomAdmin;
+use crate::settings::RunningSettings;
 use crate::stores::OpenedStores;
 
 #[derive(Debug)]
@@ -28,6 +34,12 @@ struct SessionAdmin(AccountRouter);
 struct HealthAdmin {
     health: NodeHealth,
     stores: OpenedStores,
+}
+
+#[derive(Debug)]
+struct RunningLinkSettings {
+    settings: RunningSettings,
+    hosts: VirtualHosts,
 }
 
 /// Answers the operations of other nodes.
@@ -45,19 +57,30 @@ impl NodeContext {
         cluster: Option<&JoinedCluster>,
     ) -> AdminOperations {
         let mut services = accounts.admin_services(authenticator);
-        services.node = Some(LocalNode {
-            id: cluster.map_or(1, |cluster| cluster.node.id().0),
-            version: build::VERSION,
-            started: self.clock.unix_millis(),
-            sessions: self.sessions.clone(),
-            failed_logins: authenticator.failed_logins().clone(),
-            homes: Arc::clone(homes),
-            health: Arc::new(HealthAdmin {
-                health: self.health.clone(),
-                stores: accounts.stores.clone(),
-            }),
-            metrics: self.registry.clone(),
-        });
+        services.node =
+            Some(LocalNode {
+                id: cluster.map_or(1, |cluster| cluster.node.id().0),
+                version: build::VERSION,
+                started: self.clock.unix_millis(),
+                sessions: self.sessions.clone(),
+                failed_logins: authenticator.failed_logins().clone(),
+                homes: Arc::clone(homes),
+                health: Arc::new(HealthAdmin {
+                    health: self.health.clone(),
+                    stores: accounts.stores.clone(),
+                }),
+                metrics: self.registry.clone(),
+                streams: self.config.federation.is_enabled().then(
+                    || -> Arc<dyn FederationControl> {
+                        Arc::new(FederationAdmin(self.federation.clone()))
+                    },
+                ),
+                links: Arc::new(RunningLinkSettings {
+                    settings: self.settings.clone(),
+                    hosts: self.hosts.clone(),
+                }),
+                login_messages: LoginMessageQueue::default(),
+            });
         let admins = services.admin_accounts.clone();
         admins.set(self.config.admin.parse_accounts().unwrap_or_default());
         self.settings
@@ -65,9 +88,7 @@ impl NodeContext {
         services.sessions = Some(Arc::new(SessionAdmin(router.clone())));
         services.rooms = Some(Arc::new(RoomAdmin(self.built_in.rooms.clone())));
         services.settings = Some(Arc::new(self.settings.clone()));
-        if self.config.federation.is_enabled() {
-            services.streams = Some(Arc::new(FederationAdmin(self.federation.clone())));
-        }
+
         if let Some(cluster) = cluster {
             services.cluster = Some(Arc::new(ClusterAdmin {
                 node: Arc::clone(&cluster.node),
@@ -77,6 +98,10 @@ impl NodeContext {
         }
         let operations = AdminOperations::new(services, &self.registry);
         self.ad_hoc_administration.open(operations.clone());
+        let sender = operations.clone().send_login_messages();
+        if let Err(error) = self.scopes.node.spawn("login messages", sender) {
+            tracing::error!(%error, "this node sends no messages of the day");
+        }
         if let Some(cluster) = cluster {
             cluster
                 .peer_sessions()
@@ -94,6 +119,20 @@ impl SessionControl for SessionAdmin {
 
     async fn send(&self, stanzas: Vec<Stanza>) {
         self.0.send_all(stanzas).await;
+    }
+}
+
+impl LinkSettings for RunningLinkSettings {
+    fn base_url(&self, host: &str) -> Option<String> {
+        crate::files::url(&self.settings.get(), host)
+    }
+
+    fn accepts_tokens_in_band(&self, host: &str) -> bool {
+        self.hosts.get(host).is_some_and(|it| it.invitations)
+    }
+
+    fn is_reserved(&self, name: &str) -> bool {
+        self.settings.get().features.registration.is_reserved(name)
     }
 }
 

@@ -6,8 +6,8 @@ use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room};
 use rookery_lifecycle::Clock;
 use rookery_muc::room::RoomOverview;
 use rookery_muc::{MucDependencies, MucService, RoomAdminError};
-use rookery_stanza::BareJid;
 use rookery_stanza::payload::data_form::DataForm;
+use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::MetricRegistry;
 
 use crate::{accounts, service_names};
@@ -134,6 +134,10 @@ impl rookery_admin::RoomControl for RoomAdmin {
         reason: Option<String>,
     ) -> Result<(), AdminError> {
         self.0.kick(room, nick, reason).await.map_err(to_room_error)
+    }
+
+    async fn post(&self, room: &BareJid, message: Stanza) -> Result<(), AdminError> {
+        self.0.post(room, message).await.map_err(to_room_error)
     }
 
     async fn configuration(&self, room: &BareJid) -> Result<DataForm, AdminError> {

@@ -13,9 +13,9 @@ use rookery_files::UploadManager;
 use rookery_lifecycle::ListenError;
 use rookery_tls::CertificateStore;
 use rookery_web::{
-    AdmittedHttpClient, BoshForwarder, ClientNotAdmitted, HttpListenerConfig, HttpStreamAcceptor,
-    HttpTransportKind, UpgradedConnection, WebLimits, WebListener, WebListenerDependencies,
-    WebMetrics,
+    AdminApi, AdmittedHttpClient, BoshForwarder, ClientNotAdmitted, HttpListenerConfig,
+    HttpStreamAcceptor, HttpTransportKind, UpgradedConnection, WebLimits, WebListener,
+    WebListenerDependencies, WebMetrics,
 };
 use tokio::io::DuplexStream;
 
@@ -111,6 +111,7 @@ pub(crate) fn listen(
     certificates: &Arc<CertificateStore>,
     files: Option<UploadManager>,
     others: Option<ClusterSessionTransfer>,
+    administration: AdminApi,
 ) -> Result<Option<WebListener>, NodeError> {
     let mut config = context.config.listener.http.clone();
     config.page.get_or_insert(context.is_development);
@@ -134,6 +135,7 @@ pub(crate) fn listen(
             .clone()
             .map(|others| -> Arc<dyn BoshForwarder> { Arc::new(PeerBoshForwarder(others)) }),
         challenges: renewal.challenges(),
+        administration,
         connections: edge::max_http_connections(&context.config),
     };
     match rookery_web::serve(&config, sources, &context.scopes.listeners) {

@@ -1,12 +1,13 @@
 //! XEP-0133: Service Administration. Offers operations as ad-hoc commands to the accounts in `admin.accounts`.
 
 mod commands;
+mod run;
 
 use std::sync::{Arc, OnceLock};
 
 use rookery_extension::{
-    AdHocCommand, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, SupportStatus,
-    SupportedStandard,
+    AccountView, AdHocCommand, Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer,
+    IqContext, PresenceEvent, SessionEventHandler, SupportStatus, SupportedStandard,
 };
 use rookery_stanza::payload::command::{
     AdHocCommandError, AdHocCommandPayload, AdHocCommandStatus,
@@ -14,7 +15,8 @@ use rookery_stanza::payload::command::{
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{Condition, StanzaError};
 
-use self::commands::{COMMANDS, CommandDefinition, CommandRun};
+use self::commands::{COMMANDS, CommandDefinition};
+use self::run::CommandRun;
 use crate::access::{AdminCaller, AdminRole};
 use crate::error::AdminError;
 use crate::executor::AdminOperations;
@@ -50,19 +52,35 @@ impl Feature for ServiceAdministration {
                 title: "Service Administration",
                 version: "1.3.1",
                 status: SupportStatus::Partial,
-                note: "Accounts, sessions, registered and online users, and announcements, for the administrator's own host.",
+                note: "For the administrator's own host. No commands edit the configuration (§4.11, §4.12, §4.29) or stop the server (§4.30, §4.31).",
             }],
             ..FeatureSpec::EMPTY
         }
     }
 
     fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.session_events((*self).clone());
         for definition in COMMANDS {
             registry.command(AdminCommand {
                 definition,
                 feature: (*self).clone(),
             });
         }
+    }
+}
+
+impl SessionEventHandler for ServiceAdministration {
+    fn on_presence(
+        &self,
+        event: PresenceEvent<'_>,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        if event.initial
+            && let Some(operations) = self.0.get()
+        {
+            operations.queue_login_messages(account.jid);
+        }
+        Vec::new()
     }
 }
 
@@ -85,14 +103,7 @@ impl AdHocCommand for AdminCommand {
         else {
             return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         };
-        if command.form.is_none() && !definition.fields.is_empty() {
-            let form = [form(definition).to_element()];
-            return IqAnswer::Now(Ok(Some(command.answer(
-                AdHocCommandStatus::Executing,
-                SESSION,
-                form,
-            ))));
-        }
+        let needs_form = command.form.is_none() && !definition.fields.is_empty();
         let host = context.host.name().to_owned();
         let caller = AdminCaller {
             name: context.from.bare().to_string(),
@@ -105,10 +116,11 @@ impl AdHocCommand for AdminCommand {
             .clone()
             .unwrap_or_else(|| DataForm::new(FormType::Submit));
         let is_missing = |name| form.value(name).is_none_or(str::is_empty);
-        if definition
-            .fields
-            .iter()
-            .any(|field| field.is_required && is_missing(field.name))
+        if !needs_form
+            && definition
+                .fields
+                .iter()
+                .any(|field| field.is_required && is_missing(field.name))
         {
             return IqAnswer::Now(Err(AdHocCommandError::BadPayload.into()));
         }
@@ -119,6 +131,18 @@ impl AdHocCommand for AdminCommand {
                 host,
                 form,
             };
+            if needs_form {
+                let lines = run
+                    .current_text(definition.action)
+                    .await
+                    .map_err(stanza_error)?;
+                let form = [input_form(definition, &lines).to_element()];
+                return Ok(Some(command.answer(
+                    AdHocCommandStatus::Executing,
+                    SESSION,
+                    form,
+                )));
+            }
             let result = run.execute(definition.action).await.map_err(stanza_error)?;
             let result = result.unwrap_or_else(|| AdHocCommandPayload::note("Done."));
             Ok(Some(command.answer(
@@ -130,14 +154,15 @@ impl AdHocCommand for AdminCommand {
     }
 }
 
-fn form(definition: &CommandDefinition) -> DataForm {
+/// Builds the form of a command. `lines` is the text that the command edits, if any.
+fn input_form(definition: &CommandDefinition, lines: &[String]) -> DataForm {
     let fields = definition.fields.iter().map(|field| {
         let mut input = FormField::new(field.name)
             .with_type(field.kind)
             .with_label(field.label);
         input.required = field.is_required;
         if field.kind != FormFieldType::ListSingle {
-            return input;
+            return input.with_values(lines.to_vec());
         }
         ["25", "50", "75", "100", "150", "200", "none"]
             .into_iter()

@@ -74,6 +74,9 @@ pub(super) fn label(name: &str) -> String {
     let words = name.split('_').map(|word| match word {
         "jid" => "JID",
         "xml" => "XML",
+        "url" => "URL",
+        "uri" => "URI",
+        "motd" => "message of the day",
         "vcard" => "vCard",
         "shut" => "closed gates",
         other => other,

@@ -38,7 +38,15 @@ pub(super) const PAGES: &[Page] = &[
         subject: None,
         filters: &["query", "host"],
         sections: &[("Accounts", "search_users")],
-        actions: &["add_user", "announce", "remove_unused_users"],
+        actions: &[
+            "add_user",
+            "create_invitation",
+            "list_invitations",
+            "list_reserved_names",
+            "announce",
+            "set_motd",
+            "remove_unused_users",
+        ],
     },
     Page {
         path: "user",
@@ -52,6 +60,7 @@ pub(super) const PAGES: &[Page] = &[
         ],
         actions: &[
             "set_password",
+            "create_reset_link",
             "disconnect",
             "ban_user",
             "unban_user",
@@ -91,6 +100,7 @@ pub(super) const PAGES: &[Page] = &[
         sections: &[("Room", "show_room"), ("Options", "list_room_options")],
         actions: &[
             "configure_room",
+            "post_to_room",
             "set_affiliation",
             "erase_messages",
             "destroy_room",
@@ -101,7 +111,7 @@ pub(super) const PAGES: &[Page] = &[
         title: "Federation",
         subject: None,
         filters: &["domain"],
-        sections: &[("Streams of this node", "list_streams")],
+        sections: &[("Streams", "list_streams")],
         actions: &[],
     },
 ];
@@ -145,6 +155,13 @@ pub(super) fn row_actions(operation: &str, table: &str) -> Vec<RowAction> {
         ("list_sessions", "sessions") => vec![action("Disconnect", "disconnect", "jid", "jid")],
         ("list_contacts", "contacts") => {
             vec![action("Remove", "remove_contact", "contact", "contact")]
+        }
+        ("list_invitations", "invitations") => {
+            vec![action("Revoke", "revoke_invitation", "id", "id")]
+        }
+        ("list_reserved_names", "names") => vec![action("Release", "release_name", "jid", "jid")],
+        ("list_pubsub_nodes", "nodes") => {
+            vec![action("Delete", "delete_pubsub_node", "node", "node")]
         }
         ("list_files", "files") => vec![action("Delete", "delete_file", "file", "file")],
         ("list_streams", "streams") => vec![action("Close", "close_streams", "domain", "domain")],

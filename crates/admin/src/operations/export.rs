@@ -19,7 +19,13 @@ const PAGE_MESSAGES: usize = 500;
 /// The cursor of the messages that await delivery and are not archived. They follow the archive.
 const OFFLINE: &str = "offline:";
 /// Record kinds that hold secrets, or that the export shows in another form.
-const OMITTED_KINDS: [&str; 4] = ["account_status", "client", "invitation", "push"];
+const OMITTED_KINDS: [&str; 5] = [
+    "account_status",
+    "client",
+    "invitation",
+    "password_reset",
+    "push",
+];
 
 /// Export an account's contacts, records and messages.
 ///

@@ -80,7 +80,7 @@ impl Operation for SendStanza {
 }
 
 /// Builds a message with a random id.
-pub(super) fn message(kind: MessageType, body: &str, subject: Option<&str>) -> AdminResult<Stanza> {
+pub(crate) fn message(kind: MessageType, body: &str, subject: Option<&str>) -> AdminResult<Stanza> {
     let text = |name, text| Element::new(name, ns::CLIENT).with_text(text);
     let mut message = Stanza::message(kind).with_id(format!("{:016x}", random_id()?));
     if let Some(subject) = subject {

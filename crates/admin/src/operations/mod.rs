@@ -7,7 +7,11 @@ mod cluster;
 mod export;
 mod failed_logins;
 mod files;
-mod messages;
+mod links;
+pub(crate) mod messages;
+mod motd;
+mod pubsub;
+mod reserved_names;
 mod room_options;
 mod rooms;
 mod roster;
@@ -50,6 +54,13 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<bans::UnbanUser>(),
     AnyOperation::of::<export::ExportUser>(),
     AnyOperation::of::<unused_users::RemoveUnusedUsers>(),
+    AnyOperation::of::<reserved_names::ListReservedNames>(),
+    AnyOperation::of::<reserved_names::ReserveName>(),
+    AnyOperation::of::<reserved_names::ReleaseName>(),
+    AnyOperation::of::<links::CreateInvitation>(),
+    AnyOperation::of::<links::ListInvitations>(),
+    AnyOperation::of::<links::RevokeInvitation>(),
+    AnyOperation::of::<links::CreateResetLink>(),
     AnyOperation::of::<sessions::ListSessions>(),
     AnyOperation::of::<sessions::Disconnect>(),
     AnyOperation::of::<failed_logins::ListFailedLogins>(),
@@ -70,6 +81,9 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<messages::SendMessage>(),
     AnyOperation::of::<messages::SendStanza>(),
     AnyOperation::of::<announce::Announce>(),
+    AnyOperation::of::<motd::SetMotd>(),
+    AnyOperation::of::<motd::ShowMotd>(),
+    AnyOperation::of::<motd::DeleteMotd>(),
     AnyOperation::of::<ListRooms>(),
     AnyOperation::of::<ShowRoom>(),
     AnyOperation::of::<CreateRoom>(),
@@ -77,8 +91,11 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<SetAffiliation>(),
     AnyOperation::of::<rooms::EraseMessages>(),
     AnyOperation::of::<rooms::KickOccupant>(),
+    AnyOperation::of::<rooms::PostToRoom>(),
     AnyOperation::of::<room_options::ListRoomOptions>(),
     AnyOperation::of::<room_options::ConfigureRoom>(),
+    AnyOperation::of::<pubsub::ListPubsubNodes>(),
+    AnyOperation::of::<pubsub::DeletePubsubNode>(),
     AnyOperation::of::<ListHosts>(),
     AnyOperation::of::<server::NodeHealth>(),
     AnyOperation::of::<CompareSettings>(),
@@ -97,6 +114,9 @@ pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
     AnyNodeQuery::of::<sessions::ListSessions>(),
     AnyNodeQuery::of::<sessions::Disconnect>(),
     AnyNodeQuery::of::<failed_logins::ListFailedLogins>(),
+    AnyNodeQuery::of::<motd::ReloadMessages>(),
+    AnyNodeQuery::of::<ListStreams>(),
+    AnyNodeQuery::of::<CloseStreams>(),
     AnyNodeQuery::of::<trace::StartTrace>(),
     AnyNodeQuery::of::<trace::ShowTrace>(),
     AnyNodeQuery::of::<trace::DiscardTrace>(),

@@ -1,7 +1,8 @@
 //! Lists, creates, moderates and destroys rooms.
 
-use rookery_stanza::BareJid;
+use rookery_stanza::{BareJid, MessageType};
 
+use super::messages::message;
 use super::prelude::*;
 use crate::rooms::{MAX_ROOMS_PER_PAGE, Room};
 
@@ -190,6 +191,30 @@ impl Operation for KickOccupant {
         cx.rooms()?
             .kick(&self.jid.0, &self.nick, self.reason)
             .await?;
+        Ok(Done {})
+    }
+}
+
+/// Post a message from the room itself. The answer comes when it is archived.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PostToRoom {
+    /// The room's JID.
+    jid: BareAddress,
+    /// The text of the message.
+    body: String,
+}
+
+impl Operation for PostToRoom {
+    type Answer = Done;
+    const SPEC: OperationSpec = OperationSpec::write("post_to_room", "done", ADMINS)
+        .host_field("jid")
+        .command("room", "post")
+        .message("posted to {jid}");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
+        let message = message(MessageType::Groupchat, &self.body, None)?;
+        cx.rooms()?.post(&self.jid.0, message).await?;
         Ok(Done {})
     }
 }

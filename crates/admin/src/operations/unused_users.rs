@@ -98,6 +98,7 @@ impl RemoveUnusedUsers {
         if self.confirmed {
             DeleteUser {
                 jid: account.to_string(),
+                reserve: false,
             }
             .run(cx)
             .await?;

@@ -41,6 +41,9 @@ impl Operation for AddUser {
 pub struct DeleteUser {
     /// The account's JID.
     pub jid: String,
+    /// Keep the name reserved, even without the setting `auth.reserve_deleted_names`.
+    #[serde(default)]
+    pub reserve: bool,
 }
 
 impl Operation for DeleteUser {
@@ -53,6 +56,13 @@ impl Operation for DeleteUser {
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         cx.check_sessions_can_end()?;
         let account = BareJid::parse(&self.jid).map_err(AccountError::from)?;
+        if self.reserve {
+            cx.check_account(&account).await?;
+            cx.accounts
+                .host_records(account.domain())
+                .reserve(&account)
+                .await?;
+        }
         // End the sessions first, while the server still knows the account's contacts and can send them unavailable
         // presence.
         cx.end_sessions(&account).await;
@@ -90,11 +100,7 @@ impl Operation for SetPassword {
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         cx.check_sessions_can_end()?;
         let account = cx.accounts.parse_account_jid(&self.jid)?;
-        if cx.is_admin_account(&account) && cx.caller.role != AdminRole::Admin {
-            let reason =
-                "this account is in admin.accounts, so this needs the role admin".to_owned();
-            return Err(AdminError::Forbidden { reason });
-        }
+        cx.check_may_set_password(&account)?;
         cx.accounts.set_password(&self.jid, self.password.0).await?;
         cx.end_sessions(&account).await;
         Ok(Done {})

@@ -164,7 +164,7 @@ impl BackupTotalsProto {
     pub(super) fn of(summary: &BackupSummary) -> Self {
         let host = |(name, host): (&String, &BackupHostTotals)| HostTotalsProto {
             name: name.clone(),
-            accounts: host.accounts,
+            accounts: host.as_stored().accounts,
             messages: host.messages,
             files: host.files,
         };
@@ -190,6 +190,7 @@ impl BackupTotalsProto {
                     accounts,
                     messages,
                     files,
+                    ..BackupHostTotals::default()
                 },
             )
         };

@@ -11,17 +11,20 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use rookery_backup::{
-    AtomicFile, BackupError, BackupHeader, BackupReader, BackupSource, BackupSummary, create,
+    AtomicFile, BackupError, BackupHeader, BackupHostTotals, BackupReader, BackupSource,
+    BackupSummary, create,
 };
 use rookery_files::UploadManager;
 use rookery_lifecycle::Clock;
 use rookery_stanza::date;
 use rookery_storage::backup::UploadBackupStore;
 use rookery_telemetry::MetricRegistry;
+use serde_json::{Value, json};
 
 use self::progress::BackupProgressLine;
 use self::restore::RestoreJob;
 use crate::exit::CliError;
+use crate::format::OutputFormat;
 use crate::output;
 use crate::store::StoreReader;
 use rookery_config::RookeryConfig;
@@ -65,25 +68,41 @@ enum BackupDestination {
     Stdout(io::Stdout),
 }
 
-pub(crate) fn execute(command: BackupCommand, config: &RookeryConfig) -> Result<(), CliError> {
+pub(crate) fn execute(
+    command: BackupCommand,
+    config: &RookeryConfig,
+    format: OutputFormat,
+) -> Result<(), CliError> {
     match command {
-        BackupCommand::Create { file, uploads } => write(&file, config, uploads),
-        BackupCommand::Verify { file } => output::print_document(&format_summary(&verify(&file)?)),
+        BackupCommand::Create { file, uploads } => write(&file, config, uploads, format),
+        BackupCommand::Verify { file } => {
+            output::print_document(&format_summary(&verify(&file)?, format))
+        }
         BackupCommand::Restore {
             file,
             account,
             host,
-        } => RestoreJob::new(&file, config, account, host)?.execute(),
+        } => RestoreJob::new(&file, config, account, host)?.execute(format),
     }
 }
 
-fn write(file: &Path, config: &RookeryConfig, uploads: bool) -> Result<(), CliError> {
+fn write(
+    file: &Path,
+    config: &RookeryConfig,
+    uploads: bool,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    if format == OutputFormat::Json && file == Path::new("-") {
+        return Err(CliError::Usage(
+            "--output json needs standard output: write the backup to a file".to_owned(),
+        ));
+    }
     let name = file.display().to_string();
     let into = BackupDestination::begin(file).map_err(|error| unwritable(&name, &error))?;
     let is_standard = matches!(into, BackupDestination::Stdout(_));
     let (into, summary) = read_store(config, uploads, into, &name)?;
     into.commit().map_err(|error| unwritable(&name, &error))?;
-    let text = format_summary(&summary);
+    let text = format_summary(&summary, format);
     if is_standard {
         text.lines().for_each(output::print_error);
     } else {
@@ -150,13 +169,25 @@ fn open_uploads(
     files.ok_or_else(|| CliError::Refused(none.to_owned()))
 }
 
-/// Formats the counts of a backup or a restore. Uploads appear only if there are some.
-fn counts(accounts: u64, messages: u64, files: u64) -> String {
-    let text = format!("accounts: {accounts}; messages: {messages}");
-    match files {
-        0 => text,
-        _ => format!("{text}; uploads: {files}"),
-    }
+/// Formats the counts of a backup or a restore. Rooms, services and uploads appear only if there are some.
+fn counts(totals: &BackupHostTotals) -> String {
+    let shown = named_counts(totals)
+        .filter(|(name, count)| *count > 0 || ["accounts", "messages"].contains(name));
+    let shown: Vec<_> = shown
+        .map(|(name, count)| format!("{name}: {count}"))
+        .collect();
+    shown.join("; ")
+}
+
+fn named_counts(totals: &BackupHostTotals) -> impl Iterator<Item = (&'static str, u64)> {
+    [
+        ("accounts", totals.accounts),
+        ("rooms", totals.rooms),
+        ("services", totals.services),
+        ("messages", totals.messages),
+        ("uploads", totals.files),
+    ]
+    .into_iter()
 }
 
 /// Reads and verifies a whole backup.
@@ -193,15 +224,29 @@ fn unwritable(name: &str, error: &io::Error) -> CliError {
 }
 
 /// Formats the summary of a backup.
-fn format_summary(summary: &BackupSummary) -> String {
+fn format_summary(summary: &BackupSummary, format: OutputFormat) -> String {
     let made = date::format(i64::try_from(summary.created_at / 1000 * 1000).unwrap_or(i64::MAX));
-    let mut text = format!("made at {made} by rookery {}\n", summary.version);
-    let counted =
-        |host: &rookery_backup::BackupHostTotals| counts(host.accounts, host.messages, host.files);
-    for (name, host) in &summary.hosts {
-        text.extend([name, ": ", &counted(host), "\n"]);
+    if format == OutputFormat::Json {
+        let hosts = summary
+            .hosts
+            .iter()
+            .map(|(name, host)| (name, named_counts(host).collect::<Value>()));
+        let json = json!({
+            "answer": "backup",
+            "created": made,
+            "version": summary.version,
+            "hosts": hosts.collect::<Value>(),
+            "total": named_counts(&summary.total()).collect::<Value>(),
+            "missing": summary.missing,
+        });
+        return format!("{json:#}\n");
     }
-    text.extend(["in all: ", &counted(&summary.total()), "\n"]);
+    let mut text = format!("made at {made} by rookery {}\n", summary.version);
+
+    for (name, host) in &summary.hosts {
+        text.extend([name, ": ", &counts(host), "\n"]);
+    }
+    text.extend(["in all: ", &counts(&summary.total()), "\n"]);
     text
 }
 

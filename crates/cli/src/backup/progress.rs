@@ -29,7 +29,7 @@ impl BackupProgressLine {
     /// Shows the current counts, at most once per interval.
     pub(super) fn update(&mut self, summary: &BackupSummary) {
         let total = summary.total();
-        self.show(|| super::counts(total.accounts, total.messages, total.files));
+        self.show(|| super::counts(&total));
     }
 
     /// Shows a line of text, at most once per interval.

@@ -10,7 +10,8 @@ use std::path::Path;
 
 use rookery_admin::AdminClient;
 use rookery_backup::{
-    BackupReader, BackupSummary, RestoreScope, RestoreSummary, RestoreTarget, restore,
+    BackupHostTotals, BackupReader, BackupSummary, RestoreScope, RestoreSummary, RestoreTarget,
+    restore,
 };
 use rookery_files::UploadManager;
 use rookery_stanza::BareJid;
@@ -20,11 +21,13 @@ use rookery_storage_embedded::{
     StoreLockError,
 };
 use rookery_telemetry::MetricRegistry;
+use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::progress::BackupProgressLine;
-use super::{counts, failed, verify};
+use super::{counts, failed, named_counts, verify};
 use crate::exit::CliError;
+use crate::format::OutputFormat;
 use crate::output;
 use crate::store::import_target;
 use rookery_config::{RookeryConfig, StoreKind};
@@ -74,7 +77,7 @@ impl<'a> RestoreJob<'a> {
         })
     }
 
-    pub(super) fn execute(mut self) -> Result<(), CliError> {
+    pub(super) fn execute(mut self, format: OutputFormat) -> Result<(), CliError> {
         // A restore needs a stopped server, except for a partial restore into a shared store, which only adds missing
         // accounts.
         let may_run =
@@ -97,28 +100,43 @@ impl<'a> RestoreJob<'a> {
                 with_note(failure, rest)
             })?
         };
-        self.report(&restored)
+        self.report(&restored, format)
     }
 
-    fn report(&self, restored: &RestoreSummary) -> Result<(), CliError> {
+    fn report(&self, restored: &RestoreSummary, format: OutputFormat) -> Result<(), CliError> {
         let RestoreSummary {
             accounts,
+            rooms,
+            services,
             messages,
             files,
             skipped_files,
             existing,
-        } = restored;
-        if *accounts > 0 || self.scope == RestoreScope::All {
-            let counts = counts(*accounts, *messages, *files);
-            output::print(&format!("restored: {counts}\n"))?;
+        } = *restored;
+        let entities = accounts + rooms + services;
+        if entities > 0 || self.scope == RestoreScope::All {
+            let totals = BackupHostTotals {
+                accounts,
+                rooms,
+                services,
+                messages,
+                files,
+            };
+            let json = json!({
+                "answer": "restored",
+                "total": named_counts(&totals).collect::<Value>(),
+                "existing": existing,
+                "skipped_uploads": skipped_files,
+            });
+            format.print_result(&format!("restored: {}", counts(&totals)), &json)?;
         }
-        if *skipped_files > 0 {
+        if skipped_files > 0 {
             return Err(CliError::Partial(format!(
                 "{skipped_files} uploads were left out: this server stores none, or its secret differs from the \
                  backup's, so their links would not work"
             )));
         }
-        match (accounts, existing) {
+        match (entities, existing) {
             (0, 0) if self.scope != RestoreScope::All => {
                 Err(CliError::Refused("the backup has no such account".to_owned()))
             }

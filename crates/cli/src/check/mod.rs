@@ -16,9 +16,11 @@ use rookery_stanza::BareJid;
 use tokio::runtime::Runtime;
 
 use crate::exit::CliError;
-use crate::{documents, import, output};
+use crate::format::OutputFormat;
+use crate::{documents, import};
 use addresses::{look_up, with_nodes};
 use rookery_config::RookeryConfig;
+use serde_json::json;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CheckCommand {
@@ -76,6 +78,7 @@ pub(crate) struct CheckClientArgs {
 pub(crate) fn execute(
     command: CheckCommand,
     load: impl FnOnce() -> Result<RookeryConfig, CliError>,
+    format: OutputFormat,
 ) -> Result<(), CliError> {
     let runtime = || Runtime::new().map_err(|error| CliError::Failed(error.to_string()));
     let said = match command {
@@ -102,7 +105,16 @@ pub(crate) fn execute(
             runtime()?.block_on(Box::pin(with_nodes(&nodes, check)))
         }
     };
-    output::print(&format!("{}\n", said?))
+    match said {
+        Ok(line) => format.print_result(&line, &json!({ "answer": "passed", "details": line })),
+        Err(error) => {
+            let details = error.lines().join("\n");
+            format.print(&json!({ "answer": "failed", "details": details }), |_| {
+                String::new()
+            })?;
+            Err(error)
+        }
+    }
 }
 
 async fn check_login(server: Option<String>, client: &CheckClientArgs) -> Result<String, CliError> {

@@ -6,13 +6,18 @@ use rookery_admin::AdminClient;
 use rookery_backup::{ComparisonReport, CopyProgress, compare, copy};
 use rookery_config::{ConfigSources, RookeryConfig, StoreKind};
 use rookery_node::DataDirectory;
+use serde_json::json;
 
 use super::{StoreReader, import_target, open};
 use crate::backup::progress::BackupProgressLine;
 use crate::exit::CliError;
-use crate::output;
+use crate::format::OutputFormat;
 
-pub(super) fn execute(source: &RookeryConfig, to: PathBuf) -> Result<(), CliError> {
+pub(super) fn execute(
+    source: &RookeryConfig,
+    to: PathBuf,
+    format: OutputFormat,
+) -> Result<(), CliError> {
     // A variable such as `ROOKERY_STORE__KIND` describes the source.
     let sources = ConfigSources {
         file: Some(to),
@@ -24,7 +29,7 @@ pub(super) fn execute(source: &RookeryConfig, to: PathBuf) -> Result<(), CliErro
     let into = DataDirectory::prepare(&target.data_dir)?;
     let report = rookery_node::control_runtime(source)?.block_on(async {
         let reader = StoreReader::open(source, &from).await?;
-        let report = copy_and_compare(&reader, &target, &into).await;
+        let report = copy_and_compare(&reader, &target, &into, format).await;
         reader.close().await;
         report
     })?;
@@ -32,7 +37,7 @@ pub(super) fn execute(source: &RookeryConfig, to: PathBuf) -> Result<(), CliErro
         // Login tokens, upload URLs and occupant ids derive from the secret.
         into.replace_secret(&from.secret()?)?;
     }
-    conclude(&report)
+    conclude(&report, format)
 }
 
 fn check_stores(source: &RookeryConfig, target: &RookeryConfig) -> Result<(), CliError> {
@@ -67,6 +72,7 @@ async fn copy_and_compare(
     source: &StoreReader,
     target: &RookeryConfig,
     directory: &DataDirectory,
+    format: OutputFormat,
 ) -> Result<ComparisonReport, CliError> {
     let interrupted =
         |error| CliError::Failed(format!("{error}; run the command again to continue"));
@@ -76,7 +82,7 @@ async fn copy_and_compare(
     let copied = copy(source.source(), import_target(&stores), show).await;
     stores.close().await;
     drop(line);
-    output::print(&format!("{}\n", describe(&copied.map_err(interrupted)?)))?;
+    format.print_progress(&describe(&copied.map_err(interrupted)?))?;
 
     // Read the target as its server will: after it was closed.
     let target = StoreReader::open(target, directory).await?;
@@ -100,7 +106,7 @@ fn describe(progress: &CopyProgress) -> String {
     )
 }
 
-fn conclude(report: &ComparisonReport) -> Result<(), CliError> {
+fn conclude(report: &ComparisonReport, format: OutputFormat) -> Result<(), CliError> {
     let ComparisonReport {
         accounts,
         messages,
@@ -116,9 +122,9 @@ fn conclude(report: &ComparisonReport) -> Result<(), CliError> {
             examples.join(", ")
         )));
     }
-    output::print(&format!(
-        "equal in both stores: accounts: {accounts}; messages: {messages}\n"
-    ))?;
+    let line = format!("equal in both stores: accounts: {accounts}; messages: {messages}");
+    let json = json!({ "answer": "copied", "entities": accounts, "messages": messages, "missing": damaged });
+    format.print_result(&line, &json)?;
     if *damaged > 0 {
         return Err(CliError::Partial(format!(
             "{damaged} messages cannot be read in the source, and were not copied: `rookery log check` names them"

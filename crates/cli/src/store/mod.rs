@@ -11,9 +11,11 @@ use rookery_node::{DataDirectory, NodeError, OpenedStoreBackend, OpenedStores, S
 use rookery_storage_embedded::EmbeddedBackupSource;
 use rookery_storage_postgres::{SCHEMA_VERSION, schema_script};
 use rookery_telemetry::MetricRegistry;
+use serde_json::json;
 use tokio::runtime::Handle;
 
 use crate::exit::CliError;
+use crate::format::OutputFormat;
 use crate::{load, output};
 
 #[derive(Debug, Subcommand)]
@@ -40,12 +42,20 @@ pub(crate) enum StoreReader {
     Shared(std::sync::Arc<dyn SharedBackend>),
 }
 
-pub(crate) fn execute(command: StoreCommand, file: Option<PathBuf>) -> Result<(), CliError> {
+pub(crate) fn execute(
+    command: StoreCommand,
+    file: Option<PathBuf>,
+    format: OutputFormat,
+) -> Result<(), CliError> {
     match command {
-        StoreCommand::Copy { to } => copy::execute(&load(file)?.config, to),
+        StoreCommand::Copy { to } => copy::execute(&load(file)?.config, to, format),
         StoreCommand::Schema { after } if after > SCHEMA_VERSION => Err(CliError::Usage(format!(
             "--after: this server knows schema versions up to {SCHEMA_VERSION}"
         ))),
+        StoreCommand::Schema { after } if format == OutputFormat::Json => format.print_result(
+            "",
+            &json!({ "answer": "schema", "version": SCHEMA_VERSION, "sql": schema_script(after) }),
+        ),
         StoreCommand::Schema { after } => output::print_document(&schema_script(after)),
     }
 }

@@ -146,7 +146,8 @@ impl ServerNode {
         let component = context.components(arbiters, &router, cluster.as_ref())?;
         saved_sessions::restore(&saved_sessions, expected, &router, context).await?;
         let listening = clients.start_accepting()?;
-        let web = web::listen(context, listening.web(), certificates, files, others)?;
+        let (acceptor, api) = (listening.web(), administration.clone());
+        let web = web::listen(context, acceptor, certificates, files, others, api)?;
         administration.open(operations.clone());
         watch.lap(StartupPhase::Listeners);
         let handover = JoinedCluster::serve(cluster.as_ref(), context, &router, &listening).await?;

@@ -21,18 +21,20 @@ const ALLOWED: [(&str, &str); 6] = [
     (
         "viewer support",
         "user_exists list_users search_users show_user list_sessions list_failed_logins list_rooms show_room \
-         list_room_options",
+         list_room_options list_reserved_names list_invitations show_motd",
     ),
     (
         "support",
         "set_password ban_user unban_user disconnect start_trace show_trace list_contacts set_contact remove_contact \
          list_blocked block unblock show_vcard set_vcard show_private_xml set_private_xml set_affiliation \
-         erase_messages kick_occupant configure_room list_files delete_file",
+         erase_messages kick_occupant configure_room list_files delete_file revoke_invitation create_reset_link \
+         list_pubsub_nodes delete_pubsub_node",
     ),
     (
         "",
         "add_user delete_user import_users export_user remove_unused_users send_message send_stanza announce \
-         create_room destroy_room remove_node",
+         create_room destroy_room remove_node reserve_name release_name create_invitation set_motd delete_motd \
+         post_to_room",
     ),
 ];
 

@@ -11,7 +11,7 @@ const DAVE: &str =
     "accountjid=dave@localhost password=r0m30-and-juliet password-verify=r0m30-and-juliet";
 
 /// Commands in order: the node, the submitted values, and a text that the reply must have.
-const EXCHANGES: [(&str, Option<&str>, &str); 14] = [
+const EXCHANGES: [(&str, Option<&str>, &str); 23] = [
     ("add-user", None, "var='password-verify'"),
     ("add-user", Some("accountjid=dave@localhost"), "bad-payload"),
     (
@@ -48,6 +48,19 @@ const EXCHANGES: [(&str, Option<&str>, &str); 14] = [
         Some("accountjids=alice@localhost"),
         "Z</value>",
     ),
+    ("get-active-users-num", None, "<value>2</value>"),
+    ("get-idle-users-num", None, "<value>0</value>"),
+    (
+        "get-active-users",
+        Some("max_items=1"),
+        "'><value>alice@localhost</value></field>",
+    ),
+    ("set-motd", Some("motd=good,day"), "completed"),
+    ("edit-motd", None, "<value>good</value><value>day</value>"),
+    ("delete-motd", None, "completed"),
+    ("set-welcome", Some("welcome=hello"), "completed"),
+    ("set-welcome", None, "<value>hello</value>"),
+    ("delete-welcome", None, "completed"),
     ("announce", Some("announcement=one,two"), "completed"),
     (
         "end-user-session",
@@ -85,6 +98,14 @@ async fn command(client: &mut Client, node: &str, values: Option<&str>) -> Strin
         .await
         .unwrap();
     expect(client, "id='c'").await
+}
+
+async fn assert_alice_and_dave_are_banned(admin: &mut Client) {
+    let reply = command(admin, "get-disabled-users-list", Some("max_items=none")).await;
+    assert!(
+        reply.contains("'><value>alice@localhost</value><value>dave@localhost</value></field>"),
+        "{reply}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,6 +192,7 @@ async fn the_commands_work_for_users_on_other_nodes() {
     )
     .await;
     expect(&mut laptop, "not-authorized").await;
+    assert_alice_and_dave_are_banned(&mut admin).await;
     third.log_in("dave", "pc").await.unwrap_err();
     command(
         &mut admin,

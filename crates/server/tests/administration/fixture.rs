@@ -134,3 +134,40 @@ pub(crate) async fn online(server: &Server, user: &str, resource: &str) -> Clien
     client.become_available(0).await.unwrap();
     client
 }
+
+/// Registers in-band, after presenting `token`. Returns the first error, or else the result, as XML.
+pub(crate) async fn register(server: &Server, name: &str, token: Option<&str>) -> String {
+    let mut client = Client::connect(server.c2s).await.unwrap();
+    client.open("localhost").await.unwrap();
+    client
+        .start_tls(&server.trust(&[]).unwrap(), "localhost")
+        .await
+        .unwrap();
+    client.open("localhost").await.unwrap();
+    let preauth = token.map(|token| format!("<preauth xmlns='urn:xmpp:pars:0' token='{token}'/>"));
+    let query = format!(
+        "<query xmlns='jabber:iq:register'><username>{name}</username><password>{}</password></query>",
+        Server::PASSWORD
+    );
+    let mut reply = String::new();
+    for payload in preauth.into_iter().chain([query]) {
+        client
+            .send(format!("<iq type='set' id='r'>{payload}</iq>"))
+            .await
+            .unwrap();
+        reply = expect(&mut client, "id='r'").await;
+        if reply.contains("<error") {
+            break;
+        }
+    }
+    reply
+}
+
+/// The usual options, with one more setting for the host `localhost`.
+pub(crate) fn options_with(host_setting: &str) -> ServerOptions {
+    let (mut options, host) = (options(), "name = \"localhost\"\n");
+    options.extra = options
+        .extra
+        .replace(host, &format!("{host}{host_setting}\n"));
+    options
+}

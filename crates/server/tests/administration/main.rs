@@ -6,6 +6,8 @@ mod ad_hoc;
 mod console;
 mod files;
 mod fixture;
+mod host_data;
+mod links;
 mod manual;
 mod messages;
 mod sessions;

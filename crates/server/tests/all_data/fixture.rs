@@ -104,7 +104,7 @@ async fn unauthenticated(server: &Server) -> Client {
 
 /// Starts a server and fills it. Alice stays connected, because some records exist only while she is online.
 pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
-    // The previous release has no SIP gateway.
+    // The previous release has no SIP gateway, and no records of hosts.
     let has_gateway = options.program.is_none();
     if has_gateway {
         options.extra.push_str(SIP);
@@ -156,7 +156,22 @@ pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     add_room_and_service(&mut alice).await;
     add_logins(&server, &mut alice).await;
     add_upload(&server, &mut alice).await;
+    if has_gateway {
+        add_administration(&server);
+    }
     (server, alice)
+}
+
+/// Adds the records of the host, and a password reset.
+fn add_administration(server: &Server) {
+    for line in [
+        "name reserve former@localhost",
+        "invitation create localhost",
+        "motd set localhost hello",
+        "user reset-link alice@localhost",
+    ] {
+        crate::run(server, &line.split(' ').collect::<Vec<_>>());
+    }
 }
 
 /// Adds roster items in each state, a tombstone, archived and offline messages, and records about remote contacts.

@@ -84,6 +84,19 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_ev
         server.restart().await.unwrap();
         fixture::check(server).await;
         assert!(fixture::has_upload(server).await);
+        // The host's own records are in force, and are no account.
+        let added = server
+            .command(&[
+                "user",
+                "add",
+                "former@localhost",
+                "--password",
+                Server::PASSWORD,
+            ])
+            .unwrap();
+        assert!(String::from_utf8_lossy(&added.stderr).contains("reserved"));
+        let listed = server.command(&["user", "list"]).unwrap().stdout;
+        assert!(listed.starts_with(b"alice@localhost\n"));
     }
 }
 

@@ -9,6 +9,7 @@ mod files;
 mod forwarded;
 mod handshake;
 mod host_meta;
+mod landing;
 mod metrics;
 mod page;
 mod streams;
@@ -45,11 +46,14 @@ pub use streams::{
     UpgradedConnection,
 };
 
-use crate::listening;
+use crate::{AdminApi, listening};
 
 /// URL paths of the WebSocket and BOSH endpoints.
 const WEBSOCKET_PATH: &str = "/xmpp-websocket";
 const BOSH_PATH: &str = "/http-bind";
+
+const HTTPS_REQUIRED: &str =
+    "HTTPS is required; add a proxy that terminates TLS to listener.http.trusted_proxies";
 
 /// How long requests may take to end when the listener stops.
 const STOP_SECONDS: u64 = 2;
@@ -110,6 +114,8 @@ pub struct WebListenerDependencies {
     pub forwarder: Option<Arc<dyn BoshForwarder>>,
     /// The pending ACME challenge responses.
     pub challenges: AcmeChallenges,
+    /// Runs the requests of invitation and password-reset pages. The API itself is not served here.
+    pub administration: AdminApi,
     /// Maximum number of HTTP connections. Those that carry XMPP streams also count against `[limits]`.
     pub connections: usize,
 }
@@ -144,6 +150,7 @@ struct HttpHandlerContext {
     page: page::WebClientPage,
     forwarder: Option<Arc<dyn BoshForwarder>>,
     challenges: web::Data<AcmeChallenges>,
+    landing: landing::LandingPages,
 }
 
 /// Starts the HTTP listener for clients on all configured addresses, as a task in `scope`.
@@ -168,6 +175,7 @@ pub fn serve(
         page: page::WebClientPage::new(&sources.host, &sources.upload_urls),
         forwarder: sources.forwarder,
         challenges: web::Data::new(sources.challenges),
+        landing: landing::LandingPages::new(sources.administration),
     });
     let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let mut server = Server::build()
@@ -285,6 +293,7 @@ impl HttpHandlerContext {
                     .app_data(self.challenges.clone())
                     .route(web::get().to(acme::answer)),
             );
+        landing::routes(routes);
         if self.offers(HttpTransportKind::Websocket) {
             let paths = with_trailing_slash(WEBSOCKET_PATH);
             routes.service(web::resource(paths).route(web::get().to(handshake::upgrade_required)));
@@ -379,8 +388,7 @@ impl HttpHandlerContext {
     ) -> Result<Box<dyn AdmittedHttpClient>, HttpError> {
         let RequestOrigin { client, is_https } = self.origin(head, is_https);
         if !is_https && !client.is_loopback() {
-            let text = "HTTPS is required; add a proxy that terminates TLS to listener.http.trusted_proxies";
-            return Err(HttpError(StatusCode::FORBIDDEN, text));
+            return Err(HttpError(StatusCode::FORBIDDEN, HTTPS_REQUIRED));
         }
         let port = head.peer_addr.map_or(0, |address| address.port());
         let client = SocketAddr::new(client, port);

@@ -1,0 +1,294 @@
+//! The public pages behind invitation links (XEP-0401 §5.2) and password-reset links.
+//!
+//! The token in the URL is the only credential, so there is no cookie and no CSRF value. Only a submitted form uses
+//! the token up, because mail scanners and link previews open links too.
+
+mod pages;
+
+use std::fmt;
+use std::net::IpAddr;
+
+use maud::Markup;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use rookery_auth::{AccountError, AccountInvitation};
+use rookery_stanza::BareJid;
+
+use crate::console::TextPairs;
+use crate::error::AdminResult;
+use crate::executor::AdminOperations;
+use crate::services::AdminServices;
+
+/// The pages load only their style sheet.
+pub const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+/// The file `/account/style.css`.
+pub const STYLE: &str = concat!(
+    include_str!("../console/style.css"),
+    "main { max-width: 32rem; overflow-wrap: anywhere; }\n"
+);
+
+/// All characters that are not unreserved (RFC 3986 §2.3).
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
+/// The current settings that links depend on.
+pub trait LinkSettings: Send + Sync + fmt::Debug {
+    /// The public URL of the HTTP listener for a host's users, without a trailing slash.
+    fn base_url(&self, host: &str) -> Option<String>;
+
+    /// Whether XMPP clients can register at the host with a token (XEP-0445).
+    fn accepts_tokens_in_band(&self, host: &str) -> bool;
+
+    /// Whether the configuration keeps users from choosing this localpart.
+    fn is_reserved(&self, name: &str) -> bool;
+}
+
+/// The purpose of a link.
+#[derive(Clone, Copy, Debug)]
+pub enum LinkKind {
+    /// The link creates an account.
+    Invitation,
+    /// The link sets a password.
+    PasswordReset,
+}
+
+/// A request for a landing page.
+pub struct LandingRequest {
+    /// The purpose of the link.
+    pub kind: LinkKind,
+    /// The URL's query.
+    pub query: TextPairs,
+    /// The submitted form, if any.
+    pub form: Option<TextPairs>,
+    /// The client's IP address.
+    pub from: IpAddr,
+}
+
+/// A rendered page.
+pub struct LandingPage {
+    /// The HTTP status code.
+    pub status: u16,
+    /// The HTML document.
+    pub html: String,
+}
+
+/// Why a link or its form was not accepted.
+enum Refusal {
+    /// The user can correct the form.
+    Form(String),
+    InvalidLink,
+    Unavailable,
+}
+
+/// An opened link.
+struct Visit<'a> {
+    services: &'a AdminServices,
+    settings: &'a dyn LinkSettings,
+    request: &'a LandingRequest,
+    /// The host of an invitation, or the account of a password reset.
+    jid: BareJid,
+    token: &'a str,
+}
+
+impl LinkKind {
+    /// The URL path of the landing page.
+    pub fn path(self) -> &'static str {
+        match self {
+            Self::Invitation => "/account/invitation",
+            Self::PasswordReset => "/account/reset",
+        }
+    }
+
+    pub(crate) fn url(self, base: &str, jid: &BareJid, token: &str) -> String {
+        let jid = utf8_percent_encode(jid.as_str(), ESCAPED);
+        format!("{base}{}?for={jid}&token={token}", self.path())
+    }
+}
+
+/// Builds the link that opens an XMPP client (XEP-0401 §5.4).
+pub(crate) fn registration_uri(
+    invitation: &AccountInvitation,
+    host: &BareJid,
+    token: &str,
+) -> String {
+    let name = invitation
+        .name
+        .as_deref()
+        .map(|name| format!("{}@", utf8_percent_encode(name, ESCAPED)));
+    format!(
+        "xmpp:{}{host}?register;preauth={token}",
+        name.unwrap_or_default()
+    )
+}
+
+/// Shows the form of a link, or carries out its submitted form.
+pub async fn respond(
+    operations: AdminOperations,
+    request: LandingRequest,
+) -> AdminResult<LandingPage> {
+    let services = &*operations.services;
+    let jid = BareJid::parse(value(&request.query, "for")).ok();
+    let Some(jid) = jid.filter(|it| services.is_host(it.domain())) else {
+        return Ok(pages::invalid_link());
+    };
+    let visit = Visit {
+        services,
+        settings: &*services.node()?.links,
+        request: &request,
+        jid,
+        token: value(&request.query, "token"),
+    };
+    let page = match request.kind {
+        LinkKind::Invitation => visit.invitation().await,
+        LinkKind::PasswordReset => visit.password_reset().await,
+    };
+    Ok(page.unwrap_or_else(|refusal| match refusal {
+        Refusal::InvalidLink | Refusal::Form(_) => pages::invalid_link(),
+        Refusal::Unavailable => unavailable(),
+    }))
+}
+
+/// The page for a failure that a retry may overcome.
+pub fn unavailable() -> LandingPage {
+    pages::notice(
+        503,
+        "Try again later",
+        "The server cannot handle your request at the moment.",
+    )
+}
+
+impl Visit<'_> {
+    async fn invitation(&self) -> Result<LandingPage, Refusal> {
+        let host = BareJid::from_prepared(self.jid.domain());
+        let records = self.services.accounts.host_records(host.domain());
+        let invitation = records
+            .invitation(self.token)
+            .await
+            .map_err(AccountError::from)?;
+        let invitation = invitation.ok_or(Refusal::InvalidLink)?;
+        let is_in_band = self.settings.accepts_tokens_in_band(host.domain());
+        let uri = is_in_band.then(|| registration_uri(&invitation, &host, self.token));
+        let content = pages::invitation(&invitation, &host, uri.as_deref(), self.field("username"));
+        let submit = async {
+            let account = records
+                .redeem(
+                    &invitation,
+                    self.new_account(&invitation)?,
+                    self.password()?,
+                )
+                .await?;
+            tracing::info!(%account, invitation = invitation.id, peer = %self.request.from, "account registered");
+            Ok(pages::done("Your account is ready", &account))
+        };
+        self.form(&format!("You are invited to {host}"), &content, submit)
+            .await
+    }
+
+    fn new_account(&self, invitation: &AccountInvitation) -> Result<BareJid, AccountError> {
+        let name = invitation
+            .name
+            .as_deref()
+            .unwrap_or_else(|| self.field("username").trim());
+        let account = self
+            .services
+            .accounts
+            .parse_account_jid(&format!("{name}@{}", self.jid.domain()))?;
+        let is_reserved = self
+            .settings
+            .is_reserved(account.local().unwrap_or_default())
+            || self.services.is_admin_account(&account);
+        if is_reserved && invitation.name.is_none() {
+            return Err(AccountError::Reserved);
+        }
+        Ok(account)
+    }
+
+    async fn password_reset(&self) -> Result<LandingPage, Refusal> {
+        let (accounts, account) = (&self.services.accounts, &self.jid);
+        let reset = accounts.password_reset(account, self.token).await?;
+        // The account may have become an administrator since the link was created.
+        if self.services.is_admin_account(account) && !reset.is_privileged {
+            return Err(Refusal::InvalidLink);
+        }
+        let submit = async {
+            accounts
+                .finish_password_reset(reset, self.password()?)
+                .await?;
+            tracing::info!(%account, peer = %self.request.from, "password reset through a link");
+            self.services.end_sessions(account).await;
+            Ok(pages::done("Your password is changed", account))
+        };
+        self.form(
+            "Choose a new password",
+            &pages::password_reset(account),
+            submit,
+        )
+        .await
+    }
+
+    /// Runs `submit` if the form was submitted. Shows the form if it was not, or has a mistake.
+    async fn form(
+        &self,
+        title: &str,
+        content: &Markup,
+        submit: impl Future<Output = Result<LandingPage, Refusal>>,
+    ) -> Result<LandingPage, Refusal> {
+        if self.request.form.is_none() {
+            return Ok(pages::frame(200, title, None, content));
+        }
+        match Box::pin(submit).await {
+            Err(Refusal::Form(problem)) => Ok(pages::frame(400, title, Some(&problem), content)),
+            other => other,
+        }
+    }
+
+    fn password(&self) -> Result<String, Refusal> {
+        let password = self.field("password");
+        if password != self.field("again") {
+            return Err(Refusal::Form("The two passwords differ.".to_owned()));
+        }
+        Ok(password.to_owned())
+    }
+
+    fn field(&self, name: &str) -> &str {
+        self.request
+            .form
+            .as_ref()
+            .map_or("", |form| value(form, name))
+    }
+}
+
+fn value<'a>(pairs: &'a TextPairs, name: &str) -> &'a str {
+    pairs
+        .iter()
+        .find(|(key, _)| key == name)
+        .map_or("", |(_, value)| value)
+}
+
+impl From<AccountError> for Refusal {
+    fn from(error: AccountError) -> Self {
+        match error {
+            AccountError::Exists | AccountError::Reserved => {
+                Self::Form("This username is not available.".to_owned())
+            }
+            AccountError::Address(_) | AccountError::NoLocalpart | AccountError::UnknownHost(_) => {
+                Self::Form(
+                    "This username is not valid. Use letters, digits, dots and hyphens.".to_owned(),
+                )
+            }
+            AccountError::Password(_) | AccountError::Keys(_) => {
+                Self::Form(format!("Choose another password: {error}."))
+            }
+            AccountError::InvalidLink | AccountError::NoSuchAccount => Self::InvalidLink,
+            AccountError::Store(_)
+            | AccountError::Hashing(_)
+            | AccountError::Randomness(_)
+            | AccountError::HostFull => {
+                tracing::warn!(%error, "an invitation or password-reset link failed");
+                Self::Unavailable
+            }
+        }
+    }
+}
