@@ -81,6 +81,7 @@ impl RouterHarness {
         let log = Arc::new(MemoryMessageLog::new());
         let runtime = system.runtime().tokio_runtime().handle().clone();
         let parts = AccountRouterDeps {
+            hooks: rookery_delivery::Hooks::default(),
             config: RouterConfig::default(),
             hosts: VirtualHosts::new([host]),
             services: rookery_delivery::DomainServices::default(),

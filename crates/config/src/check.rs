@@ -331,6 +331,7 @@ impl ConfigValidator {
         self.add_keyed_error(config.pubsub.validate().err());
         self.add_keyed_error(config.log.validate().err());
         self.add_keyed_error(config.tracing.validate().err());
+        self.add_keyed_error(config.webhooks.validate().err());
         self.add_keyed_error(config.features.validate().err());
         self.add_keyed_error(config.archive.validate().err());
         let is_cluster = config.cluster.listen.is_some();

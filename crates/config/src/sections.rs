@@ -45,6 +45,8 @@ pub struct RookeryConfig {
     pub shutdown: ShutdownConfig,
     /// Access to the administration API.
     pub admin: rookery_admin::AdminConfig,
+    /// Events and checks for your HTTP service.
+    pub webhooks: rookery_webhooks::WebhooksConfig,
     /// Client authentication.
     pub auth: rookery_auth::AuthConfig,
     /// Connection limits.
@@ -229,6 +231,7 @@ impl Default for RookeryConfig {
             runtime: RuntimeConfig::default(),
             shutdown: ShutdownConfig::default(),
             admin: rookery_admin::AdminConfig::default(),
+            webhooks: rookery_webhooks::WebhooksConfig::default(),
             auth: rookery_auth::AuthConfig::default(),
             limits: rookery_c2s::ClientConnectionLimits::default(),
             stream: rookery_stream::ClientStreamConfig::default(),

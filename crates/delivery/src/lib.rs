@@ -6,7 +6,7 @@
 //!
 //! Stanzas for a component go to its [`DomainService`], and its stanzas enter through a [`ServiceStanzaSink`]. Messages for
 //! other nodes leave through [`ClusterPeerRouting`] and arrive at the [`ClusterEventHandler`]. A moving session leaves through
-//! [`SessionTransfer`] and arrives at [`LocalSessions`].
+//! [`SessionTransfer`] and arrives at [`LocalSessions`]. Events and checks for webhooks go through [`Hooks`].
 //!
 //! [`SenderCredit`] limits what a sender has in flight, and [`SessionQueueByteLimit`] limits the queue of a slow reader.
 //! [`DeliveryMetrics`] holds the metrics that all sides share.
@@ -18,6 +18,7 @@ mod budget;
 mod credit;
 mod handled_stanzas;
 mod home;
+mod hooks;
 mod metrics;
 mod peer_message;
 mod remote_occupants;
@@ -38,6 +39,7 @@ pub use handled_stanzas::HandledStanzaNotifier;
 pub use home::{
     AccountActors, AccountMailboxFull, BindParams, BindRefused, BindRequest, BoundResource,
 };
+pub use hooks::{HookEvent, HookHandler, HookVerdict, Hooks, ReportedMessage, RoomChange};
 pub use metrics::{
     DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,
 };

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use rookery_stanza::Jid;
 
+use crate::hooks::Hooks;
 use crate::session::{SessionDeliverySink, SessionId, SessionKey};
 use crate::stanza_traces::StanzaTraces;
 
@@ -19,6 +20,7 @@ pub struct SessionRegistry(Arc<RegistryState>);
 struct RegistryState {
     sessions: Mutex<BTreeMap<Jid, RegistryEntry>>,
     traces: StanzaTraces,
+    hooks: Hooks,
 }
 
 #[derive(Debug)]
@@ -61,6 +63,20 @@ pub struct SessionRegistryGuard {
 }
 
 impl SessionRegistry {
+    /// Creates an empty registry whose sessions use `hooks`.
+    pub fn new(hooks: Hooks) -> Self {
+        Self(Arc::new(RegistryState {
+            hooks,
+            ..RegistryState::default()
+        }))
+    }
+
+    /// The hooks to which sessions report logins and logouts, and which check their messages.
+    #[inline]
+    pub fn hooks(&self) -> &Hooks {
+        &self.0.hooks
+    }
+
     /// Adds a session. It replaces an earlier session with the same JID.
     pub fn insert(
         &self,

@@ -28,6 +28,9 @@ pub enum NodeError {
     /// Traces cannot be sent as configured.
     #[error("tracing.{0}")]
     Tracing(#[from] rookery_traces::TraceExporterError),
+    /// A file of the webhooks cannot be used.
+    #[error(transparent)]
+    Webhooks(#[from] rookery_webhooks::WebhooksConfigError),
     /// A certificate cannot be used.
     #[error(transparent)]
     Certificate(#[from] CertificateError),

@@ -49,6 +49,7 @@ mod stores;
 mod systemd;
 mod threads;
 mod web;
+mod webhooks;
 
 use std::fs;
 use std::path::PathBuf;
@@ -73,6 +74,7 @@ pub use files::{
 pub use sip::check_files as check_sip_files;
 pub use stores::{OpenedStoreBackend, OpenedStores, SharedBackend};
 pub use threads::control_runtime;
+pub use webhooks::{check_files as check_webhook_files, start as start_webhooks};
 
 use node::ServerNode;
 use rookery_config::{ConfigSources, LoadedConfig, RookeryConfig, StoreKind};

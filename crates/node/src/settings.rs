@@ -191,6 +191,7 @@ impl RunningSettingsInner {
         // that need a restart, which keep their old ones.
         config::validate(config)?;
         components::check(config)?;
+        crate::webhooks::check_files(config)?;
         if certificates::differ(&current, config) {
             certificates::load_all(config)?;
         }
@@ -240,6 +241,7 @@ fn apply_log_level(config: &RookeryConfig) {
 fn hash_watched_files(sources: &ConfigSources, config: &RookeryConfig) -> u64 {
     let secrets = config.component.iter();
     let secrets = secrets.filter_map(|component| component.secret_file.clone());
+    let secrets = secrets.chain(config.webhooks.files());
     let mut hash = DefaultHasher::new();
     for path in sources.file().into_iter().chain(secrets) {
         let contents = std::fs::read(&path).map(Zeroizing::new);

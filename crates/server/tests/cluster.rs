@@ -1,6 +1,8 @@
 //! Tests of cluster membership and join errors, with one process per node.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
+mod webhooks;
+
 use std::path::Path;
 
 use futures_util::future::try_join_all;

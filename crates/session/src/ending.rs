@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::{AsyncContext, Context, Handler, Message};
 use futures_util::FutureExt as _;
-use rookery_delivery::{SenderCredit, SessionCloseReason, SessionDelivery};
+use rookery_delivery::{HookEvent, SenderCredit, SessionCloseReason, SessionDelivery};
 use rookery_stanza::StanzaType;
 use tokio::time::Instant;
 
@@ -125,6 +125,13 @@ impl SessionActor {
         }
     }
 
+    /// Gives stanzas that have waited for a webhook check the full time to be processed.
+    pub(crate) fn restart_in_flight_timeout(&mut self) {
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.deadline = self.shared.clock.now() + IN_FLIGHT_TIMEOUT;
+        }
+    }
+
     fn has_in_flight(&self) -> bool {
         self.in_flight.as_ref().is_some_and(|it| {
             it.credit.in_flight().stanzas > 0 && self.shared.clock.now() < it.deadline
@@ -149,11 +156,11 @@ impl Handler<SessionMailboxDrained> for SessionActor {
 
     fn handle(&mut self, _: SessionMailboxDrained, ctx: &mut SessionActixContext) {
         // No resource is bound, so there is nothing to unbind. If a bind is pending, `finish` runs again after it.
-        if self.session.key().is_none() {
+        let Some(key) = self.session.key() else {
             return;
-        }
+        };
         // The unbind must not overtake a confirmation, or that message would go to another session.
-        if self.has_in_flight() || self.retried_confirmations > 0 {
+        if self.has_in_flight() || self.unchecked.is_some() || self.retried_confirmations > 0 {
             ctx.notify_later(SessionMailboxDrained, RETRY_INTERVAL);
             return;
         }
@@ -162,6 +169,9 @@ impl Handler<SessionMailboxDrained> for SessionActor {
         self.budget.release(total_bytes(&undelivered));
         undelivered.retain(needs_rerouting);
         self.unbind(undelivered, ctx);
+        if !mem::replace(&mut self.is_logout_reported, true) {
+            self.shared.registry.hooks().report(HookEvent::Logout(key));
+        }
     }
 }
 

@@ -10,6 +10,7 @@
 //! This crate does not know sockets, XML framing, or how stanzas are routed.
 
 mod actor;
+mod checks;
 pub mod client_state;
 mod config;
 mod context;

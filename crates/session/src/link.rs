@@ -3,8 +3,8 @@
 use actix::{Addr, Message, Recipient};
 use bytes::Bytes;
 use rookery_delivery::{
-    BindParams, BindRefused, FlowControlPermit, SenderCredit, SessionCloseReason, SessionDelivery,
-    SessionQueueByteLimit,
+    BindParams, BindRefused, ConnectionDetails, FlowControlPermit, SenderCredit,
+    SessionCloseReason, SessionDelivery, SessionQueueByteLimit,
 };
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId, StreamError};
 use rookery_xml::Element;
@@ -30,6 +30,8 @@ pub struct SessionBindRequest {
     pub enable: Option<Element>,
     /// Further bind options: connection time, client id, carbons and archive metadata.
     pub options: BindParams,
+    /// The client's connection, if the login is to be reported to the hooks.
+    pub connection: Option<Box<ConnectionDetails>>,
 }
 
 /// The result of a successful bind.

@@ -133,6 +133,8 @@ impl SessionActor {
             returned_count: 0,
             retried_confirmations: 0,
             in_flight: None,
+            unchecked: None,
+            is_logout_reported: false,
             positions: std::mem::take(&mut saved.positions),
             requests: std::mem::take(&mut saved.requests),
             recent_room_messages: saved.recent_room_messages.take(),

@@ -143,7 +143,8 @@ impl SessionActor {
         let Some(managed) = &mut self.managed else {
             return;
         };
-        let is_settled = is_connection_closed && managed.core.unsettled() == 0;
+        let is_settled =
+            is_connection_closed && managed.core.unsettled() == 0 && self.unchecked.is_none();
         let settling =
             |leaving: &&mut OutgoingSessionMove| leaving.stage == SessionMoveStage::Settling;
         let leaving = managed.transfer.as_mut().filter(settling);

@@ -73,6 +73,7 @@ impl BenchRouter {
             ..VirtualHost::new(jid)
         };
         let parts = AccountRouterDeps {
+            hooks: rookery_delivery::Hooks::default(),
             config: RouterConfig::default(),
             hosts: VirtualHosts::new([host]),
             services: rookery_delivery::DomainServices::default(),

@@ -47,6 +47,8 @@ pub struct AccountRouterDeps {
     pub services: DomainServices,
     /// The installed features.
     pub features: InstalledFeatures,
+    /// The receiver of message events.
+    pub hooks: rookery_delivery::Hooks,
     /// The store of rosters and feature data.
     pub store: Arc<dyn AccountDataStore>,
     /// The message log, which stores offline and archived messages.
@@ -105,6 +107,7 @@ impl AccountRouter {
             hosts: hosts.clone(),
             features: parts.features,
             services: shards.services.clone(),
+            hooks: parts.hooks,
         });
         let entities = StoreAndMessageLog {
             store: parts.store,

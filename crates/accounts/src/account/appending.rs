@@ -25,6 +25,7 @@ use super::effect::{
     AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation,
     StoreOperationWithEffects,
 };
+use super::events::MessageArrival;
 use super::notifications::is_call;
 use super::session::AccountSession;
 use super::store_requests::{ActionAfterLogAppend, PendingMessageAppend};
@@ -225,6 +226,7 @@ impl Account {
                     received: cx.now,
                     purpose: MessageStoragePurpose::Archive,
                     treatment,
+                    needs_event: false,
                     next_action: plan,
                 });
             }
@@ -250,22 +252,29 @@ impl Account {
         &mut self,
         to: Vec<SessionId>,
         stanza: Stanza,
-        ingress: Option<StanzaDedupId>,
+        arrival: MessageArrival,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        let (ingress, needs_event) = (arrival.ingress(), arrival.needs_event(&stanza, cx));
         let mut treatment = self.treatment(&stanza, SenderOrRecipient::Recipient, cx);
         if ingress.is_some_and(|id| id.redelivery_session().is_some()) {
             // This is a redelivery to one session. Send no carbons: they were sent when the message was first routed.
             treatment.copies = CarbonEligibility::No;
         }
+        let deliver_unstored = |account: &mut Self, stanza, step: &mut AccountInputOutcome| {
+            if needs_event && !to.is_empty() {
+                step.report_message(&stanza, None, ingress);
+            }
+            account.deliver_unstored(&to, stanza, treatment, cx, step);
+        };
         if self.existence != AccountExistence::Stored {
             if to.is_empty() && treatment.stored_until_delivered {
                 return step
                     .next_effects()
                     .bounce(stanza, Condition::ServiceUnavailable);
             }
-            return self.deliver_unstored(&to, stanza, treatment, cx, step);
+            return deliver_unstored(self, stanza, step);
         }
         // If the conversation is archived, also store an unarchived message that qualifies for
         // offline delivery, so that it stays in order with the archived messages (RFC 6120 §10.1).
@@ -274,7 +283,7 @@ impl Account {
                 && self.archives(&stanza, SenderOrRecipient::Recipient, cx)
         };
         if !treatment.archived && !self.must_persist(&to, cx) && !has_place() {
-            return self.deliver_unstored(&to, stanza, treatment, cx, step);
+            return deliver_unstored(self, stanza, step);
         }
         let is_left = to.is_empty() && treatment.stored_until_delivered;
         let has_room = !is_left || self.has_room_for(&stanza, cx);
@@ -289,7 +298,7 @@ impl Account {
         }
         let routed = (treatment.stored_until_delivered && has_room).then(|| self.resources(&to));
         let Some(purpose) = MessageStoragePurpose::of(treatment.archived, routed) else {
-            return self.deliver_unstored(&to, stanza, treatment, cx, step);
+            return deliver_unstored(self, stanza, step);
         };
         if is_left && has_room {
             self.owed.count_offline(stanza.size());
@@ -302,6 +311,7 @@ impl Account {
             stanza,
             purpose,
             treatment,
+            needs_event,
             next_action: ActionAfterLogAppend::DeliverTo(to),
         });
     }
@@ -369,6 +379,25 @@ impl Account {
     /// Delivers or forwards a message that has become durable. `is_repeat` means that the message was already stored,
     /// and was resent after a crash.
     pub(super) fn appended(
+        &mut self,
+        append: PendingMessageAppend,
+        row: StoredMessageId,
+        is_repeat: bool,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        if append.needs_event {
+            step.report_message(&append.stanza, Some(row), None);
+        }
+        let may_be_offline = append.treatment.stored_until_delivered && cx.env.hooks.wants_events();
+        let reported = may_be_offline.then(|| append.stanza.clone());
+        self.deliver_or_forward(append, row, is_repeat, cx, step);
+        if let Some(stanza) = reported {
+            self.report_if_offline(&stanza, row, cx, step);
+        }
+    }
+
+    fn deliver_or_forward(
         &mut self,
         append: PendingMessageAppend,
         row: StoredMessageId,

@@ -4,7 +4,8 @@ use std::fmt;
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    BoundResource, ExceededLimit, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
+    BoundResource, ExceededLimit, HookEvent, SessionCloseReason, SessionDelivery, SessionId,
+    SessionKey,
 };
 use rookery_extension::{IqAnswerWithActions, ResultMessageStream};
 use rookery_stanza::payload::archive::ArchiveMetadata;
@@ -88,6 +89,8 @@ pub enum AccountEffect {
     Forget(SessionId),
     /// The account got its first session (`true`) or lost its last (`false`).
     Online(bool),
+    /// Report an event to the hooks.
+    Report(Box<HookEvent>),
 }
 
 /// An ordered list of the actions, such as deliveries, that an account's state machine has requested.
@@ -429,6 +432,7 @@ impl fmt::Debug for AccountEffect {
             Self::Redo(input) => f.debug_tuple("Redo").field(input).finish(),
             Self::Close(session, why) => write!(f, "Close({session:?}, {why:?})"),
             Self::End(why) => f.debug_tuple("End").field(why).finish(),
+            Self::Report(event) => write!(f, "Report({event:?})"),
             Self::Revoke => f.write_str("Revoke"),
             Self::Expire(session) => f.debug_tuple("Expire").field(session).finish(),
             Self::State(session, state) => write!(f, "State({session:?}, {state:?})"),

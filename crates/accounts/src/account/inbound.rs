@@ -5,6 +5,7 @@ use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType};
 use rookery_storage::message_log::StanzaDedupId;
 
 use super::effect::AccountInputOutcome;
+use super::events::MessageArrival;
 use super::input::{is_departure, is_from_foreign_client};
 use super::subscription::removed_contact;
 use super::{Account, AccountInputContext};
@@ -81,7 +82,9 @@ impl Account {
         }
         self.follow_contact(&stanza, cx, step);
         match stanza.kind {
-            StanzaType::Message(kind) => self.message(stanza, kind, ingress, cx, step),
+            StanzaType::Message(kind) => {
+                self.message(stanza, kind, MessageArrival::Routed(ingress), cx, step);
+            }
             StanzaType::Iq(kind) => self.iq(stanza, kind, cx, step),
             StanzaType::Presence(PresenceType::Probe) => self.probe(&stanza, cx, step),
             StanzaType::Presence(

@@ -6,6 +6,7 @@ use rookery_stanza::{Condition, Jid, MessageType, Stanza};
 use rookery_storage::message_log::StanzaDedupId;
 
 use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
+use super::events::MessageArrival;
 use super::session::AccountSession;
 use super::{Account, AccountInputContext};
 
@@ -25,7 +26,7 @@ impl Account {
         &mut self,
         mut stanza: Stanza,
         kind: MessageType,
-        ingress: Option<StanzaDedupId>,
+        arrival: MessageArrival,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
@@ -35,19 +36,20 @@ impl Account {
         StanzaId::remove_forged(&mut stanza, &self.jid);
         // The message is being redelivered to one particular session. The account's previous node
         // chose the recipients, and the others already have the message.
-        if let Some(id) = ingress
+        if let Some(id) = arrival
+            .ingress()
             .and_then(StanzaDedupId::redelivery_session)
             .map(SessionId)
         {
             if self.sessions.get(id).is_some() {
-                return self.message_for(vec![id], stanza, ingress, cx, step);
+                return self.message_for(vec![id], stanza, arrival, cx, step);
             }
             if stanza.to.as_ref().is_some_and(Jid::is_bare) {
                 return self.message_returned(stanza, kind, None, cx, step);
             }
         }
         match self.recipients(&stanza, kind, cx) {
-            MessageRecipients::Sessions(to) => self.message_for(to, stanza, ingress, cx, step),
+            MessageRecipients::Sessions(to) => self.message_for(to, stanza, arrival, cx, step),
             MessageRecipients::Bounce => step
                 .next_effects()
                 .bounce(stanza, Condition::ServiceUnavailable),

@@ -29,6 +29,7 @@ mod detached;
 mod directed;
 mod durable;
 mod effect;
+mod events;
 mod feature_actions;
 mod home;
 mod host;
@@ -107,6 +108,8 @@ pub struct SharedAccountContext {
     pub features: InstalledFeatures,
     /// The handlers of domains other than the hosts, such as room services and components.
     pub services: rookery_delivery::DomainServices,
+    /// The receiver of message events.
+    pub hooks: rookery_delivery::Hooks,
 }
 
 /// The context in which an account handles one input.

@@ -18,6 +18,8 @@ pub(crate) struct PendingMessageAppend {
     pub(super) with: Jid,
     pub(super) purpose: MessageStoragePurpose,
     pub(super) treatment: MessageClassification,
+    /// Whether to report the message to the hooks once it is durable.
+    pub(super) needs_event: bool,
     pub(super) next_action: ActionAfterLogAppend,
 }
 

@@ -6,6 +6,7 @@ use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
 
 use super::effect::{AccountEffect, AccountInputOutcome};
+use super::events::MessageArrival;
 use super::session::{AccountSession, refuse_request};
 use super::{Account, AccountInputContext};
 use crate::labels::RoutingOutcome;
@@ -31,6 +32,11 @@ impl Account {
         }
         if let Some(ended) = ended {
             self.owed.allow_renotify(ended);
+        }
+        for (stanza, row) in &rows {
+            if let Some(row) = row {
+                self.report_if_offline(stanza, *row, cx, step);
+            }
         }
         self.report_pending(&rows, cx, step);
     }
@@ -100,7 +106,7 @@ impl Account {
             return step.next_effects().ignore(&stanza);
         }
         self.add_delay_stamp(&mut stanza, cx.now);
-        self.message(stanza, kind, None, cx, step);
+        self.message(stanza, kind, MessageArrival::Returned, cx, step);
     }
 
     /// Adds this server's delay stamp for `received`, in unix milliseconds, unless the message has one.

@@ -123,6 +123,7 @@ impl C2sConnection {
             self.info.accepted.elapsed(),
         );
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let reports_login = self.context.sessions.registry.hooks().wants_events();
         let wanted = SessionBindRequest {
             account,
             resource: wish.resource,
@@ -133,6 +134,7 @@ impl C2sConnection {
                 archive: wish.bind2.is_some(),
             },
             enable: wish.bind2.and_then(|bind2| bind2.enable),
+            connection: reports_login.then(|| Box::new(self.details())),
         };
         let (connection, sessions) = (
             ctx.address().recipient(),
@@ -185,19 +187,23 @@ impl C2sConnection {
         self.handle_input(StreamInput::BindRefused(error), ctx);
     }
 
+    fn details(&self) -> ConnectionDetails {
+        ConnectionDetails {
+            peer: self.info.peer,
+            listener: self.info.listener.value(),
+            software: self.info.login.as_ref().and_then(|it| it.software.clone()),
+            since: self.context.clock.unix_millis(),
+        }
+    }
+
     /// Marks the session as bound and queues the output that was held back.
     pub(super) fn mark_session_bound(&mut self, jid: Jid) {
+        let connection = self.details();
         let Some(attached) = &mut self.attached else {
             return;
         };
         attached.bound = true;
-        let mut login = self.info.login.take();
-        let connection = ConnectionDetails {
-            peer: self.info.peer,
-            listener: self.info.listener.value(),
-            software: login.as_mut().and_then(|it| it.software.take()),
-            since: self.context.clock.unix_millis(),
-        };
+        let login = self.info.login.take();
         self.context
             .sessions
             .registry

@@ -6,7 +6,9 @@
 //!
 //! The timestamps (`room_time`) are unix milliseconds, made strictly increasing.
 
-use rookery_delivery::InFlightCounter;
+mod changes;
+
+use rookery_delivery::{InFlightCounter, RoomChange};
 use rookery_homes::ActorInputOutcome as _;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Jid, Stanza, StanzaDedupId, StoredMessageId};
@@ -62,6 +64,8 @@ pub(crate) struct RoomWritesAndActions {
     ends_batch: bool,
     pub(crate) destroys_room: bool,
     effects: Vec<RoomEffect>,
+    /// The events for the hooks; empty if none are wanted.
+    changes: Vec<RoomChange>,
 }
 
 /// A room loaded from the store.

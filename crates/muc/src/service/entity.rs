@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_delivery::{FullJidBindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
+use rookery_delivery::{FullJidBindStatus, HookEvent, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
     ServiceCloseProgress, ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture,
     StoredServiceState,
@@ -125,6 +125,18 @@ impl RoomActorState {
         None
     }
 
+    /// Lists the changes of steps that no stanza has caused, if the hooks want events.
+    fn with_changes(&self, mut steps: Vec<RoomWritesAndActions>) -> Vec<RoomWritesAndActions> {
+        if let Some(home) = &self.home
+            && self.context.hooks.wants_events()
+        {
+            for step in &mut steps {
+                step.list_changes(&home.room);
+            }
+        }
+        steps
+    }
+
     /// Looks up the sessions of these clients, so that the room can remove those whose sessions have ended.
     fn check_sessions(&self, clients: Vec<Jid>, output: &mut ServiceOutput<Self>) {
         let bound = self.context.inlet.bind_statuses(clients.clone());
@@ -165,7 +177,8 @@ impl ServiceStateMachine for RoomActorState {
                     count: 0,
                 },
             };
-            Ok((entity, steps.unwrap_or_default()))
+            let steps = entity.with_changes(steps.unwrap_or_default());
+            Ok((entity, steps))
         })
     }
 
@@ -175,6 +188,9 @@ impl ServiceStateMachine for RoomActorState {
             Ok(home) => {
                 let now = self.context.shared.clock.unix_millis();
                 let home = self.home.insert(home);
+                if self.context.hooks.wants_events() {
+                    return home.handle_and_list_changes(arrived, now);
+                }
                 home.handle(arrived.stanza.clone(), arrived.ingress, now)
             }
             Err(condition) => RoomWritesAndActions::reply(refusal(&arrived.stanza, condition)),
@@ -188,7 +204,7 @@ impl ServiceStateMachine for RoomActorState {
         let Some(home) = &mut self.home else {
             return Vec::new();
         };
-        match event {
+        let steps = match event {
             RoomActorEvent::CheckpointDue => vec![home.checkpoint(false)],
             RoomActorEvent::Sessions(clients, bound) => {
                 let lost = opening::lost_clients(&home.room, clients, bound);
@@ -198,7 +214,8 @@ impl ServiceStateMachine for RoomActorState {
                 vec![erasure::moderated(home, &id, &found, *moderation)]
             }
             RoomActorEvent::Erased(ids, erasure) => erasure::erased(home, ids, *erasure),
-        }
+        };
+        self.with_changes(steps)
     }
 
     /// Checks after a cluster membership change that the occupants' sessions still exist, because
@@ -232,7 +249,7 @@ impl ServiceStateMachine for RoomActorState {
 
     fn perform(
         &mut self,
-        step: RoomWritesAndActions,
+        mut step: RoomWritesAndActions,
         cause: Option<&ServiceStanza>,
         output: &mut ServiceOutput<Self>,
     ) {
@@ -244,6 +261,10 @@ impl ServiceStateMachine for RoomActorState {
             });
             return output.stanzas.extend(replies);
         };
+        for change in step.take_changes() {
+            let room = home.room.jid().clone();
+            self.context.hooks.report(HookEvent::Room(room, change));
+        }
         let ends_room = step.destroys_room;
         let (out, in_flight) = home.perform(step, self.context.shared.clock.unix_millis());
         let in_flight = in_flight.clone();

@@ -14,8 +14,9 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterPeerRouting, DomainService, FlowControlPermit, RejectedStanza, ResponsibleClusterNode,
-    SenderCredit, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount, UnreachableReason,
+    ClusterPeerRouting, DomainService, FlowControlPermit, Hooks, RejectedStanza,
+    ResponsibleClusterNode, SenderCredit, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount,
+    UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
@@ -86,6 +87,7 @@ struct RoomContext {
     nodes: Option<Arc<dyn ClusterPeerRouting>>,
     scope: TaskScope,
     shared_config: Arc<SharedRoomConfig>,
+    hooks: Hooks,
 }
 
 // === impl MucService ===
@@ -124,8 +126,14 @@ impl MucService {
     }
 
     /// Starts to accept stanzas. `scope` runs the tasks that answer requests to the MUC domain. `secret` is the
-    /// cluster-wide key from which occupant ids are derived.
-    pub fn open(&self, environment: ServiceActorDeps, scope: TaskScope, secret: Vec<u8>) {
+    /// cluster-wide key from which occupant ids are derived. `hooks` receives the rooms' events.
+    pub fn open(
+        &self,
+        environment: ServiceActorDeps,
+        scope: TaskScope,
+        secret: Vec<u8>,
+        hooks: Hooks,
+    ) {
         let StoreAndMessageLog { store, log } = environment.entities.clone();
         let config = self.shared.config.clone();
         let context = Arc::new(RoomContext {
@@ -134,6 +142,7 @@ impl MucService {
             inlet: Arc::clone(&environment.inlet),
             nodes: environment.nodes.clone(),
             scope,
+            hooks,
             shared_config: Arc::new(SharedRoomConfig {
                 config,
                 secret,

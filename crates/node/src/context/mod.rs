@@ -52,6 +52,7 @@ pub(crate) struct NodeContext {
     pub(crate) components: ComponentRegistry,
     pub(crate) built_in: BuiltInServices,
     pub(crate) sessions: SessionRegistry,
+    pub(crate) webhooks: rookery_webhooks::Webhooks,
     pub(crate) ad_hoc_administration: ServiceAdministration,
     /// Federation with remote servers.
     pub(crate) federation: FederationService,
@@ -103,6 +104,7 @@ impl NodeContext {
         let scopes = NodeTaskScopes::new(&control);
         let reporter = slow_waits::report(health.wait_status().clone());
         scopes.node.spawn("slow waits", reporter)?;
+        let webhooks = crate::webhooks::start_reloading(&settings, &control, &registry)?;
         start_tracing(&config, &registry, &control, &scopes.node)?;
         let built_in = BuiltInServices::prepare(&config, &clock, &control, &registry);
         let servers = FederationService::prepare(&config.federation, &registry, &clock);
@@ -130,7 +132,8 @@ impl NodeContext {
             hosts,
             components,
             built_in,
-            sessions: SessionRegistry::default(),
+            sessions: SessionRegistry::new(webhooks.hooks()),
+            webhooks,
             ad_hoc_administration: ServiceAdministration::default(),
             federation: servers,
             services,
@@ -241,6 +244,7 @@ impl NodeContext {
             services: self.services.clone(),
             nodes: cluster.map(JoinedCluster::nodes),
             features: features.clone(),
+            hooks: self.webhooks.hooks(),
             store: stores.store(),
             log: stores.log(),
             scope: self.scopes.accounts.clone(),

@@ -112,9 +112,12 @@ impl NodeContext {
             clock: self.clock.clone(),
         };
         let (scope, secret) = (self.scopes.accounts.clone(), self.directory.secret()?);
-        self.built_in
-            .rooms
-            .open(environment.clone(), scope, secret.to_vec());
+        self.built_in.rooms.open(
+            environment.clone(),
+            scope,
+            secret.to_vec(),
+            self.webhooks.hooks(),
+        );
         relay::open_pass(self, &environment);
         sip::open(self, certificates, environment.clone())?;
         self.built_in.pubsub.open(environment);

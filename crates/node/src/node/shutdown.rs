@@ -42,6 +42,7 @@ impl ServerNode {
     /// Stops the node: stops accepting, moves sessions to other nodes, disconnects the remaining clients,
     /// finishes work in flight, and closes the store.
     pub(crate) async fn stop(&mut self) {
+        let started = self.context.clock.now();
         let arbiters = std::mem::take(&mut self.arbiters);
         let NodeContext {
             health,
@@ -57,7 +58,8 @@ impl ServerNode {
             Some(handover) => handover.leave().await,
             None => false,
         };
-        let share = Duration::from_secs(self.config().shutdown.timeout_seconds) / 5;
+        let total = Duration::from_secs(self.config().shutdown.timeout_seconds);
+        let share = total / 5;
         let to_save = self.close_streams(are_elsewhere, share).await;
         self.flush_and_save(to_save, share).await;
         if let Some(cluster) = &self.cluster {
@@ -71,6 +73,9 @@ impl ServerNode {
         }
         wait.begin("the store to finish its writes");
         self.stores.close().await;
+        // An unreachable webhook service must not make the shutdown time out.
+        let left = total.saturating_sub(self.context.clock.now() - started);
+        self.context.stop_webhooks(share.min(left / 2)).await;
         health.enter(NodeLifecycleState::Stopped);
         wait.begin("the operations listener to close");
         if let Some(ops) = self.ops.take() {

@@ -9,7 +9,7 @@ use actix::dev::SendError;
 use actix::fut::wrap_future;
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Message, Recipient};
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, FlowControlPermit, SessionCloseReason,
+    BindRefused, BindRequest, BoundResource, FlowControlPermit, HookEvent, SessionCloseReason,
     SessionDelivery, SessionDeliverySink, SessionId, SessionQueueByteLimit, SessionRegistryGuard,
 };
 use rookery_stanza::payload::client_state::ClientState;
@@ -17,6 +17,7 @@ use rookery_stanza::{Condition, Stanza, StanzaError, StanzaType, StoredMessageId
 use rookery_telemetry::span;
 use rookery_xml::Element;
 
+use crate::checks::UncheckedStanzas;
 use crate::client_state::InactiveClientFilter;
 use crate::config::DEFAULT_RESUME_TIMEOUT;
 use crate::context::SessionContext;
@@ -71,6 +72,9 @@ pub struct SessionActor {
     pub(crate) retried_confirmations: u32,
     /// The client's stanzas that the server was still processing when the connection closed.
     pub(crate) in_flight: Option<Box<InFlightStanzas>>,
+    /// The stanzas behind the running webhook check; `None` while no check runs.
+    pub(crate) unchecked: Option<Box<UncheckedStanzas>>,
+    pub(crate) is_logout_reported: bool,
     pub(crate) positions: LastDeliveredMessageIds,
     pub(crate) requests: RecentIqRequests,
     /// Duplicate filter for room messages, created on first use.
@@ -136,6 +140,8 @@ impl SessionActor {
                 returned_count: 0,
                 retried_confirmations: 0,
                 in_flight: None,
+                unchecked: None,
+                is_logout_reported: false,
                 positions: LastDeliveredMessageIds::default(),
                 requests: RecentIqRequests::default(),
                 recent_room_messages: None,
@@ -154,6 +160,7 @@ impl SessionActor {
             resource,
             enable,
             options: terms,
+            connection,
         } = wanted;
         let enabled = enable.map(|enable| self.enable_inline(&enable, &account, ctx));
         let (budget, metrics) = (Arc::clone(&self.budget), Arc::clone(&self.shared.metrics));
@@ -170,6 +177,14 @@ impl SessionActor {
         let answered = |answer, act: &mut Self, ctx: &mut _| {
             drop(span);
             act.on_bind_result(answer, enabled, port, ctx);
+            if let Some(connection) = connection
+                && let Some(key) = act.session.key()
+            {
+                act.shared
+                    .registry
+                    .hooks()
+                    .report(HookEvent::Login(key, connection));
+            }
         };
         ctx.spawn(wrap_future(binding).map(answered));
     }
@@ -279,13 +294,13 @@ impl SessionActor {
                 stamped.push(outbound.stanza);
             }
         }
-        self.submit_to_home(stamped, permit, ctx);
+        self.check_and_submit(stamped, permit, ctx);
     }
 
     /// Passes the client's stanzas to the account's actor. If its mailbox is full, the stanzas bounce with an error.
     ///
     /// IQ responses are retried instead, because the requester would otherwise never get a response (RFC 6120 §8.2.3).
-    fn submit_to_home(
+    pub(crate) fn submit_to_home(
         &mut self,
         stanzas: Vec<Stanza>,
         permit: FlowControlPermit,
@@ -319,11 +334,21 @@ impl SessionActor {
         self.send_own_replies(replies, ctx);
     }
 
-    /// Sends replies that the session generated itself. Ends the session if they exceed `session.max_outgoing_bytes`.
+    /// Sends replies that the session generated itself.
     fn send_own_replies(&mut self, replies: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
-        if self.budget.try_reserve(total_bytes(&replies)) {
+        if self.reserve_for_replies(&replies, ctx) {
             self.deliver(replies, ctx);
-        } else {
+        }
+    }
+
+    /// Counts the session's own replies against `session.max_outgoing_bytes`. Ends the session if they do not fit.
+    pub(crate) fn reserve_for_replies(
+        &mut self,
+        replies: &[SessionDelivery],
+        ctx: &mut Context<Self>,
+    ) -> bool {
+        let fits = self.budget.try_reserve(total_bytes(replies));
+        if !fits {
             let limited = &self.shared.metrics.limited;
             limited.of(SessionLimitLabel::OutgoingBytes).increment();
             self.end(
@@ -331,6 +356,7 @@ impl SessionActor {
                 ctx,
             );
         }
+        fits
     }
 
     /// Handles a nonza or a rejected stanza.
@@ -361,7 +387,11 @@ impl SessionActor {
 
     /// Takes stanzas that the account's actor has routed to this session, and sends them to the
     /// client. If the client is disconnected, they are queued, within `session.max_detached_bytes`.
-    fn accept_deliveries(&mut self, mut batch: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
+    pub(crate) fn accept_deliveries(
+        &mut self,
+        mut batch: Vec<SessionDelivery>,
+        ctx: &mut Context<Self>,
+    ) {
         self.drop_duplicates(&mut batch);
         self.trace(false, &mut batch.iter().map(|it| &it.stanza));
         if self.is_in_transit() {

@@ -165,6 +165,7 @@ impl Node {
             scope: scope.clone(),
         };
         let parts = AccountRouterDeps {
+            hooks: rookery_delivery::Hooks::default(),
             config: router_config(context),
             hosts: hosts(),
             services: services.all.clone(),

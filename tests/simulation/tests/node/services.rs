@@ -96,6 +96,11 @@ impl NodeServices {
             clock: running.clock,
         };
         self.pubsub.open(environment.clone());
-        (self.rooms).open(environment, running.scope, b"simulated".to_vec());
+        (self.rooms).open(
+            environment,
+            running.scope,
+            b"simulated".to_vec(),
+            rookery_delivery::Hooks::default(),
+        );
     }
 }

@@ -206,6 +206,7 @@ impl Simulator {
             account: client.account.clone(),
             resource: client.jid.resource().map(str::to_owned),
             enable: None,
+            connection: None,
             options: BindParams {
                 carbons: client.carbons,
                 ..BindParams::default()

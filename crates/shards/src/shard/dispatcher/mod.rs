@@ -7,7 +7,9 @@ mod services;
 use std::sync::Arc;
 
 use rookery_accounts::{AccountEffect, SharedAccountContext};
-use rookery_delivery::{FlowControlPermit, RoutedPayload, RoutedStanzas};
+use rookery_delivery::{
+    FlowControlPermit, HookEvent, ReportedMessage, RoutedPayload, RoutedStanzas,
+};
 use rookery_lifecycle::Clock;
 use rookery_stanza::{
     Condition, Jid, PresenceType, Stanza, StanzaDedupId, StanzaError, StanzaType,
@@ -53,8 +55,9 @@ impl StanzaDispatcher {
     pub(super) fn send(&mut self, effect: AccountEffect, permit: Option<&FlowControlPermit>) {
         match effect {
             AccountEffect::Route(stanza) => self.route(stanza, None, permit),
-            AccountEffect::Forward(stanza, ingress)
-            | AccountEffect::SendSessionPresence(stanza, ingress) => {
+            AccountEffect::Report(event) => self.env.hooks.report(*event),
+            AccountEffect::Forward(stanza, ingress) => self.forward(stanza, ingress, permit),
+            AccountEffect::SendSessionPresence(stanza, ingress) => {
                 self.route(stanza, Some(ingress), permit);
             }
             AccountEffect::FanOut { stanza, to } => {
@@ -108,6 +111,28 @@ impl StanzaDispatcher {
             | AccountEffect::Redo(_)
             | AccountEffect::Results(..) => {}
         }
+    }
+
+    /// Routes an account's message. Reports it to the hooks if no account or room of this server will.
+    fn forward(
+        &mut self,
+        stanza: Stanza,
+        ingress: StanzaDedupId,
+        permit: Option<&FlowControlPermit>,
+    ) {
+        let (env, ingress) = (&self.env, Some(ingress));
+        if env.hooks.wants_events()
+            && let Some(to) = &stanza.to
+            && env.hosts.is_external(to.domain())
+            && !env.services.has_rooms(to.domain())
+        {
+            env.hooks.report(HookEvent::Message(ReportedMessage {
+                stanza: stanza.clone(),
+                row: None,
+                ingress,
+            }));
+        }
+        self.route(stanza, ingress, permit);
     }
 
     /// Counts the routing outcome of a stanza, and records the latency of a message that was stored offline. Sessions

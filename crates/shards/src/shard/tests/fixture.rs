@@ -184,6 +184,7 @@ impl TestShards {
         let component = Arc::new(FakeComponent::default());
         let service: Arc<dyn DomainService> = component.clone();
         let parts = AccountRouterDeps {
+            hooks: rookery_delivery::Hooks::default(),
             config,
             hosts: VirtualHosts::new([host, VirtualHost::new(unarchived)])
                 .with_components(["irc.example.com".to_owned()]),

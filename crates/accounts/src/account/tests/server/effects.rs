@@ -257,6 +257,7 @@ impl TestServer {
             | AccountEffect::Suspended(_)
             | AccountEffect::Expire(_)
             | AccountEffect::Online(_)
+            | AccountEffect::Report(_)
             | AccountEffect::Limited(_) => {}
         }
     }

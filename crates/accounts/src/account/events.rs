@@ -1,0 +1,78 @@
+//! Builds the webhook events for the messages that an account receives.
+//!
+//! Only the recipient's home reports a message between two accounts. So a cluster reports it once, and a message that
+//! is blocked or bounces is not reported.
+
+use rookery_delivery::{HookEvent, ReportedMessage};
+use rookery_stanza::{MessageType, Stanza, StanzaDedupId, StanzaType, StoredMessageId};
+
+use super::effect::{AccountEffect, AccountInputOutcome};
+use super::session::AccountSession;
+use super::{Account, AccountInputContext};
+
+/// How a message has reached its recipient's account.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum MessageArrival {
+    /// It was routed to the account, with this ingress id.
+    Routed(Option<StanzaDedupId>),
+    /// A session of the account has returned it undelivered.
+    Returned,
+}
+
+impl MessageArrival {
+    pub(super) fn ingress(self) -> Option<StanzaDedupId> {
+        match self {
+            Self::Routed(ingress) => ingress,
+            Self::Returned => None,
+        }
+    }
+
+    /// Whether to report the message once it is accepted. A redelivery was reported before, and a room reports its
+    /// own messages.
+    pub(super) fn needs_event(self, stanza: &Stanza, cx: &AccountInputContext<'_>) -> bool {
+        stanza.kind != StanzaType::Message(MessageType::Groupchat)
+            && cx.env.hooks.wants_events()
+            && matches!(self, Self::Routed(id) if id.and_then(StanzaDedupId::redelivery_session).is_none())
+    }
+}
+
+impl AccountInputOutcome {
+    pub(super) fn report_message(
+        &mut self,
+        stanza: &Stanza,
+        row: Option<StoredMessageId>,
+        ingress: Option<StanzaDedupId>,
+    ) {
+        let stanza = stanza.clone();
+        self.report(HookEvent::Message(ReportedMessage {
+            stanza,
+            row,
+            ingress,
+        }));
+    }
+
+    fn report(&mut self, event: HookEvent) {
+        self.next_effects()
+            .push(AccountEffect::Report(Box::new(event)));
+    }
+}
+
+impl Account {
+    /// Reports a stored message as an offline message, unless a session has it or will get it.
+    pub(super) fn report_if_offline(
+        &self,
+        stanza: &Stanza,
+        row: StoredMessageId,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        let gets_it = |it: &AccountSession| it.has(row) || (it.takes_messages() && !it.is_held());
+        if cx.env.hooks.wants_events() && self.is_stored() && !self.sessions.iter().any(gets_it) {
+            step.report(HookEvent::OfflineMessage(ReportedMessage {
+                stanza: stanza.clone(),
+                row: Some(row),
+                ingress: None,
+            }));
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The port through which the server reports events to the provider's service, and asks it for permission.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, ready};
+use rookery_stanza::{BareJid, Jid, Stanza, StanzaDedupId, StanzaError, StoredMessageId};
+
+use crate::session::SessionKey;
+use crate::session_registry::ConnectionDetails;
+
+/// A change that has taken effect. If it needs a store write, that write is durable.
+#[derive(Debug)]
+pub enum HookEvent {
+    /// A client has bound a resource.
+    Login(SessionKey, Box<ConnectionDetails>),
+    /// A session has ended, and cannot be resumed.
+    Logout(SessionKey),
+    /// An account was created.
+    AccountCreated(BareJid),
+    /// An account was deleted.
+    AccountDeleted(BareJid),
+    /// An account has accepted a message, or has sent one to a component or another server.
+    Message(ReportedMessage),
+    /// A stored message waits for an account that has no session to receive it.
+    OfflineMessage(ReportedMessage),
+    /// A room has changed.
+    Room(BareJid, RoomChange),
+}
+
+/// A message, with the ids by which a second report of it can be recognised.
+#[derive(Debug)]
+pub struct ReportedMessage {
+    /// The message, as its sender addressed it.
+    pub stanza: Stanza,
+    /// The message's id in the recipient's message log, if it is stored there.
+    pub row: Option<StoredMessageId>,
+    /// The id that the message got when it entered the server, if any.
+    pub ingress: Option<StanzaDedupId>,
+}
+
+/// An event in a room.
+#[derive(Debug)]
+pub enum RoomChange {
+    /// The room was created with this owner.
+    Created(BareJid),
+    /// The room was destroyed.
+    Destroyed,
+    /// The room's configuration was submitted.
+    Configured,
+    /// The room's entry for a user was written. Has the name of the user's current affiliation.
+    Affiliation(BareJid, &'static str),
+    /// A client has joined with this nickname.
+    Joined(Jid, String),
+    /// A client has left or was removed.
+    Left(Jid),
+    /// The room has accepted a groupchat message.
+    Message(ReportedMessage),
+}
+
+/// Permission for a message or a registration, or the error for the client.
+pub type HookVerdict = Result<(), Box<StanzaError>>;
+
+/// Receives events and decides checks. No method blocks, and every future resolves within a few seconds.
+pub trait HookHandler: Send + Sync + fmt::Debug {
+    /// Whether events are wanted. Called for every message.
+    fn wants_events(&self) -> bool;
+
+    /// Takes an event.
+    fn report(&self, event: HookEvent);
+
+    /// Whether any of a client's stanzas needs a check. Called for every batch.
+    fn needs_check(&self, stanzas: &[Stanza]) -> bool;
+
+    /// Returns one verdict for each stanza, in order. Stanzas that need no check are allowed.
+    fn check_stanzas(&self, stanzas: Vec<Stanza>) -> BoxFuture<'static, Vec<HookVerdict>>;
+
+    /// Decides whether the client at `address` may register `account`.
+    fn check_registration(
+        &self,
+        account: BareJid,
+        address: IpAddr,
+    ) -> BoxFuture<'static, HookVerdict>;
+}
+
+/// A node's [`HookHandler`]. Cheap to clone. The default discards all events and allows everything.
+#[derive(Clone, Debug, Default)]
+pub struct Hooks(Option<Arc<dyn HookHandler>>);
+
+impl Hooks {
+    /// Wraps a handler.
+    pub fn new(handler: Arc<dyn HookHandler>) -> Self {
+        Self(Some(handler))
+    }
+
+    /// Whether events are wanted. Ask before building one on a hot path.
+    #[inline]
+    pub fn wants_events(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.wants_events())
+    }
+
+    /// Reports an event.
+    pub fn report(&self, event: HookEvent) {
+        if let Some(handler) = &self.0 {
+            handler.report(event);
+        }
+    }
+
+    /// See [`HookHandler::needs_check`].
+    #[inline]
+    pub fn needs_check(&self, stanzas: &[Stanza]) -> bool {
+        self.0.as_ref().is_some_and(|it| it.needs_check(stanzas))
+    }
+
+    /// See [`HookHandler::check_stanzas`].
+    pub fn check_stanzas(&self, stanzas: Vec<Stanza>) -> BoxFuture<'static, Vec<HookVerdict>> {
+        match &self.0 {
+            Some(handler) => handler.check_stanzas(stanzas),
+            None => ready(vec![Ok(()); stanzas.len()]).boxed(),
+        }
+    }
+
+    /// See [`HookHandler::check_registration`].
+    pub async fn check_registration(&self, account: BareJid, address: IpAddr) -> HookVerdict {
+        match &self.0 {
+            Some(handler) => handler.check_registration(account, address).await,
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Holds a client's stanzas while the provider's service checks its messages.
+//!
+//! The wait is in the sender's session, so it delays no home and no other session. A session has one check at a time.
+//! Later stanzas of every kind queue behind it and are checked together next, so they keep their order and wait for
+//! at most two checks. They keep their permits: the sender's credit bounds the queue, nothing in it is acknowledged,
+//! and the session does not move to another node before the queue is empty.
+
+use actix::fut::wrap_future;
+use actix::{ActorFutureExt as _, AsyncContext as _, Context};
+use rookery_delivery::{FlowControlPermit, HookVerdict, SessionDelivery};
+use rookery_stanza::Stanza;
+
+use crate::actor::{SessionActor, SessionConnectionState};
+
+/// Stanzas of one client that have not been submitted to its account, in order.
+#[derive(Debug, Default)]
+pub(crate) struct UncheckedStanzas {
+    stanzas: Vec<Stanza>,
+    permits: Vec<FlowControlPermit>,
+}
+
+impl SessionActor {
+    /// Submits a client's stanzas to its account, after a check if they need one.
+    pub(crate) fn check_and_submit(
+        &mut self,
+        stanzas: Vec<Stanza>,
+        permit: FlowControlPermit,
+        ctx: &mut Context<Self>,
+    ) {
+        if let Some(queue) = &mut self.unchecked {
+            queue.stanzas.extend(stanzas);
+            return queue.permits.push(permit);
+        }
+        let hooks = self.shared.registry.hooks();
+        if !hooks.needs_check(&stanzas) {
+            return self.submit_to_home(stanzas, permit, ctx);
+        }
+        self.unchecked = Some(Box::default());
+        let check = wrap_future(hooks.check_stanzas(stanzas.clone()));
+        ctx.spawn(check.map(|verdicts, act: &mut Self, ctx| {
+            act.apply_verdicts(stanzas, verdicts, permit, ctx);
+            let next = act.unchecked.take().unwrap_or_default();
+            if let Some(permit) = FlowControlPermit::merge(next.permits) {
+                act.check_and_submit(next.stanzas, permit, ctx);
+            }
+            act.continue_transfer(ctx);
+        }));
+    }
+
+    fn apply_verdicts(
+        &mut self,
+        stanzas: Vec<Stanza>,
+        verdicts: Vec<HookVerdict>,
+        permit: FlowControlPermit,
+        ctx: &mut Context<Self>,
+    ) {
+        let (mut allowed, mut replies) = (Vec::with_capacity(stanzas.len()), Vec::new());
+        for (stanza, verdict) in stanzas.into_iter().zip(verdicts) {
+            let Err(error) = verdict else {
+                allowed.push(stanza);
+                continue;
+            };
+            if let Some(reply) = stanza.error_reply(&error) {
+                let metrics = &self.shared.metrics.shared;
+                metrics.count_error_reply(stanza.kind, error.condition);
+                replies.push(SessionDelivery::from(reply));
+            }
+        }
+        let has_ended = matches!(self.attachment, SessionConnectionState::Ended);
+        if !replies.is_empty() && !has_ended && self.reserve_for_replies(&replies, ctx) {
+            self.accept_deliveries(replies, ctx);
+        }
+        if !allowed.is_empty() {
+            self.restart_in_flight_timeout();
+            self.submit_to_home(allowed, permit, ctx);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Webhook metrics.
+
+use rookery_telemetry::{
+    CounterFamily, CounterFamily2, Gauge, HistogramFamily, MetricRegistry, label,
+};
+
+use crate::payload::EventType;
+
+label! {
+    /// Metric label: the purpose of a request.
+    pub(crate) enum RequestKind("kind") {
+        /// A batch of events.
+        Events = "events",
+        /// A batch of checks.
+        Check = "check",
+    }
+}
+
+label! {
+    /// Metric label: how a request ended.
+    pub(crate) enum RequestResult("result") {
+        /// The service gave a valid answer.
+        Ok = "ok",
+        /// The connection failed, or the answer was not HTTP.
+        Connection = "connection",
+        /// The answer did not come in time.
+        Timeout = "timeout",
+        /// The status was not 2xx.
+        Status = "status",
+        /// The answer to a check was too large or malformed.
+        Invalid = "invalid",
+    }
+}
+
+label! {
+    /// Metric label: why an event was not delivered.
+    pub(crate) enum DropReason("reason") {
+        /// The queue was full.
+        QueueFull = "queue_full",
+        /// The retries took longer than `webhooks.retry_seconds`.
+        Expired = "expired",
+        /// The service answered 413 or 422.
+        Rejected = "rejected",
+        /// `webhooks.url` was removed.
+        Disabled = "disabled",
+    }
+}
+
+label! {
+    /// Metric label: how a check ended.
+    pub(crate) enum CheckResult("result") {
+        /// The service allowed it.
+        Allowed = "allowed",
+        /// The service refused it.
+        Refused = "refused",
+        /// `webhooks.check.on_failure` decided.
+        Failed = "failed",
+    }
+}
+
+pub(crate) struct WebhookMetrics {
+    pub(crate) events: CounterFamily<EventType>,
+    pub(crate) dropped: CounterFamily<DropReason>,
+    pub(crate) queued_events: Gauge,
+    pub(crate) queued_bytes: Gauge,
+    pub(crate) requests: CounterFamily2<RequestKind, RequestResult>,
+    pub(crate) durations: HistogramFamily<RequestKind>,
+    pub(crate) checks: CounterFamily<CheckResult>,
+    pub(crate) waiting_clients: Gauge,
+}
+
+impl WebhookMetrics {
+    pub(crate) fn register(registry: &MetricRegistry) -> Self {
+        Self {
+            events: registry.counters("webhook_events_total", "Events that passed the webhook filters, by type."),
+            dropped: registry.counters("webhook_events_dropped_total", "Events that the webhook service will never get, by reason."),
+            queued_events: registry.gauge("webhook_queue_events", "Events that the webhook service has not yet accepted."),
+            queued_bytes: registry.gauge("webhook_queue_bytes", "Size of the events that the webhook service has not yet accepted."),
+            requests: registry.counters2("webhook_requests_total", "Requests to the webhook service, by kind and result."),
+            durations: registry.histograms("webhook_request_duration_seconds", "Duration of requests to the webhook service, by kind."),
+            checks: registry.counters("webhook_checks_total", "Webhook checks of messages and registrations, by result. A failed check gets the default verdict."),
+            waiting_clients: registry.gauge("webhook_waiting_clients", "Clients that wait for a webhook check."),
+        }
+    }
+}
