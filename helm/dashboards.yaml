@@ -232,6 +232,42 @@ overview:
         unit: ops
         queries:
           '{{reason}}': sum by (reason) (rate(rookery_abuse_reports_total[$__rate_interval]))
+    Webhooks:
+      - title: Webhook events
+        question: How many events arise for the webhook service, by type, and how many are dropped?
+        unit: ops
+        queries:
+          '{{type}}': sum by (type) (rate(rookery_webhook_events_total[$__rate_interval]))
+          'dropped: {{reason}}': sum by (reason) (rate(rookery_webhook_events_dropped_total[$__rate_interval]))
+      - title: Webhook failures
+        question: What fraction of the requests to the webhook service fails?
+        unit: percentunit
+        thresholds: {warning: '> 0.1', alert: RookeryWebhooksFailing}
+        queries:
+          '{{kind}}': >-
+            sum by (kind) (rate(rookery_webhook_requests_total{result!="ok"}[$__rate_interval]))
+            / sum by (kind) (rate(rookery_webhook_requests_total[$__rate_interval]))
+      - title: Webhook latency
+        question: Within what time do 99 % of the requests to the webhook service end?
+        unit: s
+        queries:
+          '{{kind}}': histogram_quantile(0.99, sum by (le, kind) (rate(rookery_webhook_request_duration_seconds_bucket[$__rate_interval])))
+      - title: Webhook checks
+        question: How many messages and registrations are allowed, are refused, or get the default verdict?
+        unit: ops
+        queries:
+          '{{result}}': sum by (result) (rate(rookery_webhook_checks_total[$__rate_interval]))
+      - title: Webhook backlog
+        question: How many events and clients wait for the webhook service on the busiest node?
+        unit: short
+        queries:
+          events: max(rookery_webhook_queue_events)
+          clients: max(rookery_webhook_waiting_clients)
+      - title: Webhook queue size
+        question: How much memory do the queued events take on the busiest node?
+        unit: bytes
+        queries:
+          queued: max(rookery_webhook_queue_bytes)
     SIP gateway:
       - title: SIP requests sent
         question: How many requests go to the SIP proxies, by method and response? "none" means that the proxy was unreachable or did not respond.

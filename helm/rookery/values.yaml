@@ -170,6 +170,11 @@ uploads:
   # -- A `ReadWriteMany` PersistentVolumeClaim that all pods share for uploads, instead of a bucket.
   existingClaim: ""
 
+webhooks:
+  # -- A Secret whose key `secret` signs the requests to the URLs in `config.webhooks`. It is mounted at `/etc/rookery/webhooks`, so it
+  # can also hold the file for `config.webhooks.ca`.
+  existingSecret: ""
+
 persistence:
   # -- Keep the data directory on a persistent volume. Disable only for tests.
   enabled: true

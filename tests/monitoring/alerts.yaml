@@ -230,6 +230,17 @@ RookerySipProxyFailing:
     'rookery_sip_requests_total{direction="out",method="MESSAGE",status="5xx",job="short"}': 0+0x20 50+50x2 150x6
     'rookery_sip_requests_total{direction="out",method="MESSAGE",status="5xx",job="off"}': 0+0x30
 
+RookeryWebhooksFailing:
+  after: 15m
+  fires:  # all requests with events fail, and many successful checks do not hide that
+    'rookery_webhook_requests_total{kind="events",result="status"}': 0+2x15
+    'rookery_webhook_requests_total{kind="check",result="ok"}': 0+1000x15
+  silent:  # rare failures; one failure on an idle server; the operator has turned events off
+    'rookery_webhook_requests_total{kind="check",result="timeout"}': 0+5x15
+    'rookery_webhook_requests_total{kind="check",result="ok"}': 0+1000x15
+    'rookery_webhook_requests_total{kind="events",result="status",job="idle"}': 0+0x8 1x6
+    'rookery_webhook_events_dropped_total{reason="disabled"}': 0+0x5 50x9
+
 RookeryStoreDown:
   after: 5m
   fires:

@@ -138,3 +138,19 @@ groups:
           summary: Most requests to SIP proxies fail
           description: '{{ $value | humanizePercentage }} of the SIP requests from {{ $labels.job }} get a 5xx response or none.'
           runbook_url: https://runbooks.example.com/rookery/RookerySipProxyFailing.md
+      # The short window of the ratio keeps one failure on an idle server from firing the alert. A dropped event always fires it.
+      - alert: RookeryWebhooksFailing
+        expr: |
+          max by (namespace, job) (
+            sum by (namespace, job, kind) (rate(rookery_webhook_requests_total{result!="ok"}[4m]))
+              / sum by (namespace, job, kind) (rate(rookery_webhook_requests_total[4m])) > 0.1
+          )
+          or
+          sum by (namespace, job) (increase(rookery_webhook_events_dropped_total{reason!="disabled"}[15m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Webhook requests fail, or events are dropped
+          description: 'The webhook service of {{ $labels.job }} fails or cannot keep up.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryWebhooksFailing.md

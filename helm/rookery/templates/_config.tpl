@@ -124,6 +124,9 @@ store:
     {{- end }}
     {{- end }}
 {{- end }}
+{{- if (.Values.webhooks).existingSecret }}
+webhooks: {secret_file: /etc/rookery/webhooks/secret}
+{{- end }}
 {{- if .Values.uploads.existingClaim }}
 uploads: {directory: /srv/uploads, shared: true}
 {{- end }}

@@ -96,6 +96,9 @@ true
 {{- if (include "rookery.sip" . | fromJson).caSecret }}
 - {name: sip-ca, mountPath: /etc/rookery/sip, readOnly: true}
 {{- end }}
+{{- if (.Values.webhooks).existingSecret }}
+- {name: webhooks, mountPath: /etc/rookery/webhooks, readOnly: true}
+{{- end }}
 {{- if .Values.uploads.existingClaim }}
 - {name: uploads, mountPath: /srv/uploads}
 {{- end }}
@@ -126,6 +129,9 @@ true
 {{- end }}
 {{- with (include "rookery.sip" . | fromJson).caSecret }}
 - {name: sip-ca, secret: {secretName: {{ . | quote }}}}
+{{- end }}
+{{- with (.Values.webhooks).existingSecret }}
+- {name: webhooks, secret: {secretName: {{ . | quote }}}}
 {{- end }}
 {{- with .Values.uploads.existingClaim }}
 - {name: uploads, persistentVolumeClaim: {claimName: {{ . | quote }}}}

@@ -44,6 +44,10 @@ spec:
     - ports: [{port: 80}]
       to: [{ipBlock: {cidr: 169.254.170.23/32}}, {ipBlock: {cidr: "fd00:ec2::23/128"}}]
     {{- end }}
+    {{- range list ($.Values.config.webhooks).url (($.Values.config.webhooks).check).url | compact }}
+    {{- $url := urlParse . }}
+    - ports: [{port: {{ regexFind ":[0-9]+$" $url.host | trimPrefix ":" | default (ternary 443 80 (eq $url.scheme "https")) }}}]
+    {{- end }}
     {{- with $.Values.config.tracing }}
     {{- if .enabled }}
     {{- $endpoint := default "http://localhost:4317" .endpoint }}
