@@ -6,6 +6,7 @@ mod domain;
 mod entity;
 mod erasure;
 mod opening;
+mod search;
 mod store;
 
 use std::collections::BTreeSet;
@@ -88,6 +89,7 @@ struct RoomContext {
     scope: TaskScope,
     shared_config: Arc<SharedRoomConfig>,
     hooks: Hooks,
+    search: search::SearchState,
 }
 
 // === impl MucService ===
@@ -139,6 +141,7 @@ impl MucService {
         let context = Arc::new(RoomContext {
             shared: Arc::clone(&self.shared),
             store: RoomStore { store, log },
+            search: search::SearchState::default(),
             inlet: Arc::clone(&environment.inlet),
             nodes: environment.nodes.clone(),
             scope,
