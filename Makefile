@@ -1,6 +1,6 @@
 # What one does with this repository. `make` alone lists it.
 
-.PHONY: help run cluster test test-prosody test-kubernetes simulate check bench micro docs clean
+.PHONY: help run cluster test test-prosody test-openapi test-kubernetes simulate check bench micro docs clean
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -20,6 +20,11 @@ test: ## install what the tests need, then run all of them, cheap ones first
 test-prosody: ## play the scenes of real clients on Debian's Prosody, and list the differences
 	.ci/setup prosody
 	cargo run --package rookery-conformance --example prosody
+
+test-openapi: ## send generated requests to the administration API, and check the answers against its OpenAPI file
+	.ci/setup openapi
+	cargo build
+	tests/openapi/run
 
 test-kubernetes: ## run the chart on a Kubernetes built for the run, as root; ARGS=--help lists scenarios and options
 	.ci/setup kubernetes

@@ -68,7 +68,8 @@ class Config(unittest.TestCase):
             "config.muc.max_occupants=5": False,
             "config.muc.most_occupants=5": False,
             "config.limits.logins_in_progress=50": True,
-            "config.host[1].registration=true": True,
+            "config.host[1].registration=true": False,
+            "config.host[1].name=example.com": True,
         }.items():
             with self.subTest(change=change):
                 after = render("everything", f"--set={change}")

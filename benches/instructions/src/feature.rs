@@ -6,10 +6,10 @@ use std::sync::Arc;
 use rookery_auth::{AccountManager, Authenticator, AuthenticatorDependencies};
 use rookery_extension::{
     AccountView, EmptyRoster, EmptySessionsView, FeatureRegistry, FeatureStateMap, FilterVerdict,
-    InstalledFeatures, IqAddressee, IqAnswer, IqContext, IqMethod, VirtualHost, VirtualHosts,
+    InstalledFeatures, IqAddressee, IqAnswer, IqContext, IqMethod, VirtualHost,
 };
 use rookery_features::{FeatureDependencies, FeaturesConfig, catalog};
-use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
+use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::WriteFencingToken;
 use rookery_storage::memory::MemoryStore;
@@ -29,7 +29,7 @@ pub(crate) fn installed() -> InstalledFeatures {
         accounts: accounts(store, &runtime),
         metrics: rookery_telemetry::MetricRegistry::new(),
         files: None,
-        hosts: VirtualHosts::default(),
+        hosts: ReloadableSettings::default(),
     };
     let mut registry = FeatureRegistry::new();
     for feature in catalog(&ReloadableSettings::new(FeaturesConfig::default()), &parts) {
@@ -52,8 +52,8 @@ fn accounts(store: Arc<MemoryStore>, runtime: &Runtime) -> AccountManager {
         registry: rookery_telemetry::MetricRegistry::new(),
         secret: [7; 32],
     };
-    let authenticator = Authenticator::new(&config, [], services);
-    let hosts = [host().name().to_owned()];
+    let authenticator = Authenticator::new(&config, ReloadableSettings::default(), services);
+    let hosts = DomainSet::from_iter([host().name()]);
     AccountManager::new(&config, hosts, store, authenticator.hashing().clone())
 }
 

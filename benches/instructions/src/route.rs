@@ -11,7 +11,7 @@ use rookery_delivery::{
     SessionDelivery, SessionDeliverySink, SessionId, SessionKey, StanzaAndByteCount,
 };
 use rookery_extension::{VirtualHost, VirtualHosts};
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_shards::{AccountRouter, AccountRouterDeps};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
@@ -83,7 +83,7 @@ impl RouterHarness {
         let parts = AccountRouterDeps {
             hooks: rookery_delivery::Hooks::default(),
             config: RouterConfig::default(),
-            hosts: VirtualHosts::new([host]),
+            hosts: ReloadableSettings::new(VirtualHosts::new([host])),
             services: rookery_delivery::DomainServices::default(),
             nodes: None,
             features: installed(),

@@ -70,6 +70,13 @@ impl AdminError {
         }
     }
 
+    /// An operation needs all nodes, and this one did not answer.
+    pub fn node_missing(node: u64) -> Self {
+        Self::failed(format!(
+            "node {node} did not answer; try again when it is back, upgraded or declared dead"
+        ))
+    }
+
     /// The HTTP status code.
     pub fn status(&self) -> u16 {
         match self {

@@ -37,6 +37,8 @@ pub enum RequestFieldKind {
     Text,
     /// A string that must not be shown.
     Secret,
+    /// A certificate or key, which must not be shown. A command reads it from a file.
+    Pem,
     /// An integer that is not negative.
     Number,
     /// A boolean that is false by default.
@@ -92,7 +94,9 @@ impl AnyOperation {
             let kind = known.iter().find(|it| it.name == name).map(|it| it.kind);
             let invalid = |problem| AdminError::invalid(&name, problem);
             let value = match kind.ok_or_else(|| invalid("there is no such field"))? {
-                RequestFieldKind::Text | RequestFieldKind::Secret => Value::String(text),
+                RequestFieldKind::Text | RequestFieldKind::Secret | RequestFieldKind::Pem => {
+                    Value::String(text)
+                }
                 RequestFieldKind::Number => text
                     .parse::<u64>()
                     .map_err(|_| invalid("must be a number"))?
@@ -138,6 +142,7 @@ fn kind(schema: &Value) -> RequestFieldKind {
     let has = |pointer, value: &str| schema.pointer(pointer).is_some_and(|it| it == value);
     match name.and_then(Value::as_str) {
         Some("string") if has("/format", "password") => RequestFieldKind::Secret,
+        Some("string") if has("/format", "pem") => RequestFieldKind::Pem,
         Some("string") => RequestFieldKind::Text,
         Some("integer") => RequestFieldKind::Number,
         Some("boolean") => RequestFieldKind::Switch,

@@ -17,6 +17,7 @@ pub mod console;
 mod error;
 mod executor;
 pub mod fields;
+pub mod hosts;
 pub mod landing;
 mod login_messages;
 mod metrics;

@@ -47,9 +47,7 @@ impl<Row> NodeRows<Row> {
     pub(crate) fn complete(self) -> AdminResult<Vec<Row>> {
         match self.missing_nodes.first() {
             None => Ok(self.rows),
-            Some(node) => Err(AdminError::failed(format!(
-                "node {node} did not answer; try again when it is back, upgraded or declared dead"
-            ))),
+            Some(node) => Err(AdminError::node_missing(*node)),
         }
     }
 }

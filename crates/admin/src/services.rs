@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use rookery_auth::{AccountError, AccountManager, FailedLogins};
 use rookery_delivery::{AccountActors, SessionRegistry};
 use rookery_files::UploadManager;
-use rookery_lifecycle::{Clock, ReloadableSettings};
+use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::{AccountRecord, StoreAndMessageLog, StoreError};
 use rookery_telemetry::MetricRegistry;
@@ -16,6 +16,7 @@ use rookery_telemetry::MetricRegistry;
 use crate::access::{AdminCaller, AdminRole};
 use crate::cluster::ClusterControl;
 use crate::error::{AdminError, AdminResult};
+use crate::hosts::HostControl;
 use crate::landing::LinkSettings;
 use crate::login_messages::LoginMessageQueue;
 use crate::rooms::RoomControl;
@@ -47,7 +48,11 @@ pub struct AdminServices {
     /// Creates, changes and deletes accounts.
     pub accounts: AccountManager,
     /// The names of the served hosts.
-    pub hosts: Vec<String>,
+    pub hosts: DomainSet,
+    /// The hosts and the domains of all services.
+    pub all_domains: DomainSet,
+    /// Shows and changes hosts.
+    pub host_control: Option<Arc<dyn HostControl>>,
     /// The store and the message log, which operations only read.
     pub data: StoreAndMessageLog,
     /// The uploaded files, if uploads are on.
@@ -112,13 +117,15 @@ impl AdminServices {
     /// The services of a command that has opened the store itself.
     pub fn new(
         accounts: AccountManager,
-        hosts: Vec<String>,
+        hosts: DomainSet,
         data: StoreAndMessageLog,
         secret: [u8; 32],
     ) -> Self {
         Self {
             accounts,
+            all_domains: hosts.clone(),
             hosts,
+            host_control: None,
             data,
             files: None,
             admin_accounts: ReloadableSettings::new(Vec::new()),
@@ -140,6 +147,10 @@ impl AdminServices {
 
     pub(crate) fn node(&self) -> AdminResult<&LocalNode> {
         self.node.as_ref().ok_or(AdminError::NoServer)
+    }
+
+    pub(crate) fn host_control(&self) -> AdminResult<&dyn HostControl> {
+        self.host_control.as_deref().ok_or(AdminError::NoServer)
     }
 
     pub(crate) fn router(&self) -> AdminResult<&dyn SessionControl> {
@@ -181,7 +192,7 @@ impl AdminServices {
     }
 
     pub(crate) fn is_host(&self, domain: &str) -> bool {
-        self.hosts.iter().any(|host| host == domain)
+        self.hosts.contains(domain)
     }
 
     /// Normalises the name of a served host.
@@ -221,7 +232,7 @@ impl OperationContext<'_> {
             let is_below = domain
                 .split_once('.')
                 .is_some_and(|(_, parent)| parent == own);
-            domain == own || is_below && !self.is_host(domain)
+            domain == own || is_below && self.all_domains.contains(domain) && !self.is_host(domain)
         };
         if Jid::parse(jid).is_ok_and(|jid| is_own(jid.domain())) {
             return Ok(());

@@ -6,11 +6,26 @@ use rookery_stanza::{BareJid, Jid, date};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Maximum size of a certificate chain or a key. TLS libraries refuse larger chains.
+const MAX_PEM_BYTES: usize = 64 << 10;
+
 /// A string that is hidden in logs.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 #[schemars(extend("format" = "password"))]
 pub struct Secret(pub String);
+
+/// Text in PEM format.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String")]
+#[schemars(inline, extend("format" = "pem", "maxLength" = MAX_PEM_BYTES))]
+pub(crate) struct Pem(pub(crate) Secret);
+
+/// A domain.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String")]
+#[schemars(inline, extend("format" = "domain"))]
+pub(crate) struct DomainName(pub(crate) String);
 
 /// A JID without a resource.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -44,6 +59,27 @@ pub(crate) type PageLimit = Bounded<1000, 100>;
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("(secret)")
+    }
+}
+
+impl TryFrom<String> for Pem {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let valid = (text.len() <= MAX_PEM_BYTES).then_some(Self(Secret(text)));
+        valid.ok_or_else(|| format!("must have at most {MAX_PEM_BYTES} bytes"))
+    }
+}
+
+impl TryFrom<String> for DomainName {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let jid = Jid::parse(&text)
+            .ok()
+            .filter(|it| it.as_str() == it.domain());
+        jid.map(|it| Self(it.to_string()))
+            .ok_or("must be a domain, such as example.org")
     }
 }
 

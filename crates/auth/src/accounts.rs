@@ -5,13 +5,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use rookery_lifecycle::Clock;
+use rookery_lifecycle::{Clock, DomainSet};
 use rookery_stanza::jid::{JidError, enforce_localpart};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, AccountRecordWrite, EntityCreateOutcome,
-    RemovedAccountCleanup, ScramCredentials, StoreError, WriteFencingToken, removal,
+    RemovedAccountCleanup, ScramCredentials, StoreError, StoredEntityKind, WriteFencingToken,
+    removal,
 };
 use zeroize::Zeroizing;
 
@@ -28,13 +29,11 @@ const IMPORT_BATCH: usize = 512;
 const HASH_BATCH: usize = 8;
 /// Number of contacts updated concurrently when an account is removed.
 const CONCURRENT_CONTACT_WRITES: usize = 64;
-/// Maximum number of subscription pre-approvals (RFC 6121 §3.4) that are looked up when an account is removed.
-const MAX_APPROVALS: usize = 100_000;
 
 /// Manages the accounts of the served hosts. Cheap to clone.
 #[derive(Clone)]
 pub struct AccountManager {
-    hosts: Arc<BTreeSet<String>>,
+    hosts: DomainSet,
     pub(crate) store: Arc<dyn AccountDataStore>,
     log: Option<Arc<dyn MessageLog>>,
     /// Deletes the data that a removed account has outside the store.
@@ -43,7 +42,7 @@ pub struct AccountManager {
     iterations: u32,
     parallel_hash_jobs: usize,
     clients: Option<ClientRegistry>,
-    lists: AccountReferenceLocations,
+    lists: Vec<AccountReferenceLocations>,
     pub(crate) clock: Clock,
     reserves_deleted_names: bool,
 }
@@ -52,10 +51,10 @@ pub struct AccountManager {
 #[derive(Clone, Debug, Default)]
 pub struct AccountReferenceLocations {
     /// The normalised domains whose records may refer to a removed account, such as the domain of the rooms.
-    pub domains: Vec<String>,
+    pub domains: DomainSet,
     /// The kinds of store record that may refer to a removed account. The store is searched for
     /// them with [`removal::account_search_term`].
-    pub kinds: Vec<&'static str>,
+    pub kinds: &'static [&'static str],
 }
 
 /// An account to create.
@@ -77,7 +76,9 @@ pub enum AccountError {
     #[error("invalid account JID: it has no localpart (expected user@domain)")]
     NoLocalpart,
     /// The JID's domain is not one of this server's hosts.
-    #[error("the host {0} is not served here; add it to the configuration")]
+    #[error(
+        "the host {0} is not served here; add it to the configuration, or with `rookery host add`"
+    )]
     UnknownHost(String),
     /// The password cannot be used.
     #[error(transparent)]
@@ -135,12 +136,12 @@ impl AccountManager {
     /// for that, shared with the [`Authenticator`](crate::Authenticator).
     pub fn new(
         config: &crate::AuthConfig,
-        hosts: impl IntoIterator<Item = String>,
+        hosts: DomainSet,
         store: Arc<dyn AccountDataStore>,
         hashing: PasswordHashingPool,
     ) -> Self {
         Self {
-            hosts: Arc::new(hosts.into_iter().collect()),
+            hosts,
             store,
             log: None,
             external_data: None,
@@ -148,7 +149,7 @@ impl AccountManager {
             iterations: config.iterations,
             parallel_hash_jobs: config.hashers(),
             clients: None,
-            lists: AccountReferenceLocations::default(),
+            lists: Vec::new(),
             clock: Clock::system(),
             reserves_deleted_names: config.reserve_deleted_names,
         }
@@ -156,7 +157,7 @@ impl AccountManager {
 
     /// Sets where to look for references to a removed account, such as the affiliation lists of rooms.
     #[must_use]
-    pub fn with_lists(self, lists: AccountReferenceLocations) -> Self {
+    pub fn with_lists(self, lists: Vec<AccountReferenceLocations>) -> Self {
         Self { lists, ..self }
     }
 
@@ -255,7 +256,10 @@ impl AccountManager {
     /// even after a crash, a new account with the same name inherits no presence subscriptions.
     pub async fn delete(&self, jid: &str) -> Result<BareJid, AccountError> {
         let account = BareJid::parse(jid)?;
-        if account.local().is_none() && self.hosts.contains(account.domain()) {
+        if account.local().is_none()
+            && (self.hosts.contains(account.domain())
+                || self.store.entity(&account).await? == Some(StoredEntityKind::Host))
+        {
             return Err(AccountError::NoSuchAccount);
         }
         if self.reserves_deleted_names {
@@ -291,14 +295,13 @@ impl AccountManager {
         };
         let roster = state.roster.items.into_iter().map(|item| item.jid);
         let mut contacts: BTreeSet<BareJid> = roster.collect();
-        for host in self.hosts.iter() {
-            contacts.extend(self.find_pre_approvers(host, account).await?);
-        }
+        contacts.extend(self.find_pre_approvers(account).await?);
         contacts.retain(|contact| self.hosts.contains(contact.domain()));
-        for domain in &self.lists.domains {
-            for kind in &self.lists.kinds {
+        for list in &self.lists {
+            let domains = list.domains.to_vec();
+            for kind in list.kinds {
                 let terms = vec![removal::account_search_term(account)];
-                let found = self.store.find_data(domain, kind, terms, usize::MAX);
+                let found = self.store.find_in_domains(&domains, kind, terms);
                 contacts.extend(found.await?.into_iter().map(|(naming, _)| naming));
             }
         }
@@ -318,16 +321,13 @@ impl AccountManager {
         written.try_for_each(async |_| Ok(())).await
     }
 
-    /// Finds the accounts of `host` that have pre-approved a subscription from `account`.
-    async fn find_pre_approvers(
-        &self,
-        host: &str,
-        account: &BareJid,
-    ) -> Result<Vec<BareJid>, StoreError> {
+    /// Finds the local accounts that have pre-approved a subscription from `account`.
+    async fn find_pre_approvers(&self, account: &BareJid) -> Result<Vec<BareJid>, StoreError> {
         let terms = vec![removal::account_search_term(account)];
+        let hosts = self.hosts.to_vec();
         let found = self
             .store
-            .find_data(host, Self::PRE_APPROVAL_KIND, terms, MAX_APPROVALS);
+            .find_in_domains(&hosts, Self::PRE_APPROVAL_KIND, terms);
         let found = found.await?.into_iter();
         // The search also finds JIDs that merely start with the account's JID. Keep only exact
         // matches.

@@ -84,7 +84,7 @@ pub struct C2sDependencies {
     /// Moves sessions between cluster nodes; `None` if this server cannot do that.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
     /// The served hosts.
-    pub hosts: VirtualHosts,
+    pub hosts: ReloadableSettings<VirtualHosts>,
     /// The node's time-limited permission from the cluster quorum to serve. Clients are served only while it is valid.
     pub lease: Lease,
     /// The host to use when a stream header names none.

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rookery_auth::{Authenticator, ChannelBinding, TlsAuthCapabilities};
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::ns;
 use rookery_stream::{
     OfferedSaslMechanisms, Sasl2InlineFeatures, SerializedSaslOffer, StreamFeatureProvider,
@@ -19,17 +21,24 @@ use crate::tls_details;
 /// Provides hosts, SASL offers and stream features to client streams.
 #[derive(Debug)]
 pub(crate) struct C2sStreamFeatureProvider {
-    pub(crate) hosts: VirtualHosts,
+    pub(crate) hosts: ReloadableSettings<VirtualHosts>,
     pub(crate) features: InstalledFeatures,
     default_host: String,
     authenticator: Authenticator,
-    /// Precomputed stream features, by host.
-    announced: HashMap<String, HostStreamFeatures>,
+    cache: Mutex<StreamFeatureCache>,
     /// Features that a client can enable inline with authentication (XEP-0386).
     inline: Sasl2InlineFeatures,
 }
 
-/// The stream features of one host, which do not change while the node runs.
+/// The stream features of the hosts that clients have connected to.
+#[derive(Debug, Default)]
+struct StreamFeatureCache {
+    /// The hosts for which the entries were computed.
+    hosts: VirtualHosts,
+    by_host: HashMap<String, Arc<HostStreamFeatures>>,
+}
+
+/// The serialised stream features of one host.
 #[derive(Debug, Default)]
 struct HostStreamFeatures {
     before_auth_plaintext: Bytes,
@@ -47,26 +56,36 @@ struct HostStreamFeatures {
 
 impl C2sStreamFeatureProvider {
     pub(crate) fn new(
-        hosts: VirtualHosts,
+        hosts: ReloadableSettings<VirtualHosts>,
         default_host: String,
         features: InstalledFeatures,
         authenticator: Authenticator,
         can_resume: bool,
     ) -> Self {
-        let mut service = Self {
-            inline: inline(&features, &hosts, can_resume),
-            announced: HashMap::new(),
+        Self {
+            inline: inline(&features, &hosts.get(), can_resume),
+            cache: Mutex::default(),
             hosts,
             features,
             default_host,
             authenticator,
-        };
-        let announced = service.hosts.iter().map(|host| {
-            let name = host.name().to_owned();
-            (name, service.announced(host))
-        });
-        service.announced = announced.collect();
-        service
+        }
+    }
+
+    /// The stream features of a host; `None` if it is not served.
+    fn cached(&self, host: &str) -> Option<Arc<HostStreamFeatures>> {
+        let mut cache = self.cache.lock();
+        let hosts = self.hosts.get();
+        if !hosts.is_same(&cache.hosts) {
+            cache.hosts.clone_from(&hosts);
+            cache.by_host.clear();
+        }
+        if let Some(features) = cache.by_host.get(host) {
+            return Some(Arc::clone(features));
+        }
+        let features = Arc::new(self.announced(hosts.get(host)?));
+        cache.by_host.insert(host.to_owned(), Arc::clone(&features));
+        Some(features)
     }
 
     fn announced(&self, host: &VirtualHost) -> HostStreamFeatures {
@@ -162,12 +181,12 @@ impl StreamFeatureProvider for C2sStreamFeatureProvider {
     }
 
     fn serves(&self, host: &str) -> bool {
-        self.hosts.get(host).is_some()
+        self.hosts.get().get(host).is_some()
     }
 
     fn offer(&self, host: &str, tls: Option<&StreamTlsDetails>) -> Arc<SerializedSaslOffer> {
-        let announced = self.announced.get(host);
-        let known = announced.and_then(|announced| match tls {
+        let announced = self.cached(host);
+        let known = announced.as_ref().and_then(|announced| match tls {
             None => Some(&announced.plaintext_offer),
             // No precomputed offer fits a client with a certificate, because the offer depends on
             // the JIDs in the certificate.
@@ -190,8 +209,8 @@ impl StreamFeatureProvider for C2sStreamFeatureProvider {
         stage: StreamNegotiationStage,
         tls: Option<&StreamTlsDetails>,
     ) -> Bytes {
-        let announced = self.announced.get(host);
-        let features = announced.map(|announced| match (stage, tls) {
+        let announced = self.cached(host);
+        let features = announced.as_ref().map(|announced| match (stage, tls) {
             (StreamNegotiationStage::Authentication, None) => &announced.before_auth_plaintext,
             (StreamNegotiationStage::Authentication, Some(_)) => &announced.before_auth_tls,
             (StreamNegotiationStage::Binding, _) => &announced.binding,
@@ -206,13 +225,16 @@ impl StreamFeatureProvider for C2sStreamFeatureProvider {
         namespace: &str,
         tls: Option<&StreamTlsDetails>,
     ) -> bool {
-        let is_answered = |host| {
+        let is_answered = |host: &VirtualHost| {
             let handler = self
                 .features
                 .pre_login_handler(namespace, host, tls.is_some());
             handler.is_some()
         };
-        self.hosts.get(host).is_some_and(|host| is_answered(host))
+        self.hosts
+            .get()
+            .get(host)
+            .is_some_and(|host| is_answered(host))
     }
 
     fn stream_id(&self) -> String {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use clap_complete::Shell;
 use rookery_auth::{AccountManager, Authenticator, AuthenticatorDependencies};
-use rookery_extension::{InstalledFeatures, VirtualHosts};
+use rookery_extension::InstalledFeatures;
 use rookery_features::support;
-use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
+use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings, TaskScope};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
 use rookery_telemetry::{MetricDescription, MetricKind, MetricRegistry};
@@ -158,17 +158,17 @@ fn features() -> Result<InstalledFeatures, NodeError> {
         registry: metrics.clone(),
         secret: [0; 32],
     };
-    let authenticator = Authenticator::new(&config.auth, [], services);
+    let authenticator = Authenticator::new(&config.auth, ReloadableSettings::default(), services);
     let hashing = authenticator.hashing().clone();
     let parts = rookery_features::FeatureDependencies {
         clock,
-        accounts: AccountManager::new(&config.auth, [], store.clone(), hashing)
+        accounts: AccountManager::new(&config.auth, DomainSet::default(), store.clone(), hashing)
             .with_clients(authenticator.clients().clone()),
         store,
         log: Arc::new(MemoryMessageLog::new()),
         archive: ReloadableSettings::new(config.archive),
         files: None,
-        hosts: VirtualHosts::default(),
+        hosts: ReloadableSettings::default(),
         metrics,
     };
     rookery_node::features(

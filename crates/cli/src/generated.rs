@@ -1,9 +1,11 @@
 //! The commands that derive from the definitions of `rookery_admin`'s operations.
 
+use std::ffi::OsStr;
+
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use rookery_admin::fields::{RequestField, RequestFieldKind};
-use rookery_admin::{AnyOperation, JsonFields};
+use rookery_admin::{AdminError, AnyOperation, JsonFields};
 use rookery_config::RookeryConfig;
 use serde_json::Value;
 
@@ -29,7 +31,7 @@ const GROUPS: [(&str, &str); 13] = [
     ("motd", "Set, show and delete the message of the day"),
     ("pubsub", "List and delete pubsub and PEP nodes"),
     ("file", "List and delete uploaded files"),
-    ("host", "List the served hosts"),
+    ("host", "List, add, change and remove hosts"),
 ];
 
 /// Adds the generated commands to the hand-written ones.
@@ -81,6 +83,7 @@ fn argument(field: &RequestField, is_positional: bool) -> Arg {
     }
     match field.kind {
         RequestFieldKind::Switch => argument.action(ArgAction::SetTrue),
+        RequestFieldKind::Pem => argument.value_name("FILE"),
         RequestFieldKind::List => argument
             .action(ArgAction::Append)
             .value_name(field.name.to_uppercase()),
@@ -110,8 +113,9 @@ pub(crate) fn execute(
         .filter(|it| matches.value_source(&it.name) == Some(ValueSource::CommandLine));
     let pairs = given.flat_map(|field| {
         let texts = matches.get_raw(&field.name).into_iter().flatten();
-        texts.map(|text| (field.name.clone(), text.to_string_lossy().into_owned()))
+        texts.map(|text| Ok((field.name.clone(), field_text(field, text)?)))
     });
+    let pairs = pairs.collect::<Result<Vec<_>, CliError>>()?;
     let mut request = operation.fields_from_text(pairs)?;
     let is_limited = request.contains_key("limit");
     let mut target = AdminRequestTarget::open(config)?;
@@ -127,6 +131,17 @@ pub(crate) fn execute(
         }
     }
     format.print_answer(&operation.spec, &request, &answer)?;
+    for warning in answer
+        .get("warnings")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+    {
+        output::print_error(&format!(
+            "warning: {}",
+            rookery_admin::fields::to_text(warning)
+        ));
+    }
     let Some(nodes) = answer.get("missing_nodes") else {
         return Ok(());
     };
@@ -135,6 +150,19 @@ pub(crate) fn execute(
         "these nodes did not answer: {}",
         rookery_admin::fields::to_text(nodes)
     )))
+}
+
+/// The value of an argument, or the text of the file that it names.
+fn field_text(field: &RequestField, argument: &OsStr) -> Result<String, CliError> {
+    if field.kind != RequestFieldKind::Pem {
+        return Ok(argument.to_string_lossy().into_owned());
+    }
+    // The argument is not quoted, because it may be the key itself.
+    let invalid = |problem: String| AdminError::invalid(&field.name, problem);
+    let bytes = std::fs::read(argument)
+        .map_err(|error| invalid(format!("cannot read this file: {error}")))?;
+    Ok(rookery_config::text::decode(&bytes, None)
+        .map_err(|_| invalid("must be a text file in PEM".to_owned()))?)
 }
 
 /// Adds a page to the earlier ones: joins the lists, and adds up the counts.

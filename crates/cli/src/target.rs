@@ -14,7 +14,7 @@ use crate::exit::CliError;
 use crate::format::OutputFormat;
 use crate::output;
 use rookery_config::RookeryConfig;
-use rookery_node::{NodeError, OpenedStores};
+use rookery_node::{HostRegistry, NodeError, OpenedStores};
 
 /// Where a command executes administration requests: on the running server, or directly on the store.
 #[derive(Debug)]
@@ -140,7 +140,9 @@ impl DirectStoreAccess {
         let stores = runtime.block_on(Box::pin(opened))?;
         let accounts = rookery_node::AccountDependencies {
             config: &config,
-            hosts: &rookery_node::hosts(&config),
+            hosts: runtime
+                .block_on(HostRegistry::load(&config, &stores))
+                .map_err(NodeError::Hosts)?,
             stores: stores.clone(),
             runtime: runtime.handle(),
             registry: &registry,

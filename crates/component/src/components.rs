@@ -47,7 +47,7 @@ struct ComponentRegistryState {
 }
 
 struct RegisteredComponent {
-    greeting: Vec<u8>,
+    greeting: Mutex<Vec<u8>>,
     secret: Mutex<ComponentSecret>,
     outbox: Mutex<ComponentOutbox>,
 }
@@ -81,7 +81,7 @@ impl ComponentRegistry {
                 waker: None,
             });
             let component = RegisteredComponent {
-                greeting: credentials.greeting,
+                greeting: Mutex::new(credentials.greeting),
                 secret: Mutex::new(credentials.secret),
                 outbox: link,
             };
@@ -122,9 +122,18 @@ impl ComponentRegistry {
     }
 
     /// The bytes to send to a component after its handshake.
-    pub(crate) fn greeting(&self, component: &str) -> &[u8] {
+    pub(crate) fn greeting(&self, component: &str) -> Vec<u8> {
         let component = self.inner.by_name.get(component);
-        component.map_or(&[], |component| &component.greeting)
+        component
+            .map(|it| it.greeting.lock().clone())
+            .unwrap_or_default()
+    }
+
+    /// Replaces the bytes that each component gets after its next handshake.
+    pub fn set_greetings(&self, greeting: impl Fn(&str) -> Vec<u8>) {
+        for (name, component) in &self.inner.by_name {
+            *component.greeting.lock() = greeting(name);
+        }
     }
 
     /// The domains of all components.

@@ -67,6 +67,13 @@ pub(crate) fn check(config: &RookeryConfig) -> Vec<(String, String)> {
     found.all
 }
 
+/// Validates one host alone, and returns the key and the message of its first problem.
+pub(crate) fn check_host(host: &HostSection) -> Option<(String, String)> {
+    let mut found = ConfigValidator::default();
+    found.hosts(std::slice::from_ref(host));
+    found.all.into_iter().next()
+}
+
 #[derive(Default)]
 struct ConfigValidator {
     all: Vec<(String, String)>,

@@ -1,5 +1,7 @@
 //! Compares the file with the running configuration, and finds the changes that apply without a restart.
 
+use std::collections::HashMap;
+
 use serde_json::{Map, Value};
 
 use crate::keys::{ConfigKey, ConfigKeys, ConfigSchemaEntry, ConfigSection, join, to_toml};
@@ -126,18 +128,32 @@ impl ConfigDiffer {
         file: &[Value],
     ) {
         let (before, after) = (names(running), names(file));
-        if before != after {
-            let values = [&before, &after].map(|names| Some(to_toml(names)));
-            self.change(at.displayed.clone(), values, section.is_reloadable);
-            if section.is_reloadable {
-                return file.clone_into(running);
+        let is_changed = before != after;
+        // Removing a table needs a restart if renaming it does.
+        let is_name_fixed = section
+            .keys
+            .iter()
+            .any(|key| key.name == "name" && !key.is_reloadable);
+        let mut is_reloadable = section.is_reloadable;
+        let by_name: HashMap<_, _> = file
+            .iter()
+            .rev()
+            .map(|table| (table.get("name"), table))
+            .collect();
+        for running in running.iter_mut() {
+            let name = running.get("name").cloned().unwrap_or_default();
+            match (running, by_name.get(&Some(&name))) {
+                (Value::Object(running), Some(Value::Object(file))) => {
+                    self.table(&at.named(&name), running, file);
+                }
+                _ => is_reloadable &= !is_name_fixed,
             }
         }
-        for running in running {
-            let name = running.get("name").cloned().unwrap_or_default();
-            let file = file.iter().find(|file| file.get("name") == Some(&name));
-            if let (Value::Object(running), Some(Value::Object(file))) = (running, file) {
-                self.table(&at.named(&name), running, file);
+        if is_changed {
+            let values = [&before, &after].map(|names| Some(to_toml(names)));
+            self.change(at.displayed.clone(), values, is_reloadable);
+            if is_reloadable {
+                file.clone_into(running);
             }
         }
     }
@@ -231,13 +247,21 @@ mod tests {
             "component[irc.example].secret: (hidden) -> (hidden)",
             "!host: [\"a.example\", \"b.example\"] -> [\"b.example\"]",
             "host[b.example].archive_max_age_days:  -> 7",
-            "!host[b.example].registration: false -> true",
+            "host[b.example].registration: false -> true",
         ];
         assert_eq!(changes, expected);
         assert_eq!(config.component[0].secret, "new-secret");
         assert_eq!(config.host.len(), 2);
         assert_eq!(config.host[1].archive_max_age_days, Some(7));
-        assert!(!config.host[1].registration);
+        assert!(config.host[1].registration);
+    }
+
+    #[test]
+    fn a_new_host_needs_no_restart() {
+        let running = "[[host]]\nname = 'a'\n";
+        let (config, changes) = changes(running, &format!("{running}[[host]]\nname = 'b'"));
+        assert_eq!(changes, ["host: [\"a\"] -> [\"a\", \"b\"]"]);
+        assert_eq!(config.host.len(), 2);
     }
 
     #[test]

@@ -111,7 +111,7 @@ fn hosts(text: &str, origin: SettingOrigin, draft: &mut PartiallyLoadedConfig) {
 }
 
 /// Parses a variable as the type of its key.
-fn value(kind: &ConfigValueKind, text: &str) -> Result<toml::Value, String> {
+pub(crate) fn value(kind: &ConfigValueKind, text: &str) -> Result<toml::Value, String> {
     let expected = |kind: &ConfigValueKind| {
         Err(format!(
             "expected {}, found {}",
@@ -156,7 +156,7 @@ fn items(text: &str) -> impl Iterator<Item = &str> {
         .filter(|item| !item.is_empty())
 }
 
-fn insert(table: &mut toml::Table, path: &str, value: toml::Value) {
+pub(crate) fn insert(table: &mut toml::Table, path: &str, value: toml::Value) {
     let Some((first, rest)) = path.split_once('.') else {
         table.insert(path.to_owned(), value);
         return;

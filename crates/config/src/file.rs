@@ -22,7 +22,8 @@ struct SettingPathInFile {
 struct ConfigFileReader<'a> {
     keys: &'a ConfigKeys,
     name: &'a str,
-    text: &'a str,
+    /// The offset of each line break.
+    line_ends: Vec<usize>,
     draft: &'a mut PartiallyLoadedConfig,
 }
 
@@ -31,7 +32,7 @@ pub(crate) fn read(keys: &ConfigKeys, name: &str, text: &str, draft: &mut Partia
     let mut reader = ConfigFileReader {
         keys,
         name,
-        text,
+        line_ends: text.match_indices('\n').map(|(at, _)| at).collect(),
         draft,
     };
     let (document, errors) = DeTable::parse_recoverable(text);
@@ -147,8 +148,7 @@ impl ConfigFileReader<'_> {
     }
 
     fn origin(&self, span: Range<usize>) -> SettingOrigin {
-        let before = self.text.as_bytes().iter().take(span.start);
-        let line = 1 + before.filter(|byte| **byte == b'\n').count();
+        let line = 1 + self.line_ends.partition_point(|end| *end < span.start);
         SettingOrigin::Line {
             file: self.name.to_owned(),
             line,

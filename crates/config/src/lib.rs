@@ -10,6 +10,7 @@ mod environment;
 pub mod example;
 mod file;
 mod hints;
+mod host_options;
 mod keys;
 mod load;
 mod problem;
@@ -22,6 +23,7 @@ mod tests;
 
 pub use check::MIN_SECRET_LENGTH;
 pub use compare::{ConfigComparison, SettingChange, compare};
+pub use host_options::HostOptions;
 pub use keys::{ConfigKey, ConfigKeys, ConfigSection, ConfigValueKind};
 pub use load::{ConfigSources, LoadedConfig, load, parse, validate};
 pub use problem::{ConfigProblem, ConfigProblems, SettingOrigin};

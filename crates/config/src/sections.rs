@@ -71,11 +71,13 @@ pub struct RookeryConfig {
 
 /// `[[host]]`: a served domain. Add one table per host, each with its own certificate and
 /// options. `ROOKERY_HOST=a.example,b.example` names the hosts from the environment; a host that has a
-/// table in the file keeps its settings.
+/// table in the file keeps its settings. `rookery host add` adds hosts to the store instead.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[schemars(extend("x-reload" = true))]
 pub struct HostSection {
-    /// The domain part of its accounts' JIDs.
+    /// The domain part of its accounts' JIDs. A new table takes effect at once, but removing or renaming one needs a restart.
+    #[schemars(extend("x-reload" = false))]
     pub name: String,
     /// Whether in-band registration (XEP-0077) is open to anyone; `[features.registration]` sets its limits.
     /// If it is off, create accounts with `rookery user add`.
@@ -95,10 +97,8 @@ pub struct HostSection {
     /// rooms on a subdomain of this host. With PostgreSQL, each new message then takes about 35 more bytes.
     pub archive_search: bool,
     /// How many days messages of this host's accounts are kept. Default: the value in `[archive]`.
-    #[schemars(extend("x-reload" = true))]
     pub archive_max_age_days: Option<u32>,
     /// Maximum number of messages in one archive of this host. Default: the value in `[archive]`.
-    #[schemars(extend("x-reload" = true))]
     pub archive_max_messages: Option<usize>,
     /// URIs of outage status documents for this host, ideally on another machine. Clients cache
     /// the URIs and check them when they cannot connect (XEP-0455).

@@ -4,13 +4,14 @@
 //! those domains there, and receive stanzas from them through a [`ServiceStanzaSink`]. If a service runs only on some
 //! nodes, the routing table records which ([`ComponentRouteRegistrar`]).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
+use rookery_lifecycle::{DomainSet, ReloadableSettings};
 use rookery_stanza::{
     BareJid, Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaErrorType, StanzaType,
 };
@@ -112,6 +113,11 @@ pub trait DomainService: Send + Sync + fmt::Debug {
 
     /// Whether the service hosts rooms, which send their messages in the order of their stanza ids.
     fn has_rooms(&self) -> bool {
+        false
+    }
+
+    /// Whether the service stores records that refer to accounts, such as affiliations.
+    fn has_records(&self) -> bool {
         false
     }
 
@@ -223,11 +229,12 @@ pub trait ServiceStanzaSink: Send + Sync + fmt::Debug {
 #[derive(Clone, Debug, Default)]
 pub struct DomainServices {
     all: Arc<[Arc<dyn DomainService>]>,
-    by_domain: Arc<BTreeMap<String, Arc<dyn DomainService>>>,
+    /// The index in `all` of each domain's service.
+    by_domain: ReloadableSettings<BTreeMap<String, usize>>,
     /// The service for all other domains (federation), if there is one.
     federation: Option<Arc<dyn DomainService>>,
     /// The domains of this server's own hosts, which are never routed to a service.
-    hosts: Arc<BTreeSet<String>>,
+    hosts: DomainSet,
 }
 
 // === impl ServiceStanza ===
@@ -331,29 +338,32 @@ impl UnreachableReason {
 impl DomainServices {
     /// Indexes `services` by their domains.
     pub fn new(services: impl IntoIterator<Item = Arc<dyn DomainService>>) -> Self {
-        let all: Arc<[_]> = services.into_iter().collect();
-        let named = |service: &Arc<dyn DomainService>| {
-            let domains = service.domains().into_iter();
-            let named: Vec<_> = domains.map(|it| (it, Arc::clone(service))).collect();
-            named
-        };
-        let by_domain = all.iter().flat_map(named).collect();
-        Self {
-            by_domain: Arc::new(by_domain),
-            all,
+        let services = Self {
+            all: services.into_iter().collect(),
             ..Self::default()
-        }
+        };
+        services.reindex();
+        services
+    }
+
+    /// Asks the services for their domains again, after a change of the hosts. Affects all clones.
+    pub fn reindex(&self) {
+        let numbered = self.all.iter().enumerate();
+        let domains = numbered
+            .flat_map(|(index, it)| it.domains().into_iter().map(move |domain| (domain, index)));
+        self.by_domain.set(domains.collect());
     }
 
     /// Adds the service for every domain that is neither one of `hosts` nor served by another service.
     #[must_use]
-    pub fn with_federation(
-        mut self,
-        others: Arc<dyn DomainService>,
-        hosts: BTreeSet<String>,
-    ) -> Self {
-        (self.federation, self.hosts) = (Some(others), Arc::new(hosts));
+    pub fn with_federation(mut self, others: Arc<dyn DomainService>, hosts: DomainSet) -> Self {
+        (self.federation, self.hosts) = (Some(others), hosts);
         self
+    }
+
+    /// The service of a domain, unless that is federation.
+    fn named(&self, domain: &str) -> Option<&Arc<dyn DomainService>> {
+        self.all.get(*self.by_domain.get().get(domain)?)
     }
 
     fn of(&self, domain: &str) -> Option<&Arc<dyn DomainService>> {
@@ -362,12 +372,13 @@ impl DomainServices {
                 .as_ref()
                 .filter(|_| !self.hosts.contains(domain))
         };
-        self.by_domain.get(domain).or_else(others)
+        self.named(domain).or_else(others)
     }
 
-    /// The domains of all services.
-    pub fn domains(&self) -> impl Iterator<Item = &str> {
-        self.by_domain.keys().map(String::as_str)
+    /// The domains of the services whose stored records may refer to accounts.
+    pub fn domains_with_records(&self) -> Vec<String> {
+        let services = self.all.iter().filter(|it| it.has_records());
+        services.flat_map(|it| it.domains()).collect()
     }
 
     /// Passes a stanza to the service of its recipient's domain.
@@ -408,7 +419,7 @@ impl DomainServices {
 
     /// Whether this domain belongs to a remote server, and so is reached through federation.
     pub fn is_remote_domain(&self, domain: &str) -> bool {
-        !self.by_domain.contains_key(domain) && self.of(domain).is_some()
+        self.named(domain).is_none() && self.of(domain).is_some()
     }
 
     /// Whether to bounce `message`, which is addressed to a nonexistent account. The service of the
@@ -432,10 +443,7 @@ impl DomainServices {
 
     /// Passes a request from another node to the service of `domain`: see [`DomainService::answer_call`].
     pub async fn answer_call(&self, domain: &str, request: Bytes) -> Option<Bytes> {
-        self.by_domain
-            .get(domain)?
-            .answer_call(domain, request)
-            .await
+        self.named(domain)?.answer_call(domain, request).await
     }
 
     /// Notifies all services of a membership change.
@@ -447,7 +455,7 @@ impl DomainServices {
 
     /// Notifies the service of `domain` that its component has connected to another node.
     pub fn replaced(&self, domain: &str) {
-        if let Some(service) = self.by_domain.get(domain) {
+        if let Some(service) = self.named(domain) {
             service.replaced(domain);
         }
     }

@@ -61,6 +61,8 @@ pub enum SessionCloseReason {
     NotAuthorized,
     /// An administrator ended the session. The stream error is `policy-violation`.
     Administrator,
+    /// The session's host was removed. The stream error is `host-gone` (RFC 6120 §4.9.3.5).
+    HostGone,
     /// The node is shutting down. The stream error is `system-shutdown`.
     SystemShutdown,
     /// The client did not read what was sent to it. The stream error is `policy-violation`.

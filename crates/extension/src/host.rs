@@ -162,21 +162,28 @@ impl VirtualHosts {
     #[must_use]
     pub fn with_components(self, domains: impl IntoIterator<Item = String>) -> Self {
         let components: BTreeSet<String> = domains.into_iter().collect();
-        let is_below = |domain: &str, host: &str| {
-            let rest = domain.strip_suffix(host);
-            rest.is_some_and(|rest| rest.ends_with('.'))
-        };
-        let is_everybodys =
-            |domain: &String| !self.iter().any(|host| is_below(domain, host.name()));
-        let told = |host: &VirtualHost| {
-            let told = components.iter();
-            told.filter(|domain| is_below(domain, host.name()) || is_everybodys(domain))
-                .cloned()
-                .collect()
+        let (mut by_host, mut shared) = (BTreeMap::<&str, Vec<&String>>::new(), Vec::new());
+        for domain in &components {
+            let parents = domain
+                .match_indices('.')
+                .filter_map(|(at, _)| domain.get(at + 1..));
+            let mut hosts = parents
+                .filter(|it| self.by_name.contains_key(*it))
+                .peekable();
+            if hosts.peek().is_none() {
+                shared.push(domain);
+            }
+            hosts.for_each(|host| by_host.entry(host).or_default().push(domain));
+        }
+        let listed = |host: &VirtualHost| {
+            let own = by_host.get(host.name()).into_iter().flatten();
+            let mut listed: Vec<String> = own.chain(&shared).copied().cloned().collect();
+            listed.sort();
+            listed
         };
         let by_name = self.by_name.iter().map(|(name, host)| {
             let host = VirtualHost {
-                components: told(host),
+                components: listed(host),
                 ..VirtualHost::clone(host)
             };
             (name.clone(), Arc::new(host))
@@ -226,6 +233,11 @@ impl VirtualHosts {
     /// Looks up the virtual host for a normalised domain.
     pub fn get(&self, domain: &str) -> Option<&Arc<VirtualHost>> {
         self.by_name.get(domain)
+    }
+
+    /// Whether both are clones of one table.
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.by_name, &other.by_name)
     }
 
     /// All hosts, sorted by name.

@@ -10,9 +10,9 @@ use rookery_extension::{
     AccountView, ContactAddressKind, EmptyRoster, EmptySessionsView, FeatureAction,
     FeatureRegistry, FeatureStateMap, FilterVerdict, HostContactAddresses, InstalledFeatures,
     IqAddressee, IqAnswer, IqAnswerWithActions, IqContext, IqMethod, PresenceEvent,
-    ResultMessageSink, SenderRelationToAccount, UndeliveredMessage, VirtualHost, VirtualHosts,
+    ResultMessageSink, SenderRelationToAccount, UndeliveredMessage, VirtualHost,
 };
-use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
+use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MemoryMessageLog, MessageLogPagingExt as _};
@@ -378,7 +378,7 @@ pub(crate) fn parts_on(store: Arc<MemoryStore>) -> FeatureDependencies {
         clock: Clock::system(),
         accounts: accounts(store.clone()),
         files: None,
-        hosts: VirtualHosts::default(),
+        hosts: ReloadableSettings::default(),
         store,
         log: Arc::new(MemoryMessageLog::new()),
         archive: ReloadableSettings::new(archive::ArchiveConfig::default()),
@@ -402,8 +402,9 @@ fn accounts(store: Arc<MemoryStore>) -> rookery_auth::AccountManager {
         registry: rookery_telemetry::MetricRegistry::new(),
         secret: [7; 32],
     };
-    let authenticator = rookery_auth::Authenticator::new(&config, [], services);
-    let hosts = [montague().name().to_owned()];
+    let authenticator =
+        rookery_auth::Authenticator::new(&config, ReloadableSettings::default(), services);
+    let hosts = DomainSet::from_iter([montague().name()]);
     rookery_auth::AccountManager::new(&config, hosts, store, authenticator.hashing().clone())
         .with_clients(authenticator.clients().clone())
 }

@@ -136,7 +136,7 @@ pub struct FeatureDependencies {
     /// The file store, if uploads are enabled.
     pub files: Option<UploadManager>,
     /// The local domains.
-    pub hosts: VirtualHosts,
+    pub hosts: ReloadableSettings<VirtualHosts>,
     /// The metrics registry.
     pub metrics: MetricRegistry,
 }

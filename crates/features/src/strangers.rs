@@ -46,7 +46,7 @@ pub enum StrangerMessagePolicy {
 #[derive(Clone, Debug)]
 pub(crate) struct StrangerFilter {
     settings: ReloadableSettings<crate::FeaturesConfig>,
-    hosts: VirtualHosts,
+    hosts: ReloadableSettings<VirtualHosts>,
     refused: Counter,
 }
 
@@ -116,7 +116,7 @@ impl StrangerFilter {
         let roster = account.roster;
         let has_written = |to: &ContactedStrangers| to.0.contains_key(from.bare_str());
         self.settings.get().strangers.messages == StrangerMessagePolicy::Refuse
-            && !self.hosts.is_local_domain(from.domain())
+            && !self.hosts.get().is_local_domain(from.domain())
             && !roster.has_contact(from)
             && roster.subscription(from) == Subscription::None
             && !account.feature_state.get().is_some_and(has_written)

@@ -7,6 +7,7 @@
 mod address_limiter;
 mod address_range;
 mod clock;
+mod domain_set;
 mod drain;
 mod lease;
 mod listening;
@@ -21,6 +22,7 @@ mod watch;
 pub use address_limiter::IpRateLimiter;
 pub use address_range::{AddressRange, AddressRangeError};
 pub use clock::Clock;
+pub use domain_set::DomainSet;
 pub use drain::{DrainSignal, DrainTrigger};
 pub use lease::{Lease, boot_time};
 pub use listening::{ListenError, ListenerOptions, handle_accept};

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 
 /// Reloadable settings. Cheap to clone, and every clone sees each change. Reading is lock-free, so it may be done for
 /// each stanza.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ReloadableSettings<T>(Arc<ArcSwap<T>>);
 
 // === impl ReloadableSettings ===

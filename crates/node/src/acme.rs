@@ -7,13 +7,12 @@ use rookery_config::RookeryConfig;
 use rookery_lifecycle::TaskSpawnError;
 use rookery_tls::{CertificateStore, to_ascii_host};
 
-use crate::accounts;
 use crate::context::NodeContext;
+use crate::hosts::normalized_hosts;
 
 /// The domain names to order the ACME certificate for, in ASCII. Empty if every host has a configured certificate.
 pub(crate) fn certificate_names(config: &RookeryConfig) -> Vec<String> {
-    let hosts =
-        accounts::normalized_hosts(config).filter(|(_, host)| host.tls.certificate.is_none());
+    let hosts = normalized_hosts(config).filter(|(_, host)| host.tls.certificate.is_none());
     let hosts: Vec<String> = hosts.map(|(jid, _)| jid.domain().to_owned()).collect();
     let mut names = Vec::new();
     if config.tls.certificate.is_none() && !hosts.is_empty() {

@@ -10,20 +10,23 @@ use rookery_tls::{
     to_ascii_host, uncovered_services,
 };
 
-use crate::accounts::normalized_hosts;
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
+use crate::hosts::{HostsChanged, normalized_hosts};
 use crate::{acme, federation};
 use rookery_config::RookeryConfig;
 
-/// Loads the certificates of all hosts. A host without a configured certificate gets a development certificate.
+/// Maximum stored hosts that the development certificate names. Clients refuse a very large certificate.
+const MAX_DEVELOPMENT_NAMES: usize = 100;
+
+/// Loads the certificates of the file's hosts. A host without a configured certificate gets a development certificate.
 pub(crate) fn load(
     config: &RookeryConfig,
     directory: &DataDirectory,
     clock: &Clock,
     registry: &MetricRegistry,
 ) -> Result<Arc<CertificateStore>, NodeError> {
-    let (tls, hosts) = files(config, directory, clock)?;
+    let (tls, hosts) = files(config, &[], directory, clock)?;
     if config.tls.certificate != tls.certificate && !config.acme.enabled {
         tracing::warn!(
             hosts = hosts_without_certificate(&hosts).join(","),
@@ -36,31 +39,36 @@ pub(crate) fn load(
     Ok(store)
 }
 
-/// Switches to the certificate files of a reloaded configuration. The caller has validated them.
+/// Switches to the certificates of changed hosts or of a reloaded configuration. The caller has validated them.
 pub(crate) fn reload(
     store: &CertificateStore,
-    config: &RookeryConfig,
+    change: HostsChanged<'_>,
     directory: &DataDirectory,
     clock: &Clock,
-) {
-    let changed =
-        files(config, directory, clock).and_then(|(tls, hosts)| Ok(store.configure(&tls, &hosts)?));
-    if let Err(error) = changed {
-        tracing::error!(%error, "cannot reload the certificates; keeping the current ones");
+) -> Result<(), NodeError> {
+    store.set_uploaded(change.certificates)?;
+    let (tls, hosts) = files(change.file, &change.without_certificate, directory, clock)?;
+    store.configure(&tls, &hosts)?;
+    if tls != change.file.tls {
+        // The development certificate may have new names under the same path.
+        store.reload();
     }
+    Ok(())
 }
 
 /// Returns the TLS settings of the server and of each host. Fills in a development or ACME certificate where none is
-/// configured.
+/// configured. The development certificate also names `stored_hosts`.
 fn files(
     config: &RookeryConfig,
+    stored_hosts: &[String],
     directory: &DataDirectory,
     clock: &Clock,
 ) -> Result<(rookery_tls::TlsConfig, Vec<(String, HostTlsConfig)>), NodeError> {
     let mut tls = config.tls.clone();
     let hosts = hosts(config);
-    let without = hosts_without_certificate(&hosts);
+    let mut without = hosts_without_certificate(&hosts);
     if tls.certificate.is_none() && !without.is_empty() {
+        without.extend(stored_hosts.iter().take(MAX_DEVELOPMENT_NAMES).cloned());
         let made = ensure_development_certificate(&directory.tls(), &without, clock)?;
         if config.acme.enabled {
             rookery_acme::install_placeholder(&directory.tls(), &made)?;

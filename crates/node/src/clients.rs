@@ -9,9 +9,9 @@ use rookery_extension::InstalledFeatures;
 use rookery_lifecycle::Lease;
 use rookery_tls::CertificateStore;
 
-use crate::accounts;
 use crate::context::NodeContext;
 use crate::error::NodeError;
+use crate::hosts::default_host;
 use crate::threads::WorkerThreads;
 use rookery_config::RookeryConfig;
 
@@ -40,7 +40,6 @@ impl NodeContext {
         let for_settings = authenticator.clone();
         self.settings
             .on_change(move |config| for_settings.configure(config.auth.clone()));
-        let first = accounts::normalized_hosts(&self.config).next();
         let services = rookery_c2s::C2sDependencies {
             arbiters: arbiters.handles(),
             authenticator,
@@ -51,10 +50,8 @@ impl NodeContext {
             homes,
             session_transfer,
             lease,
-            hosts: self.hosts.clone(),
-            default_host: first
-                .map(|(jid, _)| jid.domain().to_owned())
-                .unwrap_or_default(),
+            hosts: self.hosts.table.clone(),
+            default_host: default_host(&self.config),
             registry: self.registry.clone(),
             scope: self.scopes.listeners.clone(),
             drain: self.drain_signal.clone(),

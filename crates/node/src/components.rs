@@ -1,12 +1,10 @@
 //! Loads the configured external components (XEP-0114) and their secrets.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use rookery_component::{
     ComponentDefinition, ComponentRegistry, ComponentRosterAccess, ComponentSecret,
 };
-use rookery_delivery::DomainService;
 use rookery_extension::{ComponentPrivileges, VirtualHosts};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
 use rookery_telemetry::MetricRegistry;
@@ -32,11 +30,9 @@ pub(crate) fn load(
     Ok(ComponentRegistry::new(components, limits, registry))
 }
 
-/// All service domains: those of components and of the given services.
-pub(crate) fn domains(config: &RookeryConfig, services: &[Arc<dyn DomainService>]) -> Vec<String> {
-    let components = config.component.iter().filter_map(name);
-    let others = services.iter().flat_map(|service| service.domains());
-    components.chain(others).collect()
+/// The domains of the components.
+pub(crate) fn domains(config: &RookeryConfig) -> Vec<String> {
+    config.component.iter().filter_map(name).collect()
 }
 
 /// The privileges of components (XEP-0356), by domain.
@@ -54,7 +50,7 @@ pub(crate) fn privileges(config: &RookeryConfig) -> BTreeMap<String, ComponentPr
 }
 
 /// The messages in which each host advertises the component's privileges (XEP-0356 §3.2).
-fn privilege_messages(component: &str, hosts: &VirtualHosts) -> Vec<u8> {
+pub(crate) fn privilege_messages(component: &str, hosts: &VirtualHosts) -> Vec<u8> {
     let mut written = Vec::new();
     for host in hosts.iter() {
         let (Some(privileges), Ok(to)) = (host.privileged.get(component), Jid::parse(component))

@@ -57,6 +57,9 @@ pub enum NodeError {
         "cannot convert the messages that an earlier Rookery version stored to the current format: {0}"
     )]
     MessageMigration(#[from] StoreError),
+    /// The stored hosts cannot be read.
+    #[error("cannot read the hosts from the store: {0}")]
+    Hosts(StoreError),
     /// A federation block list cannot be loaded, or the DNS resolver cannot be set up.
     #[error(transparent)]
     Federation(#[from] rookery_s2s::FederationStartError),

@@ -15,7 +15,8 @@ use crate::cluster::JoinedCluster;
 use crate::context::NodeContext;
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
-use crate::{accounts, certificates as own, service_names};
+use crate::hosts::{default_host, host_names};
+use crate::{certificates as own, service_names};
 use rookery_config::RookeryConfig;
 
 /// Starts outbound federation, if `[federation]` enables it.
@@ -29,12 +30,11 @@ pub(crate) fn open(
     if !config.is_enabled() {
         return Ok(());
     }
-    let hosts = context.hosts.iter().map(|host| host.name().to_owned());
-    let others = context.services.domains().map(str::to_owned);
     let running = FederationDependencies {
         identity: FederationIdentity {
             tls: S2sTls::new(certificates, config.authorities.as_deref())?,
-            domains: hosts.chain(others).collect(),
+            domains: context.hosts.all_domains.clone(),
+            default_domain: default_host(&context.config),
             secret: context.directory.secret()?.to_vec(),
             stream: context.config.stream.clone(),
         },
@@ -75,8 +75,7 @@ pub fn check_files(config: &RookeryConfig) -> Result<(), NodeError> {
 
 /// The domains besides the hosts that other servers exchange stanzas with: rooms, pubsub and components.
 pub(crate) fn service_domains(config: &RookeryConfig) -> Vec<String> {
-    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
-    let hosts: Vec<String> = hosts.collect();
+    let hosts = host_names(config);
     let components = config.component.iter();
     let components = components.filter_map(|component| BareJid::parse(&component.name).ok());
     let mut domains = service_names::rooms(config, &hosts);
@@ -99,15 +98,18 @@ pub async fn check(
     let directory = DataDirectory::prepare(&config.data_dir)?;
     let (clock, registry) = (Clock::system(), MetricRegistry::new());
     let store = own::load(config, &directory, &clock, &registry)?;
-    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
-    let domains: Vec<String> = hosts.chain(service_domains(config)).collect();
-    let host = host
-        .or_else(|| domains.first().cloned())
-        .unwrap_or_default();
+    let host = host.unwrap_or_else(|| default_host(config));
+    // `host` may be a stored host, which is not in the file.
+    let domains = [
+        host_names(config),
+        service_domains(config),
+        vec![host.clone()],
+    ];
     let federation = &config.federation;
     let identity = FederationIdentity {
         tls: S2sTls::new(&store, federation.authorities.as_deref())?,
-        domains,
+        domains: domains.into_iter().flatten().collect(),
+        default_domain: host.clone(),
         secret: directory.secret()?.to_vec(),
         stream: config.stream.clone(),
     };

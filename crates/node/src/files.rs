@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 
 use rookery_extension::HostUploadSettings;
-use rookery_features::UploadService;
 use rookery_files::{UploadDependencies, UploadManager};
 use rookery_lifecycle::Clock;
 use rookery_telemetry::MetricRegistry;
@@ -11,7 +10,7 @@ use rustix::fs::{Access, access};
 
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
-use crate::{accounts, service_names};
+use crate::service_names;
 use rookery_config::RookeryConfig;
 
 /// Whether uploads are accepted. A cluster needs shared storage: other nodes cannot read this one's `data_dir`.
@@ -89,21 +88,11 @@ fn problem(config: &RookeryConfig) -> Option<String> {
     ))
 }
 
-/// The upload service, with a domain for each host that offers uploads.
-pub(crate) fn service(config: &RookeryConfig) -> UploadService {
-    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
-    let hosts: Vec<String> = hosts.collect();
-    let taken = [
-        service_names::rooms(config, &hosts),
-        service_names::pubsub(config, &hosts),
-    ]
-    .concat();
-    let mut domains = service_names::domains(config, &hosts, None, "upload");
-    domains.retain(|domain| {
-        let host = domain.trim_start_matches("upload.");
-        !taken.contains(domain) && host_uploads(config, host).is_some()
-    });
-    UploadService::new(domains)
+/// The upload service's domain for each host that offers uploads.
+pub(crate) fn domains(config: &RookeryConfig, hosts: &[String]) -> Vec<String> {
+    let mut domains = service_names::domains(config, hosts, None, "upload");
+    domains.retain(|domain| host_uploads(config, domain.trim_start_matches("upload.")).is_some());
+    domains
 }
 
 /// The upload settings of a host; `None` if uploads are not accepted, or there is no public URL for downloads.

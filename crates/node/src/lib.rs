@@ -7,7 +7,7 @@
 //! * `cluster.rs` joins the cluster, and `administration.rs` exposes it to operators; `handover.rs` moves sessions
 //!   to other nodes, and `saved_sessions.rs` writes them to disk when there are none;
 //! * `stores.rs` opens the configured store; `stopwatch.rs` times start-up;
-//! * `settings.rs` reloads the configuration; `clients.rs` sets up the client listeners;
+//! * `settings.rs` reloads the configuration; `hosts` tracks the hosts; `clients.rs` sets up the client listeners;
 //! * `systemd.rs` notifies systemd; `signals.rs` and `panics.rs` handle signals and panics;
 //! * `development` is the development server.
 
@@ -27,6 +27,7 @@ mod error;
 mod federation;
 mod files;
 mod handover;
+mod hosts;
 mod log_limit;
 mod memory;
 mod node;
@@ -60,7 +61,7 @@ use rookery_telemetry::{MetricDescription, MetricRegistry};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-pub use accounts::{AccountDependencies, hosts};
+pub use accounts::AccountDependencies;
 pub use acme::warning as acme_warning;
 pub use certificates::check as check_certificates;
 pub use components::check as check_components;
@@ -71,6 +72,7 @@ pub use federation::{check as check_federation, check_files as check_federation_
 pub use files::{
     open as open_files, open_with_secret as open_files_with_secret, warning as uploads_warning,
 };
+pub use hosts::HostRegistry;
 pub use sip::check_files as check_sip_files;
 pub use stores::{OpenedStoreBackend, OpenedStores, SharedBackend};
 pub use threads::control_runtime;

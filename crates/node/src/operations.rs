@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, ready};
+use futures_util::future::BoxFuture;
 use rookery_admin::landing::LinkSettings;
 use rookery_admin::{
     AdminOperations, FederationControl, HealthReporter, LocalNode, LoginMessageQueue,
@@ -13,6 +13,7 @@ use rookery_admin::{
 use rookery_auth::Authenticator;
 use rookery_delivery::{AccountActors, ForwardedRequestHandler};
 use rookery_extension::VirtualHosts;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_shards::AccountRouter;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_web::{NodeHealth, ReadinessGate};
@@ -23,6 +24,7 @@ use crate::build;
 use crate::cluster::JoinedCluster;
 use crate::context::NodeContext;
 use crate::federation::FederationAdmin;
+use crate::hosts::{HostAdmin, HostRegistry, RELOAD_REQUEST};
 use crate::rooms::RoomAdmin;
 use crate::settings::RunningSettings;
 use crate::stores::OpenedStores;
@@ -39,14 +41,51 @@ struct HealthAdmin {
 #[derive(Debug)]
 struct RunningLinkSettings {
     settings: RunningSettings,
-    hosts: VirtualHosts,
+    hosts: ReloadableSettings<VirtualHosts>,
 }
 
 /// Answers the operations of other nodes.
-#[derive(Debug)]
-struct NodeQueryHandler(AdminOperations);
+#[derive(Clone, Debug)]
+struct NodeQueryHandler {
+    operations: AdminOperations,
+    hosts: Arc<HostRegistry>,
+}
 
 impl NodeContext {
+    fn local_node(
+        &self,
+        accounts: &AccountDependencies<'_>,
+        authenticator: &Authenticator,
+        homes: &Arc<dyn AccountActors>,
+        cluster: Option<&JoinedCluster>,
+    ) -> LocalNode {
+        LocalNode {
+            id: cluster.map_or(1, |cluster| cluster.node.id().0),
+            version: build::VERSION,
+            started: self.clock.unix_millis(),
+            sessions: self.sessions.clone(),
+            failed_logins: authenticator.failed_logins().clone(),
+            homes: Arc::clone(homes),
+            health: Arc::new(HealthAdmin {
+                health: self.health.clone(),
+                stores: accounts.stores.clone(),
+            }),
+            metrics: self.registry.clone(),
+            streams: self
+                .config
+                .federation
+                .is_enabled()
+                .then(|| -> Arc<dyn FederationControl> {
+                    Arc::new(FederationAdmin(self.federation.clone()))
+                }),
+            links: Arc::new(RunningLinkSettings {
+                settings: self.settings.clone(),
+                hosts: self.hosts.table.clone(),
+            }),
+            login_messages: LoginMessageQueue::default(),
+        }
+    }
+
     /// Adds the parts of the running node to the services that need only the store.
     pub(crate) fn operations(
         &self,
@@ -57,36 +96,17 @@ impl NodeContext {
         cluster: Option<&JoinedCluster>,
     ) -> AdminOperations {
         let mut services = accounts.admin_services(authenticator);
-        services.node =
-            Some(LocalNode {
-                id: cluster.map_or(1, |cluster| cluster.node.id().0),
-                version: build::VERSION,
-                started: self.clock.unix_millis(),
-                sessions: self.sessions.clone(),
-                failed_logins: authenticator.failed_logins().clone(),
-                homes: Arc::clone(homes),
-                health: Arc::new(HealthAdmin {
-                    health: self.health.clone(),
-                    stores: accounts.stores.clone(),
-                }),
-                metrics: self.registry.clone(),
-                streams: self.config.federation.is_enabled().then(
-                    || -> Arc<dyn FederationControl> {
-                        Arc::new(FederationAdmin(self.federation.clone()))
-                    },
-                ),
-                links: Arc::new(RunningLinkSettings {
-                    settings: self.settings.clone(),
-                    hosts: self.hosts.clone(),
-                }),
-                login_messages: LoginMessageQueue::default(),
-            });
+        services.node = Some(self.local_node(accounts, authenticator, homes, cluster));
         let admins = services.admin_accounts.clone();
         admins.set(self.config.admin.parse_accounts().unwrap_or_default());
         self.settings
             .on_change(move |config| admins.set(config.admin.parse_accounts().unwrap_or_default()));
         services.sessions = Some(Arc::new(SessionAdmin(router.clone())));
         services.rooms = Some(Arc::new(RoomAdmin(self.built_in.rooms.clone())));
+        services.host_control = Some(Arc::new(HostAdmin {
+            registry: Arc::clone(&accounts.hosts),
+            peers: cluster.map(JoinedCluster::peer_sessions),
+        }));
         services.settings = Some(Arc::new(self.settings.clone()));
 
         if let Some(cluster) = cluster {
@@ -105,7 +125,10 @@ impl NodeContext {
         if let Some(cluster) = cluster {
             cluster
                 .peer_sessions()
-                .open_administration(Arc::new(NodeQueryHandler(operations.clone())));
+                .open_administration(Arc::new(NodeQueryHandler {
+                    operations: operations.clone(),
+                    hosts: Arc::clone(&accounts.hosts),
+                }));
         }
         operations
     }
@@ -128,7 +151,7 @@ impl LinkSettings for RunningLinkSettings {
     }
 
     fn accepts_tokens_in_band(&self, host: &str) -> bool {
-        self.hosts.get(host).is_some_and(|it| it.invitations)
+        self.hosts.get().get(host).is_some_and(|it| it.invitations)
     }
 
     fn is_reserved(&self, name: &str) -> bool {
@@ -158,6 +181,13 @@ impl HealthReporter for HealthAdmin {
 
 impl ForwardedRequestHandler for NodeQueryHandler {
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes> {
-        Box::pin(ready(self.0.answer_node(&request)))
+        let Self { operations, hosts } = self.clone();
+        Box::pin(async move {
+            if request == RELOAD_REQUEST {
+                hosts.reload().await.map(|()| request).unwrap_or_default()
+            } else {
+                operations.answer_node(&request)
+            }
+        })
     }
 }

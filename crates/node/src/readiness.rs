@@ -128,10 +128,7 @@ pub(crate) fn check_certificate_expiry(
     let now = i64::try_from(clock.unix_millis() / 1000).unwrap_or(i64::MAX);
     let all = certificates.certificates();
     let is_over = |one: &&CertificateInfo| one.not_after <= now;
-    health.set(
-        ReadinessGate::Certificate,
-        !all.iter().all(|one| is_over(&one)),
-    );
+    health.set(ReadinessGate::Certificate, certificates.has_unexpired());
     let over = all.iter().filter(is_over);
     over.map(|one| one.table.clone()).collect()
 }

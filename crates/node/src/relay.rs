@@ -1,40 +1,31 @@
 //! Sets up the file transfer proxy with its advertised addresses, and the PASS service (XEP-0003).
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use rookery_delivery::ServiceStanzaSink;
 use rookery_homes::ServiceActorDeps;
 use rookery_lifecycle::ListenError;
-use rookery_relay::{
-    ProxyAcceptSocketDeps, ProxyAcceptSocketService, Socks5ProxyXmppService, Socks5Relay,
-};
-use rookery_telemetry::MetricRegistry;
-use tokio::runtime::Handle;
+use rookery_relay::ProxyAcceptSocketDeps;
 
 use crate::context::NodeContext;
 use crate::error::NodeError;
-use crate::{accounts, files, service_names};
+use crate::{files, service_names};
 use rookery_config::RookeryConfig;
 
-/// Creates the SOCKS5 file transfer proxy, with a domain for each host whose clients can reach it.
-/// [`open`] starts it.
-pub(crate) fn prepare(
+/// The domain and advertised address of the SOCKS5 file transfer proxy, for each host whose clients can reach it.
+pub(crate) fn stream_hosts(
     config: &RookeryConfig,
-    control: &Handle,
-    registry: &MetricRegistry,
-) -> Socks5ProxyXmppService {
-    let relay = Socks5Relay::new(config.listener.relay.clone(), control.clone(), registry);
-    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
-    let hosts: Vec<String> = hosts.collect();
-    let places = service_names::domains(config, &hosts, None, "proxy");
+    hosts: &[String],
+) -> BTreeMap<String, (String, u16)> {
+    let places = service_names::domains(config, hosts, None, "proxy");
     let places = places.into_iter().filter_map(|domain| {
         let host = domain.split_once('.')?.1;
         let place = advertised_address(config, host)?;
         Some((domain, place))
     });
-    let places: Vec<_> = places.collect();
-    Socks5ProxyXmppService::new(relay, places, hosts)
+    places.collect()
 }
 
 /// The SOCKS5 proxy address that is advertised to a host's clients; `None` if they could not reach the proxy.
@@ -81,21 +72,20 @@ pub(crate) fn open(
     }
 }
 
-/// Creates the PASS service, with the domain `pass.HOST` for each host if it is on. [`open_pass`] starts it.
-pub(crate) fn prepare_pass(config: &RookeryConfig) -> ProxyAcceptSocketService {
-    let hosts = accounts::normalized_hosts(config).filter(|_| config.listener.pass.is_enabled());
-    let hosts: Vec<String> = hosts.map(|(jid, _)| jid.domain().to_owned()).collect();
-    ProxyAcceptSocketService::new(&service_names::domains(config, &hosts, None, "pass"))
+/// The domain `pass.HOST` for each host, if the PASS service is on.
+pub(crate) fn pass_domains(config: &RookeryConfig, hosts: &[String]) -> Vec<String> {
+    let hosts = if config.listener.pass.is_enabled() {
+        hosts
+    } else {
+        &[]
+    };
+    service_names::domains(config, hosts, None, "pass")
 }
 
 pub(crate) fn open_pass(context: &NodeContext, routing: &ServiceActorDeps) {
     context.built_in.pass.open(ProxyAcceptSocketDeps {
         config: context.config.listener.pass.clone(),
-        hosts: context
-            .hosts
-            .iter()
-            .map(|host| host.name().to_owned())
-            .collect(),
+        hosts: context.hosts.names.clone(),
         relay: context.built_in.relay.relay().clone(),
         clients: context.sessions.clone(),
         router: Arc::clone(&routing.inlet),

@@ -10,22 +10,21 @@ use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::MetricRegistry;
 
-use crate::{accounts, service_names};
+use crate::hosts::ServedHosts;
 use rookery_config::RookeryConfig;
 
 /// Creates the multi-user chat service. It handles no stanzas until a later start-up step opens it.
 pub(crate) fn prepare(
     config: &RookeryConfig,
+    hosts: &ServedHosts,
     clock: &Clock,
     registry: &MetricRegistry,
 ) -> MucService {
-    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
-    let hosts: Vec<String> = hosts.collect();
     MucService::new(MucDependencies {
         config: config.muc.clone(),
-        domains: service_names::rooms(config, &hosts),
-        hosts,
-        searchable: service_names::searchable(config),
+        domains: hosts.rooms.clone(),
+        hosts: hosts.names.clone(),
+        searchable: hosts.searchable.clone(),
         clock: clock.clone(),
         registry: registry.clone(),
     })

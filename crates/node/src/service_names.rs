@@ -14,18 +14,42 @@ pub(crate) fn domains(
     set: Option<&Vec<String>>,
     prefix: &str,
 ) -> Vec<String> {
-    let prepared = |name: &String| Some(BareJid::parse(name).ok()?.domain().to_owned());
     if let Some(domains) = set {
-        return domains.iter().filter_map(prepared).collect();
+        return domains.iter().filter_map(normalize).collect();
     }
     let components = config.component.iter().map(|component| &component.name);
     let others = components.chain(config.sip.domain.iter().map(|domain| &domain.name));
     let taken: BTreeSet<String> = others
-        .filter_map(prepared)
+        .filter_map(normalize)
         .chain(hosts.iter().cloned())
         .collect();
     let usual = hosts.iter().map(|host| format!("{prefix}.{host}"));
     usual.filter(|name| !taken.contains(name)).collect()
+}
+
+fn normalize(name: impl AsRef<str>) -> Option<String> {
+    Some(BareJid::parse(name.as_ref()).ok()?.domain().to_owned())
+}
+
+/// The SIP domains.
+pub(crate) fn sip(config: &RookeryConfig) -> Vec<String> {
+    config
+        .sip
+        .domain
+        .iter()
+        .filter_map(|it| normalize(&it.name))
+        .collect()
+}
+
+/// The service domains that the configuration names itself, which no host may have.
+pub(crate) fn configured(config: &RookeryConfig) -> Vec<String> {
+    [
+        rooms(config, &[]),
+        pubsub(config, &[]),
+        sip(config),
+        crate::components::domains(config),
+    ]
+    .concat()
 }
 
 /// The domains that have rooms.
@@ -35,7 +59,7 @@ pub(crate) fn rooms(config: &RookeryConfig, hosts: &[String]) -> Vec<String> {
 
 /// The domains whose archives can be searched: the hosts with `archive_search`, and their room services.
 pub(crate) fn searchable(config: &RookeryConfig) -> BTreeSet<String> {
-    let hosts = crate::accounts::normalized_hosts(config).filter(|(_, host)| host.archive_search);
+    let hosts = crate::hosts::normalized_hosts(config).filter(|(_, host)| host.archive_search);
     let mut domains: BTreeSet<String> = hosts.map(|(jid, _)| jid.to_string()).collect();
     let mut rooms = rooms(config, &domains.iter().cloned().collect::<Vec<_>>());
     rooms.retain(|name| {

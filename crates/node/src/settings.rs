@@ -3,6 +3,7 @@
 //! When the file changes, or on SIGHUP, it is read and validated as at start-up. Changes that need no restart are
 //! passed to the callbacks that subsystems have registered. An invalid file changes nothing.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -19,8 +20,8 @@ use zeroize::Zeroizing;
 use crate::error::NodeError;
 use crate::{certificates, components};
 use rookery_config::{
-    self as config, ConfigComparison, ConfigProblems, ConfigSources, HostSection, LoadedConfig,
-    RookeryConfig, SettingChange,
+    self as config, ConfigComparison, ConfigProblems, ConfigSources, LoadedConfig, RookeryConfig,
+    SettingChange,
 };
 
 /// A callback that applies a reloaded configuration to a subsystem.
@@ -182,8 +183,8 @@ impl RunningSettingsInner {
         if file.is_empty && !comparison.changes.is_empty() {
             return Err(ConfigReloadError::Empty);
         }
-        let is_named = |host: &&HostSection| file.config.host.iter().any(|it| it.name == host.name);
-        if let Some(host) = current.host.iter().find(|host| !is_named(host)) {
+        let names: HashSet<_> = file.config.host.iter().map(|it| &it.name).collect();
+        if let Some(host) = current.host.iter().find(|host| !names.contains(&host.name)) {
             return Err(ConfigReloadError::HostRemoved(host.name.clone()));
         }
         let config = &comparison.config;

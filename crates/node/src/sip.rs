@@ -9,6 +9,7 @@ use rookery_tls::{CertificateStore, S2sTls};
 
 use crate::context::NodeContext;
 use crate::error::NodeError;
+use crate::hosts::default_host;
 
 /// Starts the gateway, if `[sip]` has a domain.
 pub(crate) fn open(
@@ -24,11 +25,8 @@ pub(crate) fn open(
         .uses_tls()
         .then(|| S2sTls::new(certificates, config.authorities.as_deref()));
     let dependencies = SipGatewayDependencies {
-        hosts: context
-            .hosts
-            .iter()
-            .map(|host| host.name().to_owned())
-            .collect(),
+        hosts: context.hosts.names.clone(),
+        default_host: default_host(&context.config),
         actors,
         tls: tls.transpose()?,
         runtime: context.control_runtime.clone(),

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_lifecycle::DomainSet;
 use rookery_storage::backup::{
     AccountExportStore, AccountImportStore, MessageLogExportStore, MessageLogImportStore,
 };
@@ -27,6 +28,8 @@ pub struct OpenedStores {
     log: Arc<dyn MessageLog>,
     claims: Option<Arc<dyn ClusterBootstrapStore>>,
     adapter: OpenedStoreBackend,
+    /// The domains whose messages the store indexes for search, if it has such an index.
+    pub(crate) searchable: DomainSet,
 }
 
 /// The concrete backend, for operations that the storage traits lack.
@@ -92,16 +95,24 @@ impl OpenedStores {
         match config.kind {
             StoreKind::Embedded => Self::open_embedded(config, directory, runtime, registry).await,
             StoreKind::Postgres => {
-                let searchable = service_names::searchable(whole);
-                let store =
-                    PostgresStore::open(&config.postgres, searchable, runtime.clone(), registry);
+                let searchable = DomainSet::from_iter(service_names::searchable(whole));
+                let store = PostgresStore::open(
+                    &config.postgres,
+                    searchable.clone(),
+                    runtime.clone(),
+                    registry,
+                );
                 let timeout = config.postgres.retry_timeout();
-                Ok(Self::shared(
+                let opened = Self::shared(
                     store.await?,
                     PostgresBackendLabel::Postgres,
                     timeout,
                     registry,
-                ))
+                );
+                Ok(Self {
+                    searchable,
+                    ..opened
+                })
             }
             StoreKind::Redis => {
                 let store = RedisStore::open(&config.redis, runtime.clone(), registry).await?;
@@ -132,6 +143,7 @@ impl OpenedStores {
             store: measured.clone(),
             log: measured.clone(),
             claims: Some(measured),
+            searchable: DomainSet::default(),
             adapter: OpenedStoreBackend::Shared(store),
         }
     }
@@ -157,6 +169,7 @@ impl OpenedStores {
                 log: Arc::new(measured.wrap_with_same_metrics(Arc::clone(&log))),
                 store: Arc::new(measured),
                 claims: None,
+                searchable: DomainSet::default(),
                 adapter: OpenedStoreBackend::Embedded(store, log),
             })
         };

@@ -21,7 +21,8 @@ use tokio::io::DuplexStream;
 
 use crate::context::NodeContext;
 use crate::error::NodeError;
-use crate::{accounts, acme, clients as edge};
+use crate::hosts::{default_host, normalized_hosts};
+use crate::{acme, clients as edge};
 use rookery_config::RookeryConfig;
 
 /// Admits WebSocket and BOSH streams as client connections.
@@ -98,7 +99,7 @@ fn limits(config: &RookeryConfig) -> WebLimits {
 
 fn upload_urls(config: &RookeryConfig) -> Vec<String> {
     let url = |host: &str| Some(super::files::host_uploads(config, host)?.url);
-    let hosts = accounts::normalized_hosts(config);
+    let hosts = normalized_hosts(config);
     hosts.filter_map(|(jid, _)| url(jid.domain())).collect()
 }
 
@@ -127,10 +128,7 @@ pub(crate) fn listen(
         metrics,
         upload_urls: upload_urls(&context.config),
         files,
-        host: accounts::normalized_hosts(&context.config)
-            .next()
-            .map(|(jid, _)| jid.domain().to_owned())
-            .unwrap_or_default(),
+        host: default_host(&context.config),
         forwarder: others
             .clone()
             .map(|others| -> Arc<dyn BoshForwarder> { Arc::new(PeerBoshForwarder(others)) }),

@@ -3,7 +3,6 @@
 
 mod domain;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +11,7 @@ use rookery_delivery::{
     DomainService, RejectedStanza, ResponsibleClusterNode, ServiceStanza, UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
-use rookery_lifecycle::{Clock, ReloadableSettings};
+use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings};
 use rookery_pubsub::PubsubConfig;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::records::QuotaLimitedRecordStore;
@@ -29,9 +28,9 @@ pub struct PubsubDependencies {
     /// The `[pubsub]` settings.
     pub config: PubsubConfig,
     /// The service's domains, normalised.
-    pub domains: Vec<String>,
+    pub domains: DomainSet,
     /// The hosts whose accounts may create nodes.
-    pub hosts: Vec<String>,
+    pub hosts: DomainSet,
     /// The clock for item timestamps and generated ids.
     pub clock: Clock,
     /// The metrics registry.
@@ -45,8 +44,8 @@ pub struct PubsubService {
 }
 
 struct PubsubSharedState {
-    domains: Vec<String>,
-    hosts: BTreeSet<String>,
+    domains: DomainSet,
+    hosts: DomainSet,
     config: ReloadableSettings<PubsubConfig>,
     clock: Clock,
     /// Requests that failed in the store.
@@ -74,7 +73,7 @@ impl PubsubService {
         Self {
             shared: Arc::new(PubsubSharedState {
                 domains,
-                hosts: hosts.into_iter().collect(),
+                hosts,
                 config: ReloadableSettings::new(config),
                 clock,
                 failed: registry.counter(
@@ -105,7 +104,7 @@ impl PubsubService {
 
 impl DomainService for PubsubService {
     fn domains(&self) -> Vec<String> {
-        self.shared.domains.clone()
+        self.shared.domains.to_vec()
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
@@ -133,6 +132,10 @@ impl DomainService for PubsubService {
         }
     }
 
+    fn has_records(&self) -> bool {
+        true
+    }
+
     fn close(&self) -> BoxFuture<'static, ()> {
         match self.shared.running.get() {
             Some(running) => running.homes.close(),
@@ -143,7 +146,7 @@ impl DomainService for PubsubService {
 
 impl fmt::Debug for PubsubService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(&self.shared.domains).finish()
+        f.debug_set().entries(self.shared.domains.to_vec()).finish()
     }
 }
 

@@ -20,4 +20,4 @@ mod transfer;
 pub use config::RelayConfig;
 pub use pass::{ProxyAcceptSocketConfig, ProxyAcceptSocketDeps, ProxyAcceptSocketService};
 pub use relay::{Socks5ActivationError, Socks5Relay};
-pub use service::Socks5ProxyXmppService;
+pub use service::{Socks5ProxyXmppService, StreamHosts};

@@ -1,6 +1,6 @@
 //! The XMPP side of the SOCKS5 file transfer proxy (XEP-0065 §4, §6): tells clients its address and activates streams.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -9,7 +9,7 @@ use rookery_delivery::{
     DomainService, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceStanza, ServiceStanzaSink,
     UnreachableReason,
 };
-use rookery_lifecycle::TaskScope;
+use rookery_lifecycle::{DomainSet, ReloadableSettings, TaskScope};
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType};
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
@@ -26,6 +26,9 @@ const IDENTITY: ProxyDiscoIdentity = ProxyDiscoIdentity {
     feature: NAMESPACE,
 };
 
+/// For each XMPP domain of the proxy, the SOCKS5 host and port that are advertised to clients.
+pub type StreamHosts = ReloadableSettings<BTreeMap<String, (String, u16)>>;
+
 /// The XMPP service through which clients discover the SOCKS5 relay and activate streams. Cheap to clone.
 #[derive(Clone)]
 pub struct Socks5ProxyXmppService {
@@ -34,27 +37,22 @@ pub struct Socks5ProxyXmppService {
 
 struct Socks5ProxyServiceState {
     relay: Socks5Relay,
-    /// For each XMPP domain of the proxy, the SOCKS5 host and port that are advertised to clients.
-    stream_hosts: BTreeMap<String, (String, u16)>,
+    stream_hosts: StreamHosts,
     /// The XMPP domains whose users may use the SOCKS5 proxy.
-    hosts: BTreeSet<String>,
+    hosts: DomainSet,
     running: OnceLock<(Arc<dyn ServiceStanzaSink>, TaskScope)>,
 }
 
 // === impl Socks5ProxyXmppService ===
 
 impl Socks5ProxyXmppService {
-    /// Creates the service for the users of `hosts`. `places` maps each service domain to the relay's host and port.
-    pub fn new(
-        relay: Socks5Relay,
-        places: impl IntoIterator<Item = (String, (String, u16))>,
-        hosts: impl IntoIterator<Item = String>,
-    ) -> Self {
+    /// Creates the service for the users of `hosts`.
+    pub fn new(relay: Socks5Relay, stream_hosts: StreamHosts, hosts: DomainSet) -> Self {
         Self {
             shared: Arc::new(Socks5ProxyServiceState {
                 relay,
-                stream_hosts: places.into_iter().collect(),
-                hosts: hosts.into_iter().collect(),
+                stream_hosts,
+                hosts,
                 running: OnceLock::new(),
             }),
         }
@@ -92,7 +90,8 @@ impl Socks5ProxyServiceState {
             return Err(Condition::Forbidden.into());
         }
         if is_get {
-            let (host, port) = self.stream_hosts.get(domain).ok_or(Condition::NotAllowed)?;
+            let stream_hosts = self.stream_hosts.get();
+            let (host, port) = stream_hosts.get(domain).ok_or(Condition::NotAllowed)?;
             let streamhost = Element::new("streamhost", NAMESPACE)
                 .with_attribute("host", host.clone())
                 .with_attribute("jid", domain.to_owned())
@@ -116,7 +115,7 @@ impl Socks5ProxyServiceState {
 
 impl DomainService for Socks5ProxyXmppService {
     fn domains(&self) -> Vec<String> {
-        self.shared.stream_hosts.keys().cloned().collect()
+        self.shared.stream_hosts.get().keys().cloned().collect()
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
@@ -157,7 +156,7 @@ impl DomainService for Socks5ProxyXmppService {
 impl fmt::Debug for Socks5ProxyXmppService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set()
-            .entries(self.shared.stream_hosts.keys())
+            .entries(self.shared.stream_hosts.get().keys())
             .finish()
     }
 }

@@ -56,7 +56,8 @@ use std::time::Duration;
 
 use rookery_delivery::{ClusterPeerRouting, ServiceStanzaSink};
 use rookery_lifecycle::{
-    Clock, ListenError, ListenerOptions, ReloadableSettings, TaskScope, TaskSpawnError, watch_files,
+    Clock, DomainSet, ListenError, ListenerOptions, ReloadableSettings, TaskScope, TaskSpawnError,
+    watch_files,
 };
 use rookery_telemetry::{MetricRegistry, ReloadMetrics, ReloadedFileKind};
 use rookery_tls::S2sTls;
@@ -87,7 +88,9 @@ pub struct FederationIdentity {
     /// TLS configuration for s2s connections.
     pub tls: S2sTls,
     /// The local domains, normalised.
-    pub domains: Vec<String>,
+    pub domains: DomainSet,
+    /// The domain that answers a stream to no local domain.
+    pub default_domain: String,
     /// The dialback secret, shared by all nodes.
     pub secret: Vec<u8>,
     /// `[stream]`: limits and timeouts, the same as for clients.
@@ -143,8 +146,13 @@ impl S2sConnector {
     ) -> Result<Self, FederationStartError> {
         let resolver = S2sResolver::new(config)
             .map_err(|error| FederationStartError::Dns(error.to_string()))?;
-        let policy = FederationPolicy::new(config, identity.domains, &identity.secret)
-            .with_block_list(blocked);
+        let policy = FederationPolicy::new(
+            config,
+            identity.default_domain,
+            identity.domains,
+            &identity.secret,
+        )
+        .with_block_list(blocked);
         Ok(Self {
             stream: ReloadableSettings::new(server_limits(identity.stream)),
             policy: Arc::new(policy),

@@ -1,8 +1,8 @@
 //! Federation policy: the local domains, and which remote domains and senders are allowed.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
-use rookery_lifecycle::ReloadableSettings;
+use rookery_lifecycle::{DomainSet, ReloadableSettings};
 use rookery_stanza::Jid;
 
 use crate::block_list::BlockList;
@@ -18,7 +18,7 @@ pub(crate) struct FederationPolicy {
     /// The default local domain.
     name: String,
     /// The local domains, normalised.
-    local: BTreeSet<String>,
+    local: DomainSet,
     pub(crate) keys: DialbackKeyGenerator,
     rules: ReloadableSettings<ReloadableFederationRules>,
     blocked: ReloadableSettings<BlockList>,
@@ -42,10 +42,15 @@ struct DomainPatterns(HashSet<String>);
 // === impl FederationPolicy ===
 
 impl FederationPolicy {
-    pub(crate) fn new(config: &FederationConfig, local: Vec<String>, secret: &[u8]) -> Self {
+    pub(crate) fn new(
+        config: &FederationConfig,
+        name: String,
+        local: DomainSet,
+        secret: &[u8],
+    ) -> Self {
         Self {
-            name: local.first().cloned().unwrap_or_default(),
-            local: local.into_iter().collect(),
+            name,
+            local,
             keys: DialbackKeyGenerator::new(secret),
             rules: ReloadableSettings::new(ReloadableFederationRules::of(config)),
             blocked: ReloadableSettings::new(BlockList::default()),
@@ -151,7 +156,7 @@ mod tests {
             require_certificate: vec!["*.example.org".to_owned()],
             ..FederationConfig::default()
         };
-        let policy = FederationPolicy::new(&config, Vec::new(), b"");
+        let policy = FederationPolicy::new(&config, String::new(), DomainSet::default(), b"");
         assert!(
             policy.allows_dialback_for("example.net")
                 && !policy.allows_dialback_for("a.example.org")
@@ -168,7 +173,12 @@ mod tests {
             deny: vec!["bad.example.org".to_owned()],
             ..FederationConfig::default()
         };
-        let policy = FederationPolicy::new(&config, vec!["own.example.org".to_owned()], b"");
+        let policy = FederationPolicy::new(
+            &config,
+            String::new(),
+            DomainSet::from_iter(["own.example.org"]),
+            b"",
+        );
         let talks = |domain| policy.federates_with(domain);
         assert!(talks("a.example.org") && talks("b.a.example.org") && talks("example.net"));
         let others = [

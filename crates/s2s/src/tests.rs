@@ -37,7 +37,8 @@ fn policy(local: &str, has_dialback: bool) -> Arc<FederationPolicy> {
     };
     Arc::new(FederationPolicy::new(
         &config,
-        vec![local.to_owned()],
+        local.to_owned(),
+        [local].into_iter().collect(),
         local.as_bytes(),
     ))
 }
@@ -425,8 +426,8 @@ fn spoofed_or_ill_formed_stanza_still_closes_the_stream() {
 /// Creates an inbound stream that has completed TLS, on a server that hosts the domains `local`. The peer's certificate
 /// is valid for every domain if `is_proven`, and otherwise for none.
 fn secured(local: &[&str], is_proven: bool) -> S2sStream {
-    let local = local.iter().map(|&domain| domain.to_owned()).collect();
-    let policy = FederationPolicy::new(&FederationConfig::default(), local, b"");
+    let (name, local) = (local[0].to_owned(), local.iter().copied().collect());
+    let policy = FederationPolicy::new(&FederationConfig::default(), name, local, b"");
     let mut stream = S2sStream::new(Arc::default(), Arc::new(policy), "secret".to_owned());
     stream.secured(Box::new(move |_| is_proven));
     stream

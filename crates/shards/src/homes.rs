@@ -42,7 +42,7 @@ pub struct AccountRouterDeps {
     /// The `[router]` limits and policies for accounts.
     pub config: RouterConfig,
     /// The hosts that are served.
-    pub hosts: VirtualHosts,
+    pub hosts: ReloadableSettings<VirtualHosts>,
     /// The handlers of domains other than the hosts: rooms, pubsub, components and federation.
     pub services: DomainServices,
     /// The installed features.
@@ -68,7 +68,6 @@ pub struct AccountRouterDeps {
 pub struct AccountRouter {
     pub(crate) shards: Arc<AccountWorkerAddresses>,
     pub(crate) metrics: RouterMetrics,
-    pub(crate) hosts: VirtualHosts,
     config: ReloadableSettings<RouterConfig>,
     store: Arc<dyn AccountDataStore>,
     clock: Clock,
@@ -88,11 +87,12 @@ impl AccountRouter {
         parts: AccountRouterDeps,
         arbiters: &[ArbiterHandle],
     ) -> Self {
-        let metrics = RouterMetrics::new(&parts.registry, &parts.hosts);
+        let metrics = RouterMetrics::new(&parts.registry, &parts.hosts.get());
         let service_router = service_router(&parts, &metrics);
         let shards = Arc::new(AccountWorkerAddresses {
             addresses: OnceLock::new(),
             waiting: metrics.waiting.of(QueueKindLabel::Shard).clone(),
+            hosts: parts.hosts,
             services: parts.services,
             nodes: parts.nodes.clone(),
             service_router,
@@ -100,11 +100,11 @@ impl AccountRouter {
             registering: InFlightCounter::default(),
             local_sessions: OnceLock::new(),
         });
-        let AccountRouterDeps { hosts, clock, .. } = parts;
+        let clock = parts.clock;
         let config = ReloadableSettings::new(parts.config);
         let rules = Arc::new(SharedAccountContext {
             config: config.clone(),
-            hosts: hosts.clone(),
+            hosts: VirtualHosts::clone(&shards.hosts.get()),
             features: parts.features,
             services: shards.services.clone(),
             hooks: parts.hooks,
@@ -138,7 +138,6 @@ impl AccountRouter {
         let router = Self {
             shards,
             metrics,
-            hosts,
             config,
             store: entities.store,
             clock,
@@ -194,7 +193,6 @@ impl AccountRouter {
         let removal = AccountRemovalNotifier {
             shards: Arc::clone(&self.shards),
             store: Arc::clone(&self.store),
-            hosts: self.hosts.clone(),
             clock: self.clock.clone(),
             metrics: self.metrics.clone(),
         };

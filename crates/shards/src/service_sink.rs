@@ -64,7 +64,7 @@ impl AccountRouter {
     /// Looks up the session that is bound to a full JID.
     async fn session_at(&self, client: Jid) -> FullJidBindStatus {
         if !matches!(
-            destination_of(&client, &self.hosts),
+            destination_of(&client, &self.shards.hosts.get()),
             StanzaDestination::Account
         ) {
             return FullJidBindStatus::Unknown;
@@ -122,7 +122,7 @@ impl AccountRouter {
         let Some(to) = &stanza.to else {
             return self.metrics.settle(stanza.kind, RoutingOutcome::Dropped);
         };
-        match destination_of(to, &self.hosts) {
+        match destination_of(to, &self.shards.hosts.get()) {
             StanzaDestination::Account | StanzaDestination::Host(_) => {
                 let home = self.shards.index_of(to);
                 if let Some(hop) = hops.get_mut(home) {
@@ -244,7 +244,7 @@ impl AccountRouter {
     ) {
         let mut homes: Vec<Vec<Jid>> = vec![Vec::new(); hops.len()];
         for to in to {
-            if let StanzaDestination::Account = destination_of(&to, &self.hosts)
+            if let StanzaDestination::Account = destination_of(&to, &self.shards.hosts.get())
                 && let Some(home) = homes.get_mut(self.shards.index_of(&to))
             {
                 home.push(to);

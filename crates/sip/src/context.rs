@@ -1,6 +1,6 @@
 //! The state that all parts of a running gateway share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,7 +8,7 @@ use rookery_delivery::{
     ClusterPeerRouting, FlowControlPermit, NodeId, RoutedPayload, RoutedStanzas, ServiceStanzaSink,
 };
 use rookery_homes::ServiceActors;
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, DomainSet, TaskScope};
 use rookery_stanza::{BareJid, Stanza, StanzaDedupId};
 
 use crate::config::SipConfig;
@@ -22,7 +22,7 @@ use crate::transport::{SipEndpoint, SipProxy};
 pub(crate) struct SipGatewayContext {
     pub(crate) config: SipConfig,
     /// The XMPP domains whose users may use the gateway.
-    pub(crate) hosts: BTreeSet<String>,
+    pub(crate) hosts: DomainSet,
     /// The proxy of each SIP domain.
     pub(crate) proxies: BTreeMap<BareJid, SipProxy>,
     pub(crate) endpoint: Arc<SipEndpoint>,

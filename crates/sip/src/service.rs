@@ -13,7 +13,7 @@ use rookery_delivery::{
     DomainService, RejectedStanza, ResponsibleClusterNode, ServiceStanza, UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
-use rookery_lifecycle::{ListenError, TaskScope};
+use rookery_lifecycle::{DomainSet, ListenError, TaskScope};
 use rookery_stanza::{
     BareJid, Condition, IqType, Jid, MessageType, Stanza, StanzaError, StanzaType, ns,
 };
@@ -57,7 +57,9 @@ pub struct SipGateway {
 #[derive(Debug)]
 pub struct SipGatewayDependencies {
     /// The XMPP domains whose users may use the gateway.
-    pub hosts: Vec<String>,
+    pub hosts: DomainSet,
+    /// The host that the gateway names where no user is concerned.
+    pub default_host: String,
     /// The store, threads and routing for the actors of the SIP domains.
     pub actors: ServiceActorDeps,
     /// Certificates and trusted CAs; needed only if [`SipConfig::uses_tls`].
@@ -89,13 +91,13 @@ impl SipGateway {
     ) -> Result<(), ListenError> {
         let SipGatewayDependencies {
             hosts,
+            default_host,
             actors,
             tls,
             runtime,
         } = dependencies;
         let _runtime = runtime.enter();
         let (endpoint, listeners) = SipEndpoint::bind(config, tls, &actors.clock, &self.metrics)?;
-        let default_host = hosts.first().cloned().unwrap_or_default();
         let proxy = |(name, domain): (&BareJid, &SipDomainConfig)| {
             (
                 name.clone(),
@@ -105,7 +107,7 @@ impl SipGateway {
         let context = Arc::new(SipGatewayContext {
             config: config.clone(),
             proxies: self.domains.iter().map(proxy).collect(),
-            hosts: hosts.into_iter().collect(),
+            hosts,
             endpoint,
             outbound: outbound::SipSendQueues::default(),
             bounces: inbound::InFlightSipMessages::default(),

@@ -15,6 +15,9 @@ use crate::failure::EmbeddedStoreError;
 use crate::roster;
 use crate::store::EmbeddedStore;
 
+/// Number of domains that one job of a reader thread searches.
+const DOMAINS_PER_READ: usize = 500;
+
 #[async_trait]
 impl AccountRecordStore for EmbeddedStore {
     async fn load_account(
@@ -57,6 +60,26 @@ impl AccountRecordStore for EmbeddedStore {
         let host = host.to_owned();
         self.read(move |connection| find(connection, &host, kind, &terms, limit))
             .await
+    }
+
+    async fn find_in_domains(
+        &self,
+        domains: &[String],
+        kind: &'static str,
+        terms: Vec<SearchTerm>,
+    ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError> {
+        let mut found = Vec::new();
+        for some in domains.chunks(DOMAINS_PER_READ) {
+            let (some, terms) = (some.to_vec(), terms.clone());
+            let read = self.read(move |connection| {
+                let searches = some
+                    .iter()
+                    .map(|host| find(connection, host, kind, &terms, usize::MAX));
+                searches.collect::<Result<Vec<_>, _>>()
+            });
+            found.extend(read.await?.into_iter().flatten());
+        }
+        Ok(found)
     }
 }
 

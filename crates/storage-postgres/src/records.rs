@@ -94,6 +94,27 @@ impl AccountRecordStore for PostgresStore {
         &self,
         host: &str,
         kind: &'static str,
+        terms: Vec<SearchTerm>,
+        limit: usize,
+    ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError> {
+        self.find(vec![host.to_owned()], kind, terms, limit).await
+    }
+
+    async fn find_in_domains(
+        &self,
+        domains: &[String],
+        kind: &'static str,
+        terms: Vec<SearchTerm>,
+    ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError> {
+        self.find(domains.to_vec(), kind, terms, usize::MAX).await
+    }
+}
+
+impl PostgresStore {
+    async fn find(
+        &self,
+        hosts: Vec<String>,
+        kind: &'static str,
         mut terms: Vec<SearchTerm>,
         limit: usize,
     ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError> {
@@ -102,11 +123,11 @@ impl AccountRecordStore for PostgresStore {
         let fields = terms.iter().map(|term| term.field.to_owned());
         let texts = terms.iter().map(|term| term.text.as_bytes().to_vec());
         let find = Statement::read(
-            r"SELECT name, value, localpart
+            r"SELECT name, value, localpart, host
             FROM rookery.records JOIN rookery.entities ON entities.id = entity
             WHERE records.id IN (
                 SELECT record FROM rookery.search_terms
-                WHERE host = $1 AND kind = $2 AND (cardinality($3) = 0 OR field = $3[1]
+                WHERE host = ANY ($1) AND kind = $2 AND (cardinality($3) = 0 OR field = $3[1]
                     AND substr(term, 1, 256) >= substr($4[1], 1, 256)
                     AND substr(term, 1, 256) < substr($4[1], 1, 256) || decode('ff', 'hex'))
             ) AND NOT EXISTS (
@@ -115,7 +136,7 @@ impl AccountRecordStore for PostgresStore {
                         AND field = wanted.field AND substr(term, 1, length(prefix)) = prefix)
             ) ORDER BY localpart, name LIMIT $5",
         )
-        .with(host.to_owned())
+        .with(hosts)
         .with(kind.to_owned())
         .with(fields.collect::<Vec<_>>())
         .with(texts.collect::<Vec<_>>())
@@ -123,7 +144,7 @@ impl AccountRecordStore for PostgresStore {
         let rows = self.database.run(find).await?;
         let found = |row| {
             let record = record(kind, column(row, 0)?, column(row, 1)?)?;
-            Ok((address(host, column(row, 2)?)?, record))
+            Ok((address(column(row, 3)?, column(row, 2)?)?, record))
         };
         rows.iter().map(found).collect()
     }

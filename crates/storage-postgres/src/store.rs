@@ -1,9 +1,8 @@
 //! The public handle of the PostgreSQL store: open, health and close.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_lifecycle::{TaskScope, TaskSpawnError};
+use rookery_lifecycle::{DomainSet, TaskScope, TaskSpawnError};
 use rookery_storage::StoreError;
 use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
@@ -56,7 +55,7 @@ impl PostgresStore {
     /// When a setting is wrong or a file that it names cannot be used.
     pub async fn open(
         config: &PostgresConfig,
-        searchable: BTreeSet<String>,
+        searchable: DomainSet,
         runtime: Handle,
         registry: &MetricRegistry,
     ) -> Result<Arc<Self>, PostgresOpenError> {

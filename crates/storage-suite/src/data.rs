@@ -260,6 +260,21 @@ pub async fn records_are_found_by_search_term_prefix(
     assert_eq!(found(&[("first", "r"), ("last", "m")], 9).await?, ["romeo"]);
     assert_eq!(found(&[("last", "romeo")], 9).await?, Vec::<String>::new());
     assert_eq!(found(&[], 2).await?, ["ben", "lady"]);
+
+    // Enough domains that a store searches them in several steps.
+    let empty = (0..600).map(|number| format!("{number}.example"));
+    let mut domains: Vec<_> = empty.chain(["capulet.example".to_owned()]).collect();
+    for expected in [&[people[3].0][..], &[people[0].0, people[3].0]] {
+        let terms = vec![SearchTerm {
+            field: "first",
+            text: "ro".to_owned(),
+        }];
+        let found = store.find_in_domains(&domains, CARD, terms).await?;
+        let mut owners: Vec<_> = found.iter().map(|(jid, _)| jid.as_str()).collect();
+        owners.sort_unstable();
+        assert_eq!(owners, expected);
+        domains.insert(0, "montague.example".to_owned());
+    }
     Ok(())
 }
 

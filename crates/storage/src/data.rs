@@ -4,11 +4,15 @@
 //! needs no change in any storage backend.
 
 use async_trait::async_trait;
+use futures_util::future::try_join_all;
 use rookery_stanza::BareJid;
 
 use crate::WriteFencingToken;
 use crate::error::StoreError;
 use crate::roster::Roster;
+
+/// Number of domains that are searched at a time.
+const CONCURRENT_DOMAINS: usize = 16;
 
 /// A small value that a feature stores for an account, such as a vCard or a block list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,4 +132,21 @@ pub trait AccountRecordStore: Send + Sync {
         terms: Vec<SearchTerm>,
         limit: usize,
     ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError>;
+
+    /// Like [`Self::find_data`], but finds all matching records of many domains, in no particular order.
+    async fn find_in_domains(
+        &self,
+        domains: &[String],
+        kind: &'static str,
+        terms: Vec<SearchTerm>,
+    ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError> {
+        let mut found = Vec::new();
+        for some in domains.chunks(CONCURRENT_DOMAINS) {
+            let searches = some
+                .iter()
+                .map(|domain| self.find_data(domain, kind, terms.clone(), usize::MAX));
+            found.extend(try_join_all(searches).await?.into_iter().flatten());
+        }
+        Ok(found)
+    }
 }

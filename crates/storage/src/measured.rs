@@ -219,6 +219,16 @@ impl<S: AccountRecordStore + ?Sized, B: MetricLabel> AccountRecordStore for Mete
         .await
     }
 
+    async fn find_in_domains(
+        &self,
+        domains: &[String],
+        kind: &'static str,
+        terms: Vec<SearchTerm>,
+    ) -> Result<Vec<(BareJid, AccountRecord)>> {
+        let search = self.inner.find_in_domains(domains, kind, terms);
+        self.measure(StoreOperationLabel::FindData, search).await
+    }
+
     async fn find_data(
         &self,
         host: &str,

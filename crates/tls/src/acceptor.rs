@@ -1,5 +1,6 @@
 //! Creates TLS sessions with the current certificates.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -8,7 +9,8 @@ use rustls::server::NoServerSessionStorage;
 
 use crate::error::TlsError;
 use crate::session::TlsSession;
-use crate::store::{CertificateSnapshot, CertificateStore};
+use crate::snapshot::CertificateSnapshot;
+use crate::store::CertificateStore;
 
 /// Creates the TLS sessions for one kind of client listener. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -22,7 +24,7 @@ struct ClientTlsAcceptorState {
     alpn: Vec<Vec<u8>>,
     /// Cached rustls configurations, one per fallback certificate. The fallback is the certificate
     /// that a client gets if it sends no SNI.
-    cached_configs: Mutex<Vec<CachedTlsConfig>>,
+    cached_configs: Mutex<BTreeMap<usize, CachedTlsConfig>>,
 }
 
 /// A rustls configuration and the certificates that it was built from.
@@ -75,14 +77,20 @@ impl ClientTlsAcceptor {
     /// Returns the cached configuration for these certificates, or builds it and evicts outdated ones.
     fn cached_config(&self, wanted: CertificateSnapshot) -> Result<CachedTlsConfig, TlsError> {
         let mut all = self.inner.cached_configs.lock();
-        if let Some(made) = all.iter().find(|made| made.from.is_same(&wanted)) {
+        if all
+            .values()
+            .next()
+            .is_some_and(|made| !made.from.is_same_generation(&wanted))
+        {
+            all.clear();
+        }
+        if let Some(made) = all.get(&wanted.fallback_id()) {
             return Ok(made.clone());
         }
-        all.retain(|made| made.from.is_same_generation(&wanted));
         let from = Arc::new(wanted);
         let config = Arc::new(self.config(&from)?);
         let made = CachedTlsConfig { from, config };
-        all.push(made.clone());
+        all.insert(made.from.fallback_id(), made.clone());
         Ok(made)
     }
 

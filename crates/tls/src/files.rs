@@ -57,6 +57,15 @@ impl FileContents {
         Err(CertificateError::ChangedDuringRead { path })
     }
 
+    pub(crate) fn of_texts(texts: &[&str]) -> Self {
+        Self(
+            texts
+                .iter()
+                .map(|it| Zeroizing::new(it.as_bytes().to_vec()))
+                .collect(),
+        )
+    }
+
     /// The contents of the file at this index; empty if the index is out of range.
     pub(crate) fn get(&self, index: usize) -> &[u8] {
         self.0

@@ -30,8 +30,10 @@ mod peer_verifier;
 mod pem;
 mod servers;
 mod session;
+mod snapshot;
 mod source;
 mod store;
+mod uploaded;
 mod warnings;
 mod watch;
 
@@ -54,5 +56,6 @@ pub use servers::{PeerCertificateChain, PeerCertificateError, S2sTls};
 pub use session::{TlsSession, TlsSessionInfo};
 pub use source::to_ascii_host;
 pub use store::{CertificateInfo, CertificateReloadReport, CertificateStore};
+pub use uploaded::{HostCertificateStatus, UploadedCertificate};
 pub use warnings::{CertificateWarning, certificate_warnings, uncovered_services};
 pub use watch::watch;

@@ -8,7 +8,7 @@ use rustls::{HandshakeKind, ProtocolVersion, ServerConfig, ServerConnection};
 
 use crate::client_identity::xmpp_addresses;
 use crate::error::TlsError;
-use crate::store::CertificateSnapshot;
+use crate::snapshot::CertificateSnapshot;
 
 /// The server side of one TLS session. The owner of the socket does the I/O.
 ///

@@ -1,6 +1,6 @@
-//! Certificate store: loads and reloads the certificates of all hosts, and selects one by SNI (RFC 6066 §3).
+//! Certificate store: loads and reloads the certificates of all hosts.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -20,7 +20,9 @@ use crate::error::CertificateError;
 use crate::files::ReloadableFromFiles;
 use crate::metrics::{CertificateMetrics, CertificateReloadResult};
 use crate::nodes::{self, NodeTls};
+use crate::snapshot::CertificateSnapshot;
 use crate::source::{ConfiguredCertificate, pair_paths, to_ascii_host};
+use crate::uploaded::{HostCertificateStatus, UploadedCertificate};
 
 /// Holds the certificates that the configuration names, and reloads them.
 #[derive(Debug)]
@@ -56,26 +58,9 @@ pub struct CertificateReloadReport {
     pub refused: Vec<(String, CertificateError)>,
 }
 
-/// An immutable snapshot of all certificates. Cheap to clone.
-#[derive(Clone, Debug)]
-pub(crate) struct CertificateSnapshot {
-    names: Arc<CertificateNameIndex>,
-    /// The certificate for clients that send no SNI or an unknown name.
-    fallback: Arc<CertificateChainAndKey>,
-    client_verifier: SharedClientCertVerifier,
-}
-
 /// Selects the certificate for each handshake from the store's latest certificates, so that reloads take effect.
 #[derive(Debug)]
 struct CurrentCertificateResolver(Arc<CertificateStore>);
-
-/// Certificates indexed by host name.
-#[derive(Debug, Default)]
-struct CertificateNameIndex {
-    exact: HashMap<String, Arc<CertificateChainAndKey>>,
-    /// Wildcard certificates, keyed by the part of the name after `*.`.
-    wildcard: HashMap<String, Arc<CertificateChainAndKey>>,
-}
 
 /// The configured certificate files and their reload state.
 #[derive(Debug)]
@@ -84,6 +69,7 @@ struct CertificateFiles {
     configured: (TlsConfig, Vec<(String, HostTlsConfig)>),
     /// The configured certificates; never empty. The last one is the fallback for a missing or unknown SNI name.
     sources: Vec<ConfiguredCertificate>,
+    uploaded: Vec<UploadedCertificate>,
     client_trust: Option<ReloadableFromFiles<SharedClientCertVerifier>>,
     nodes: Option<NodeTls>,
     /// The configuration sections, such as `tls`, whose certificate files were invalid at the last reload.
@@ -157,6 +143,7 @@ impl CertificateStore {
             return Ok(());
         }
         let mut new = CertificateFiles::load(default, hosts, &self.provider)?;
+        new.uploaded.clone_from(&files.uploaded);
         *self.current.write() = Arc::new(new.snapshot()?);
         new.nodes = files.nodes.take();
         // `[cluster.tls]` is not reloaded here. If its files were invalid before, keep them marked as invalid.
@@ -165,6 +152,32 @@ impl CertificateStore {
         *files = new;
         self.report_loaded(&files);
         Ok(())
+    }
+
+    /// Replaces the certificates that are not in files.
+    pub fn set_uploaded(&self, uploaded: Vec<UploadedCertificate>) -> Result<(), CertificateError> {
+        let mut files = self.files.lock();
+        if files.uploaded != uploaded {
+            files.uploaded = uploaded;
+            let snapshot = Arc::new(files.snapshot()?);
+            *self.current.write() = snapshot;
+            self.update_expiry_metrics(&files);
+        }
+        Ok(())
+    }
+
+    /// Checks the certificate that the clients of `host` get.
+    pub fn status(&self, host: &str) -> HostCertificateStatus {
+        let host = to_ascii_host(host);
+        HostCertificateStatus::of(self.snapshot().select(Some(&host)), &host, self.now())
+    }
+
+    /// Whether any certificate has not yet expired.
+    pub fn has_unexpired(&self) -> bool {
+        let (files, now) = (self.files.lock(), self.now());
+        let own = files.sources.iter().map(|it| &it.pair.value);
+        let mut all = own.chain(files.uploaded.iter().map(|it| &it.pair));
+        all.any(|pair| pair.leaf.not_after.timestamp() > now)
     }
 
     /// Logs newly loaded certificates and updates the metrics.
@@ -227,7 +240,7 @@ impl CertificateStore {
         self.update_expiry_metrics(&files);
     }
 
-    /// The certificates in use.
+    /// The certificate files in use.
     pub fn certificates(&self) -> Vec<CertificateInfo> {
         self.files
             .lock()
@@ -293,55 +306,16 @@ impl CertificateStore {
         let own = infos.iter().map(|info| (&*info.table, info.not_after));
         let nodes = files.nodes.iter();
         let nodes = nodes.map(|nodes| (nodes::TABLE, nodes.not_after()));
-        self.metrics.set_expiry_times(own.chain(nodes).collect());
-    }
-}
-
-// === impl CertificateSnapshot ===
-
-impl CertificateSnapshot {
-    /// Selects the certificate for an SNI name: the host's own, then an exact match, then a wildcard, then the default.
-    pub(crate) fn select(&self, sni: Option<&str>) -> &Arc<CertificateChainAndKey> {
-        let exact = sni.and_then(|host| self.names.exact.get(host));
-        let wildcard = || {
-            let (_, parent) = sni?.split_once('.')?;
-            self.names.wildcard.get(parent)
-        };
-        exact.or_else(wildcard).unwrap_or(&self.fallback)
-    }
-
-    /// Returns a copy whose fallback is the certificate of `host`, for clients that send no SNI after STARTTLS.
-    pub(crate) fn with_fallback_host(&self, host: &str) -> Self {
-        Self {
-            fallback: Arc::clone(self.select(Some(&to_ascii_host(host)))),
-            ..self.clone()
-        }
-    }
-
-    /// Whether both snapshots come from the same load of the certificate files.
-    pub(crate) fn is_same_generation(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.names, &other.names)
-    }
-
-    /// Whether both snapshots give every client the same certificate.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.is_same_generation(other) && Arc::ptr_eq(&self.fallback, &other.fallback)
-    }
-
-    pub(crate) fn client_verifier(&self) -> SharedClientCertVerifier {
-        Arc::clone(&self.client_verifier)
+        let uploaded = files.uploaded.iter();
+        let uploaded = uploaded.map(|it| (&*it.table, it.pair.leaf.not_after.timestamp()));
+        self.metrics
+            .set_expiry_times(own.chain(nodes).chain(uploaded).collect());
     }
 }
 
 impl ResolvesServerCert for CurrentCertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.0.snapshot().resolve(hello)
-    }
-}
-
-impl ResolvesServerCert for CertificateSnapshot {
-    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.select(hello.server_name()).certified))
     }
 }
 
@@ -394,38 +368,19 @@ impl CertificateFiles {
             sources,
             client_trust: client_trust.transpose()?,
             nodes: None,
+            uploaded: Vec::new(),
             invalid_tables: BTreeSet::new(),
         })
     }
 
     fn snapshot(&self) -> Result<CertificateSnapshot, CertificateError> {
-        let fallback = self.sources.last().map(|source| &source.pair.value);
-        let fallback = fallback.ok_or_else(|| CertificateError::NotConfigured {
+        let verifier = match &self.client_trust {
+            Some(trust) => Arc::clone(&trust.value),
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
+        let snapshot = CertificateSnapshot::new(&self.sources, &self.uploaded, verifier);
+        snapshot.ok_or_else(|| CertificateError::NotConfigured {
             table: "tls".to_owned(),
-        })?;
-        let mut names = CertificateNameIndex::default();
-        for ConfiguredCertificate { hosts, pair, .. } in &self.sources {
-            for host in hosts {
-                names.exact.insert(host.clone(), Arc::clone(&pair.value));
-            }
-        }
-        for ConfiguredCertificate { pair, .. } in &self.sources {
-            for name in &pair.value.leaf.names {
-                let (map, name) = match name.strip_prefix("*.") {
-                    Some(parent) => (&mut names.wildcard, parent),
-                    None => (&mut names.exact, name.as_str()),
-                };
-                map.entry(name.to_owned())
-                    .or_insert_with(|| Arc::clone(&pair.value));
-            }
-        }
-        Ok(CertificateSnapshot {
-            names: Arc::new(names),
-            fallback: Arc::clone(fallback),
-            client_verifier: match &self.client_trust {
-                Some(trust) => Arc::clone(&trust.value),
-                None => WebPkiClientVerifier::no_client_auth(),
-            },
         })
     }
 }

@@ -22,7 +22,7 @@ use rookery_admin::{
     SessionControl,
 };
 use rookery_auth::{AccountManager, Authenticator, AuthenticatorDependencies};
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings, TaskScope};
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryMessageLog;
@@ -221,7 +221,7 @@ fn services(
     store: &Arc<MemoryStore>,
     registry: &MetricRegistry,
 ) -> AdminServices {
-    let hosts = vec!["example.org".to_owned(), "example.net".to_owned()];
+    let hosts = DomainSet::from_iter(["example.org", "example.net"]);
     let config = rookery_auth::AuthConfig {
         iterations: 4096,
         ..rookery_auth::AuthConfig::default()
@@ -233,10 +233,7 @@ fn services(
         registry: registry.clone(),
         secret: [7; 32],
     };
-    let of_hosts = hosts
-        .iter()
-        .map(|host| (host.clone(), rookery_auth::HostAuthConfig::default()));
-    let authenticator = Authenticator::new(&config, of_hosts, services);
+    let authenticator = Authenticator::new(&config, ReloadableSettings::default(), services);
     let hashing = authenticator.hashing().clone();
     let accounts = AccountManager::new(&config, hosts.clone(), store.clone(), hashing);
     let data = StoreAndMessageLog {
@@ -318,7 +315,7 @@ fn import_reports_each_entry_and_user_listing_is_paged() {
         Ok(json!({ "answer": "users", "users": ["a@example.org", "b@example.org"] }))
     );
     assert_eq!(list(Some("a")).unwrap()["users"], json!(["b@example.org"]));
-    let hosts = json!({ "answer": "hosts", "hosts": ["example.org", "example.net"] });
+    let hosts = json!({ "answer": "hosts", "hosts": ["example.net", "example.org"] });
     assert_eq!(node.call("list_hosts", json!({})), Ok(hosts));
     assert!(
         refused(node.call("list_users", json!({ "host": "elsewhere.org" })))

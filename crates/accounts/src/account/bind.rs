@@ -64,8 +64,10 @@ impl Account {
         cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) -> Result<(Jid, Option<SessionId>), StanzaError> {
+        // The host may have been removed since the client authenticated.
+        let host = self.host(cx).ok_or(Condition::NotAllowed)?;
         if !self.exists() {
-            if !self.host(cx).is_some_and(|host| host.anonymous) {
+            if !host.anonymous {
                 return Err(Condition::NotAllowed.into());
             }
             self.existence = AccountExistence::Anonymous;

@@ -98,7 +98,7 @@ use roster::AccountRoster;
 use sessions::AccountSessions;
 
 /// The settings, hosts, features and services that all accounts share.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SharedAccountContext {
     /// The `[router]` settings.
     pub config: ReloadableSettings<RouterConfig>,

@@ -25,12 +25,31 @@ pub(super) const PAGES: &[Page] = &[
         title: "Overview",
         subject: None,
         filters: &[],
-        sections: &[
-            ("Health", "node_health"),
-            ("Cluster", "cluster_status"),
-            ("Hosts", "list_hosts"),
-        ],
+        sections: &[("Health", "node_health"), ("Cluster", "cluster_status")],
         actions: &[],
+    },
+    Page {
+        path: "hosts",
+        title: "Hosts",
+        subject: None,
+        filters: &["query"],
+        sections: &[("Hosts", "search_hosts")],
+        actions: &["add_host"],
+    },
+    Page {
+        path: "host",
+        title: "Host",
+        subject: Some("host"),
+        filters: &[],
+        sections: &[("Host", "show_host")],
+        actions: &[
+            "search_users",
+            "list_rooms",
+            "announce",
+            "configure_host",
+            "set_host_certificate",
+            "remove_host",
+        ],
     },
     Page {
         path: "users",
@@ -122,7 +141,7 @@ pub(super) fn link_target(operation: &str, column: &str) -> Option<(&'static str
         ("search_users" | "list_sessions" | "remove_unused_users", "jid")
         | ("list_users", "users") => Some(("user", "jid")),
         ("list_rooms", "rooms") => Some(("room", "jid")),
-        ("list_hosts", "hosts") => Some(("users", "host")),
+        ("list_hosts", "hosts") | ("search_hosts", "host") => Some(("host", "host")),
         _ => None,
     }
 }

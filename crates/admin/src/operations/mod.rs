@@ -7,6 +7,8 @@ mod cluster;
 mod export;
 mod failed_logins;
 mod files;
+mod host_details;
+mod hosts;
 mod links;
 pub(crate) mod messages;
 mod motd;
@@ -30,8 +32,9 @@ use serde::{Deserialize, Serialize};
 pub use self::cluster::{
     ClusterStatus, DrainNode, Leader, Rebalance, RemoveNode, TransferLeader, UndrainNode,
 };
+pub use self::host_details::{Hosts, ListHosts};
 pub use self::rooms::{CreateRoom, ListRooms, RoomPage, SetAffiliation, ShowRoom};
-pub use self::server::{CompareSettings, Hosts, ListHosts, SettingsComparison};
+pub use self::server::{CompareSettings, SettingsComparison};
 pub use self::streams::{CloseStreams, ClosedStreams, ListStreams, Streams};
 pub use self::users::{
     AddUser, DeleteUser, Existence, ImportResult, ImportUsers, ListUsers, MAX_USERS_PER_BATCH,
@@ -97,6 +100,12 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<pubsub::ListPubsubNodes>(),
     AnyOperation::of::<pubsub::DeletePubsubNode>(),
     AnyOperation::of::<ListHosts>(),
+    AnyOperation::of::<host_details::SearchHosts>(),
+    AnyOperation::of::<host_details::ShowHost>(),
+    AnyOperation::of::<hosts::AddHost>(),
+    AnyOperation::of::<hosts::ConfigureHost>(),
+    AnyOperation::of::<hosts::SetHostCertificate>(),
+    AnyOperation::of::<hosts::RemoveHost>(),
     AnyOperation::of::<server::NodeHealth>(),
     AnyOperation::of::<CompareSettings>(),
     AnyOperation::of::<ListStreams>(),
@@ -113,6 +122,7 @@ pub(crate) const ALL: &[AnyOperation] = &[
 pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
     AnyNodeQuery::of::<sessions::ListSessions>(),
     AnyNodeQuery::of::<sessions::Disconnect>(),
+    AnyNodeQuery::of::<hosts::CloseHostSessions>(),
     AnyNodeQuery::of::<failed_logins::ListFailedLogins>(),
     AnyNodeQuery::of::<motd::ReloadMessages>(),
     AnyNodeQuery::of::<ListStreams>(),

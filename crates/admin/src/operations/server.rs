@@ -1,37 +1,7 @@
-//! Shows the server's hosts, health and settings.
+//! Shows the server's health and settings.
 
 use super::prelude::*;
 use crate::settings::Difference;
-
-/// List the served hosts.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ListHosts {
-    /// Only this host.
-    pub host: Option<String>,
-}
-
-/// The served hosts.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Hosts {
-    /// The hosts' domain names, in order.
-    pub hosts: Vec<String>,
-}
-
-impl Operation for ListHosts {
-    type Answer = Hosts;
-    const SPEC: OperationSpec = OperationSpec::read("list_hosts", "hosts", EVERYONE)
-        .host_field("host")
-        .command("host", "list");
-
-    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Hosts> {
-        let hosts = match self.host {
-            Some(host) => vec![cx.host(&host)?.to_string()],
-            None => cx.hosts.clone(),
-        };
-        Ok(Hosts { hosts })
-    }
-}
 
 /// Show each node's problems and traffic counters.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

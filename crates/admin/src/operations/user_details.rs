@@ -61,14 +61,14 @@ impl Operation for SearchUsers {
         let is_wanted = |host: &&String| {
             host.starts_with(domain) && only.as_ref().is_none_or(|it| it.as_str() == *host)
         };
-        let mut hosts: Vec<_> = cx.hosts.iter().filter(is_wanted).collect();
+        let all = cx.hosts.snapshot();
+        let mut hosts: Vec<_> = all.iter().filter(is_wanted).collect();
         if hosts.len() > MAX_SEARCHED_HOSTS {
             return Err(AdminError::invalid(
                 "host",
                 "is required on a server with many hosts",
             ));
         }
-        hosts.sort();
         hosts.retain(|host| after.as_ref().is_none_or(|it| it.domain() <= host.as_str()));
         let (mut found, limit) = (Vec::new(), self.limit.count());
         for host in hosts {

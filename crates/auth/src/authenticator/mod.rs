@@ -49,7 +49,7 @@ pub struct Authenticator {
 }
 
 pub(crate) struct AuthenticatorState {
-    hosts: HashMap<String, HostAuthConfig>,
+    hosts: ReloadableSettings<HashMap<String, HostAuthConfig>>,
     pub(crate) store: Arc<dyn AccountDataStore>,
     pub(crate) clients: ClientRegistry,
     hashing: PasswordHashingPool,
@@ -95,7 +95,7 @@ impl Authenticator {
     /// Creates an authenticator for `hosts`, which are normalised domains with their settings.
     pub fn new(
         config: &AuthConfig,
-        hosts: impl IntoIterator<Item = (String, HostAuthConfig)>,
+        hosts: ReloadableSettings<HashMap<String, HostAuthConfig>>,
         services: AuthenticatorDependencies,
     ) -> Self {
         let metrics = AuthMetrics::new(&services.registry);
@@ -114,7 +114,7 @@ impl Authenticator {
             metrics.tokens.clone(),
         );
         let inner = AuthenticatorState {
-            hosts: hosts.into_iter().collect(),
+            hosts,
             store: services.store,
             clients,
             hashing: PasswordHashingPool::new(
@@ -167,7 +167,7 @@ impl Authenticator {
         let unknown = HostAuthConfig::default();
         SaslOffer::new(
             host,
-            self.inner.hosts.get(host).unwrap_or(&unknown),
+            self.inner.hosts.get().get(host).unwrap_or(&unknown),
             protection,
         )
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rookery_lifecycle::TaskScope;
+use rookery_lifecycle::{DomainSet, TaskScope};
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
@@ -27,7 +27,7 @@ fn accounts() -> (Arc<MemoryStore>, AccountManager) {
     let scope = TaskScope::new("test", Handle::current(), 8);
     let gauge = MetricRegistry::new().gauge("login_queue", "test");
     let hashing = PasswordHashingPool::new(&scope, 2, 16, gauge);
-    let hosts = ["localhost".to_owned(), "example.com".to_owned()];
+    let hosts = DomainSet::from_iter(["localhost", "example.com"]);
     (
         store.clone(),
         AccountManager::new(&config, hosts, store, hashing),

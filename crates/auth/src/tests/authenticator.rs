@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{AccountStore as _, ScramHash, StoreError};
@@ -46,7 +46,8 @@ impl Server {
             registry: registry.clone(),
             secret: [5; 32],
         };
-        let hosts = [("localhost".to_owned(), HostAuthConfig::default())];
+        let hosts =
+            ReloadableSettings::new([("localhost".to_owned(), HostAuthConfig::default())].into());
         let authenticator = Authenticator::new(&config, hosts, services);
         Self {
             store,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
@@ -66,7 +66,7 @@ impl Server {
             anonymous: true,
             ..HostAuthConfig::default()
         };
-        let hosts = [("localhost".to_owned(), policy)];
+        let hosts = ReloadableSettings::new([("localhost".to_owned(), policy)].into());
         Self {
             authenticator: Authenticator::new(&config, hosts, services),
             store,

@@ -152,9 +152,8 @@ impl C2sConnection {
         let UnauthenticatedIq { is_set, payload } = request;
         let method = if is_set { IqMethod::Set } else { IqMethod::Get };
         let (service, secure) = (&self.context.service, self.negotiation.tls().is_some());
-        let host = service
-            .hosts
-            .get(self.negotiation.host().unwrap_or_default());
+        let hosts = service.hosts.get();
+        let host = hosts.get(self.negotiation.host().unwrap_or_default());
         let handled = host.and_then(|host| {
             let features = &service.features;
             let handler = features.pre_login_handler(payload.namespace(), host, secure)?;

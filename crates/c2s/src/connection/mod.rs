@@ -245,6 +245,9 @@ impl C2sConnection {
                 StreamCondition::PolicyViolation,
                 ConnectionCloseReason::Policy,
             ),
+            SessionCloseReason::HostGone => {
+                (StreamCondition::HostGone, ConnectionCloseReason::Policy)
+            }
             SessionCloseReason::SystemShutdown => (
                 StreamCondition::SystemShutdown,
                 ConnectionCloseReason::Shutdown,

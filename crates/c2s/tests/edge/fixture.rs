@@ -26,7 +26,7 @@ use rookery_delivery::{
     LocalSessions, SessionDelivery, SessionDeliverySink, SessionKey, SessionTransfer,
 };
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
-use rookery_lifecycle::{Clock, DrainTrigger, Lease, TaskScope};
+use rookery_lifecycle::{Clock, DomainSet, DrainTrigger, Lease, ReloadableSettings, TaskScope};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Stanza, StoredMessageId};
 use rookery_stream::StartTlsPolicy;
@@ -403,12 +403,12 @@ async fn services(
         registry: registry.clone(),
         secret: [7; 32],
     };
-    let hosts = [("localhost".to_owned(), policy)];
+    let hosts = ReloadableSettings::new([("localhost".to_owned(), policy)].into());
     let host = VirtualHost {
         anonymous: true,
         ..VirtualHost::new("localhost".parse().unwrap())
     };
-    let names = ["localhost".to_owned()];
+    let names = DomainSet::from_iter(["localhost"]);
     let config = rookery_auth::AuthConfig::default();
     let authenticator = Authenticator::new(&config, hosts, logins);
     let accounts =
@@ -425,7 +425,7 @@ async fn services(
         homes,
         session_transfer: None,
         lease: Lease::unlimited(),
-        hosts: VirtualHosts::new([host]),
+        hosts: ReloadableSettings::new(VirtualHosts::new([host])),
         default_host: "localhost".to_owned(),
         registry,
         scope,

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
 use rookery_admin::Secret;
-use rookery_admin::operations::{ImportUsers, MAX_USERS_PER_BATCH, NewUser, UserExists};
+use rookery_admin::operations::{ImportUsers, ListHosts, MAX_USERS_PER_BATCH, NewUser, UserExists};
 use rookery_auth::{AccountError, PasswordHashingError};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
@@ -85,8 +85,9 @@ pub(crate) fn execute(
     format: OutputFormat,
 ) -> Result<(), CliError> {
     let text = read(&command.file, command.encoding)?;
-    let hosts = rookery_node::hosts(config);
-    let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
+    let mut target = AdminRequestTarget::open(config)?;
+    let hosts = target.call(&ListHosts::default())?.hosts;
+    let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
     let options = ImportParseOptions {
         format: command.format,
         blanks: command.blanks,
@@ -97,7 +98,7 @@ pub(crate) fn execute(
     };
     let lines = list::read(&text, &options);
     let mut import = AccountImportState {
-        target: AdminRequestTarget::open(config)?,
+        target,
         progress: ImportProgress::new(lines.len()),
         created: 0,
         existing: 0,

@@ -183,7 +183,7 @@ impl ComponentConnection {
         }
         if let Some(component) = self.component.as_deref().filter(|_| is_new) {
             let greeting = self.listener.components.greeting(component);
-            self.output.buffer.extend_from_slice(greeting);
+            self.output.buffer.extend_from_slice(&greeting);
         }
         self.submit(stanzas, now);
     }

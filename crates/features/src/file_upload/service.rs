@@ -12,7 +12,7 @@ use rookery_delivery::{
 };
 use rookery_extension::{IqMethod, IqRequest, VirtualHosts};
 use rookery_files::UploadManager;
-use rookery_lifecycle::TaskScope;
+use rookery_lifecycle::{DomainSet, ReloadableSettings, TaskScope};
 use rookery_stanza::{Condition, IqType, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::AccountDataStore;
 use rookery_xml::Element;
@@ -23,7 +23,7 @@ use crate::disco::info;
 /// The upload service. Cheap to clone.
 #[derive(Clone)]
 pub struct UploadService {
-    domains: Arc<[String]>,
+    domains: DomainSet,
     context: Arc<OnceLock<Arc<UploadServiceContext>>>,
 }
 
@@ -34,7 +34,7 @@ pub struct UploadServiceContext {
     /// The store of accounts.
     pub store: Arc<dyn AccountDataStore>,
     /// The hosts whose users may upload.
-    pub hosts: VirtualHosts,
+    pub hosts: ReloadableSettings<VirtualHosts>,
     /// Routes the upload service's replies back to the requesting accounts.
     pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The task scope that runs the upload slot requests and limits their number.
@@ -45,9 +45,9 @@ pub struct UploadServiceContext {
 
 impl UploadService {
     /// Creates the upload service for these normalised domains. It refuses stanzas until [`open`](Self::open).
-    pub fn new(domains: Vec<String>) -> Self {
+    pub fn new(domains: DomainSet) -> Self {
         Self {
-            domains: domains.into(),
+            domains,
             context: Arc::default(),
         }
     }
@@ -96,7 +96,7 @@ impl DomainService for UploadService {
 
 impl fmt::Debug for UploadService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.domains.iter()).finish()
+        f.debug_set().entries(self.domains.to_vec()).finish()
     }
 }
 
@@ -122,7 +122,8 @@ impl UploadServiceContext {
         if let Some(payload) = payload("request", NAMESPACE) {
             let method = if is_get { IqMethod::Get } else { IqMethod::Set };
             let UploadSlotIqRequest(wish) = UploadSlotIqRequest::parse(method, &payload)?;
-            let host = self.hosts.get(from.domain());
+            let hosts = self.hosts.snapshot();
+            let host = hosts.get(from.domain());
             let uploads = host.and_then(|host| host.uploads.as_ref());
             let url = &uploads.ok_or(Condition::Forbidden)?.url;
             return slot(&self.files, &*self.store, &from.bare(), url, wish).await;
@@ -144,7 +145,7 @@ impl UploadServiceContext {
         let mut info = info::of([IDENTITY].iter(), FEATURES.iter().chain(basic));
         // Advertise the file size limit. All hosts have the same limit, so take the disco form of
         // the first host that has one.
-        if let Some(form) = self.hosts.iter().find_map(|host| form(host)) {
+        if let Some(form) = self.hosts.get().iter().find_map(|host| form(host)) {
             info.push(form.to_element());
         }
         info

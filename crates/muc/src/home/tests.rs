@@ -61,7 +61,7 @@ fn new_home() -> TestLoadedRoom {
             ..MucConfig::default()
         }),
         secret: vec![7; 32],
-        searchable: [].into(),
+        searchable: rookery_lifecycle::DomainSet::default(),
     };
     let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
     let (home, steps) = (LoadedRoom::new(room, true, 1), Vec::new());

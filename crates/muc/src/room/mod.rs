@@ -55,6 +55,7 @@ mod voice;
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
+use rookery_lifecycle::DomainSet;
 use rookery_stanza::{
     BareJid, Condition, Jid, PresenceType, Stanza, StanzaDedupId, StanzaError, StanzaType,
 };
@@ -84,7 +85,7 @@ pub struct SharedRoomConfig {
     /// The secret, stable key from which occupant ids are derived (XEP-0421).
     pub secret: Vec<u8>,
     /// The domains whose rooms' archives can be searched (XEP-0431).
-    pub searchable: std::collections::BTreeSet<String>,
+    pub searchable: DomainSet,
 }
 
 /// A multi-user chat room, as a state machine without I/O.

@@ -153,7 +153,7 @@ mod tests {
         let config = SharedRoomConfig {
             config: rookery_lifecycle::ReloadableSettings::new(MucConfig::default()),
             secret: vec![7; 32],
-            searchable: [].into(),
+            searchable: rookery_lifecycle::DomainSet::default(),
         };
         let to = Jid::parse("cave@rooms.example/romeo").unwrap();
         let mut room = Room::new(to.bare(), Arc::new(config));

@@ -83,9 +83,8 @@ impl MucService {
         limit: usize,
     ) -> Result<Vec<BareJid>, RoomAdminError> {
         let context = self.context()?;
-        let mut domains = self.shared.domains.clone();
+        let mut domains = self.shared.domains.to_vec();
         domains.retain(|it| host.is_none() || it.split_once('.').map(|(_, parent)| parent) == host);
-        domains.sort();
         let mut rooms = Vec::new();
         for domain in domains {
             let last = after.filter(|after| after.domain() == domain);
@@ -93,6 +92,9 @@ impl MucService {
                 continue;
             }
             let left = limit.saturating_sub(rooms.len());
+            if left == 0 {
+                break;
+            }
             let last = last.and_then(BareJid::local);
             rooms.extend(
                 context
@@ -138,7 +140,7 @@ impl MucService {
         name: Option<String>,
     ) -> Result<(), RoomAdminError> {
         let context = self.context()?;
-        if !self.shared.domains.iter().any(|it| it == room.domain()) || room.local().is_none() {
+        if !self.shared.domains.contains(room.domain()) || room.local().is_none() {
             return Err(RoomAdminError::NoDomain(room.domain().to_owned()));
         }
         let mut new = Room::with_default_options(room.clone(), Arc::clone(&context.shared_config));

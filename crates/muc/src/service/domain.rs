@@ -46,22 +46,20 @@ impl RunningMucService {
         let (context, homes) = (Arc::clone(&self.context), Arc::clone(&self.homes));
         let wake = async move {
             let RoomContext { store, nodes, .. } = &*context;
-            for domain in &context.shared.domains {
-                let kind = RoomDeliveryProgressRecord::KIND;
-                let found = store.store.find_data(domain, kind, Vec::new(), usize::MAX);
-                let found = match found.await {
-                    Ok(found) => found,
-                    Err(error) => {
-                        tracing::warn!(%domain, %error, "cannot read the list of occupied rooms; disconnected users remain occupants until their room receives a stanza");
-                        continue;
-                    }
-                };
-                let is_here =
-                    |room: &BareJid| nodes.as_ref().is_none_or(|it| it.home(room).is_none());
-                let rooms = found.into_iter().map(|(room, _)| room);
-                for room in rooms.filter(is_here).filter(|room| !homes.contains(room)) {
-                    context.wake(&room);
+            let domains = context.shared.domains.to_vec();
+            let kind = RoomDeliveryProgressRecord::KIND;
+            let found = store.store.find_in_domains(&domains, kind, Vec::new());
+            let found = match found.await {
+                Ok(found) => found,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot read the list of occupied rooms; disconnected users remain occupants until their room receives a stanza");
+                    return;
                 }
+            };
+            let is_here = |room: &BareJid| nodes.as_ref().is_none_or(|it| it.home(room).is_none());
+            let rooms = found.into_iter().map(|(room, _)| room);
+            for room in rooms.filter(is_here).filter(|room| !homes.contains(room)) {
+                context.wake(&room);
             }
         };
         self.context.spawn("wake rooms", wake.boxed());

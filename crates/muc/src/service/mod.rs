@@ -9,7 +9,6 @@ mod opening;
 mod search;
 mod store;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -20,7 +19,7 @@ use rookery_delivery::{
     UnreachableReason,
 };
 use rookery_homes::{ServiceActorDeps, ServiceActors};
-use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
+use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings, TaskScope};
 use rookery_stanza::Jid;
 use rookery_storage::StoreAndMessageLog;
 use rookery_telemetry::MetricRegistry;
@@ -43,11 +42,11 @@ pub struct MucDependencies {
     /// The `[muc]` settings.
     pub config: MucConfig,
     /// The domains that serve rooms, normalised.
-    pub domains: Vec<String>,
+    pub domains: DomainSet,
     /// The local hosts, whose users may create rooms.
-    pub hosts: Vec<String>,
+    pub hosts: DomainSet,
     /// The domains whose rooms' archives can be searched (XEP-0431).
-    pub searchable: BTreeSet<String>,
+    pub searchable: DomainSet,
     /// The clock for timestamps and timeouts.
     pub clock: Clock,
     /// The metrics registry.
@@ -64,9 +63,9 @@ pub struct MucService {
 /// The state that all rooms share. It exists before the MUC service starts to accept stanzas.
 struct MucSharedState {
     config: ReloadableSettings<MucConfig>,
-    domains: Vec<String>,
-    hosts: BTreeSet<String>,
-    searchable: BTreeSet<String>,
+    domains: DomainSet,
+    hosts: DomainSet,
+    searchable: DomainSet,
     clock: Clock,
     metrics: MucMetrics,
     /// Limits the in-flight stanzas that the MUC service originates itself. No client caused them,
@@ -112,7 +111,7 @@ impl MucService {
             shared: Arc::new(MucSharedState {
                 config: ReloadableSettings::new(config),
                 domains,
-                hosts: hosts.into_iter().collect(),
+                hosts,
                 searchable,
                 clock,
                 metrics: MucMetrics::register(&registry),
@@ -203,7 +202,7 @@ impl RoomContext {
 
 impl DomainService for MucService {
     fn domains(&self) -> Vec<String> {
-        self.shared.domains.clone()
+        self.shared.domains.to_vec()
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
@@ -241,6 +240,10 @@ impl DomainService for MucService {
         true
     }
 
+    fn has_records(&self) -> bool {
+        true
+    }
+
     fn close(&self) -> BoxFuture<'static, ()> {
         match self.running.get() {
             Some(running) => running.homes.close(),
@@ -251,6 +254,6 @@ impl DomainService for MucService {
 
 impl fmt::Debug for MucService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(&self.shared.domains).finish()
+        f.debug_set().entries(self.shared.domains.to_vec()).finish()
     }
 }

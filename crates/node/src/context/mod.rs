@@ -1,6 +1,7 @@
 //! The shared dependencies of a node, and the constructors of its subsystems.
 
 mod admin_tokens;
+mod hosts;
 mod services;
 
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use rookery_admin::ServiceAdministration;
 use rookery_component::ComponentRegistry;
 use rookery_delivery::{DomainService, DomainServices, SessionRegistry};
-use rookery_extension::{InstalledFeatures, VirtualHosts};
+use rookery_extension::InstalledFeatures;
 use rookery_features::archive::retention;
 use rookery_files::UploadManager;
 use rookery_lifecycle::{Clock, DrainSignal, ListenError, ReloadableSettings};
@@ -22,11 +23,12 @@ use rookery_tls::CertificateStore;
 use rookery_web::{NodeHealth, NodeLifecycleState, ReadinessGate, ThreadHeartbeats};
 use tokio::runtime::Handle;
 
-use crate::accounts::{self, AccountDependencies};
+use crate::accounts::AccountDependencies;
 use crate::build;
 use crate::cluster::JoinedCluster;
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
+use crate::hosts::{HostRegistry, ServedHosts};
 use crate::scopes::NodeTaskScopes;
 use crate::settings::RunningSettings;
 use crate::stores::OpenedStores;
@@ -48,7 +50,7 @@ pub(crate) struct NodeContext {
     pub(crate) registry: MetricRegistry,
     pub(crate) control_runtime: Handle,
     pub(crate) drain_signal: DrainSignal,
-    pub(crate) hosts: VirtualHosts,
+    pub(crate) hosts: ServedHosts,
     pub(crate) components: ComponentRegistry,
     pub(crate) built_in: BuiltInServices,
     pub(crate) sessions: SessionRegistry,
@@ -106,20 +108,15 @@ impl NodeContext {
         scopes.node.spawn("slow waits", reporter)?;
         let webhooks = crate::webhooks::start_reloading(&settings, &control, &registry)?;
         start_tracing(&config, &registry, &control, &scopes.node)?;
-        let built_in = BuiltInServices::prepare(&config, &clock, &control, &registry);
+        let hosts = ServedHosts::new(&config);
+        let built_in = BuiltInServices::prepare(&config, &hosts, &clock, &control, &registry);
         let servers = FederationService::prepare(&config.federation, &registry, &clock);
-        let hosts = accounts::hosts(&config)
-            .with_federation(config.federation.is_enabled())
-            .with_gateway_domains(built_in.sip.domains())
-            .with_components(components::domains(&config, &built_in.local()))
-            .with_privileges(&components::privileges(&config));
-        let components = components::load(&config, &hosts, &registry)?;
+        let components = components::load(&config, &hosts.table.get(), &registry)?;
         let others: [Arc<dyn DomainService>; 2] =
             [Arc::new(components.clone()), Arc::new(built_in.sip.clone())];
         let mut services = DomainServices::new(others.into_iter().chain(built_in.local()));
         if config.federation.is_enabled() {
-            let names = hosts.iter().map(|host| host.name().to_owned());
-            services = services.with_federation(Arc::new(servers.clone()), names.collect());
+            services = services.with_federation(Arc::new(servers.clone()), hosts.names.clone());
         }
         Ok(Self {
             config,
@@ -148,10 +145,6 @@ impl NodeContext {
         let store = certificates::load(&self.config, &self.directory, &self.clock, &self.registry)?;
         readiness::check_certificate_expiry(&store, &self.health, &self.clock);
         rookery_tls::watch(store.clone(), &self.scopes.node, self.drain_signal.clone())?;
-        let (changed, directory) = (store.clone(), self.directory.clone());
-        let clock = self.clock.clone();
-        self.settings
-            .on_change(move |config| certificates::reload(&changed, config, &directory, &clock));
         Ok(store)
     }
 
@@ -210,7 +203,7 @@ impl NodeContext {
             archive,
             accounts,
             files,
-            hosts: self.hosts.clone(),
+            hosts: self.hosts.table.clone(),
             metrics: self.registry.clone(),
         };
         features(&settings, &parts, self.ad_hoc_administration.clone())
@@ -218,13 +211,9 @@ impl NodeContext {
 
     /// Starts the task that removes expired messages from the message log.
     fn start_retention(&self, log: Arc<dyn MessageLog>) -> Result<(), NodeError> {
-        let hosts = ReloadableSettings::new(accounts::archive_configs(&self.config));
-        let changed = hosts.clone();
-        self.settings
-            .on_change(move |config| changed.set(accounts::archive_configs(config)));
         let parts = retention::RetentionTaskContext {
             log,
-            hosts,
+            hosts: self.hosts.retention.clone(),
             clock: self.clock.clone(),
             metrics: self.registry.clone(),
         };
@@ -240,7 +229,7 @@ impl NodeContext {
     ) -> AccountRouter {
         let parts = rookery_shards::AccountRouterDeps {
             config: self.config.router.clone(),
-            hosts: self.hosts.clone(),
+            hosts: self.hosts.table.clone(),
             services: self.services.clone(),
             nodes: cluster.map(JoinedCluster::nodes),
             features: features.clone(),
@@ -277,6 +266,7 @@ impl NodeContext {
 
     pub(crate) fn accounts(
         &self,
+        hosts: Arc<HostRegistry>,
         stores: &OpenedStores,
         files: Option<UploadManager>,
     ) -> Result<AccountDependencies<'_>, NodeError> {
@@ -286,7 +276,7 @@ impl NodeContext {
         Tracer::of(&self.registry).set_hash_secret(secret);
         Ok(AccountDependencies {
             config: &self.config,
-            hosts: &self.hosts,
+            hosts,
             stores: stores.clone(),
             runtime: &self.control_runtime,
             registry: &self.registry,

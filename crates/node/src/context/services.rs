@@ -10,7 +10,7 @@ use rookery_homes::ServiceActorDeps;
 use rookery_lifecycle::Clock;
 use rookery_muc::MucService;
 use rookery_pubsub_service::PubsubService;
-use rookery_relay::{ProxyAcceptSocketService, Socks5ProxyXmppService};
+use rookery_relay::{ProxyAcceptSocketService, Socks5ProxyXmppService, Socks5Relay};
 use rookery_shards::AccountRouter;
 use rookery_sip::SipGateway;
 use rookery_storage::StoreAndMessageLog;
@@ -21,9 +21,10 @@ use tokio::runtime::Handle;
 use super::NodeContext;
 use crate::cluster::JoinedCluster;
 use crate::error::NodeError;
+use crate::hosts::ServedHosts;
 use crate::stores::OpenedStores;
 use crate::threads::WorkerThreads;
-use crate::{federation, files, pubsub, relay, rooms, sip};
+use crate::{federation, pubsub, relay, rooms, sip};
 
 /// The services that are part of the server and have domains of their own.
 #[derive(Debug)]
@@ -42,17 +43,19 @@ impl BuiltInServices {
     /// Creates the services. They accept no stanzas until they are opened.
     pub(super) fn prepare(
         config: &RookeryConfig,
+        hosts: &ServedHosts,
         clock: &Clock,
         control: &Handle,
         registry: &MetricRegistry,
     ) -> Self {
+        let relay = Socks5Relay::new(config.listener.relay.clone(), control.clone(), registry);
         Self {
-            rooms: rooms::prepare(config, clock, registry),
-            pubsub: pubsub::prepare(config, clock, registry),
-            relay: relay::prepare(config, control, registry),
-            pass: relay::prepare_pass(config),
+            rooms: rooms::prepare(config, hosts, clock, registry),
+            pubsub: pubsub::prepare(config, hosts, clock, registry),
+            relay: Socks5ProxyXmppService::new(relay, hosts.proxy.clone(), hosts.names.clone()),
+            pass: ProxyAcceptSocketService::new(hosts.pass.clone()),
             sip: SipGateway::new(&config.sip, registry),
-            upload: files::service(config),
+            upload: UploadService::new(hosts.upload.clone()),
         }
     }
 
@@ -85,7 +88,7 @@ impl NodeContext {
             .open(rookery_features::UploadServiceContext {
                 files,
                 store: stores.store(),
-                hosts: self.hosts.clone(),
+                hosts: self.hosts.table.clone(),
                 inlet: Arc::new(router.clone()),
                 scope: self.scopes.accounts.clone(),
             });

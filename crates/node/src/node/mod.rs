@@ -122,10 +122,9 @@ impl ServerNode {
             administration,
             ..
         } = &mut base;
-        let wait = context.health.wait_status();
-        wait.begin("the listeners to open");
+        let hosts = context.load_hosts(stores, certificates).await?;
         let files = context.files()?;
-        let accounts = context.accounts(stores, files.clone())?;
+        let accounts = context.accounts(hosts, stores, files.clone())?;
         let authenticator = accounts.authenticator();
         let features =
             context.features(stores, accounts.accounts(&authenticator), files.clone())?;

@@ -6,7 +6,7 @@
 mod config;
 mod port;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +21,7 @@ use rookery_delivery::{
     RoutedPayload, RoutedStanzas, ServiceStanza, ServiceStanzaSink, SessionRegistry,
     UnreachableReason,
 };
-use rookery_lifecycle::TaskScope;
+use rookery_lifecycle::{DomainSet, TaskScope};
 use rookery_stanza::{
     BareJid, Condition, IqType, Jid, Stanza, StanzaError, StanzaErrorType, StanzaType,
 };
@@ -45,7 +45,7 @@ const IDENTITY: ProxyDiscoIdentity = ProxyDiscoIdentity {
 /// The Proxy Accept Socket Service (XEP-0003). Cheap to clone.
 #[derive(Clone)]
 pub struct ProxyAcceptSocketService {
-    domains: Arc<[BareJid]>,
+    domains: DomainSet,
     state: Arc<OnceLock<Arc<ProxyAcceptSocketState>>>,
 }
 
@@ -55,7 +55,7 @@ pub struct ProxyAcceptSocketDeps {
     /// The `[listener.pass]` settings.
     pub config: ProxyAcceptSocketConfig,
     /// The XMPP domains whose users may open ports.
-    pub hosts: BTreeSet<String>,
+    pub hosts: DomainSet,
     /// The SOCKS5 relay. This service uses it to copy bytes, and so shares its rate limit and
     /// metrics.
     pub relay: Socks5Relay,
@@ -83,12 +83,9 @@ struct ProxyAcceptSocketState {
 
 impl ProxyAcceptSocketService {
     /// Creates the service for these domains. It accepts no stanzas until it is opened.
-    pub fn new(domains: &[String]) -> Self {
+    pub fn new(domains: DomainSet) -> Self {
         Self {
-            domains: domains
-                .iter()
-                .filter_map(|it| BareJid::parse(it).ok())
-                .collect(),
+            domains,
             state: Arc::default(),
         }
     }
@@ -107,7 +104,7 @@ impl ProxyAcceptSocketService {
 
 impl DomainService for ProxyAcceptSocketService {
     fn domains(&self) -> Vec<String> {
-        self.domains.iter().map(ToString::to_string).collect()
+        self.domains.to_vec()
     }
 
     fn deliver(&self, arrived: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
@@ -178,7 +175,7 @@ impl DomainService for ProxyAcceptSocketService {
 
 impl fmt::Debug for ProxyAcceptSocketService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.domains.iter()).finish()
+        f.debug_set().entries(self.domains.to_vec()).finish()
     }
 }
 

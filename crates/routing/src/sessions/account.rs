@@ -50,10 +50,10 @@ impl<'a> SessionTableKey<'a> {
     }
 
     /// Rebuilds the account's JID by looking up its domain index in `domains`.
-    pub(crate) fn account(self, domains: &[Box<str>]) -> Option<BareJid> {
-        let domain = domains.get(usize::try_from(self.domain).ok()?)?;
+    pub(crate) fn account(self, domains: &super::DomainNames) -> Option<BareJid> {
+        let domain = domains.name(self.domain)?;
         let text = match self.local {
-            "" => domain.to_string(),
+            "" => domain.to_owned(),
             local => format!("{local}@{domain}"),
         };
         Some(BareJid::from_prepared(&text))

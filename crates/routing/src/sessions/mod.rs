@@ -5,6 +5,7 @@
 //! partition takes two allocations, whatever its size.
 
 mod account;
+mod domains;
 mod shard;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ pub(crate) use account::EncodedSessionRoutes;
 use account::SessionTableKey;
 pub(crate) use shard::SessionTablePartition;
 
+pub(crate) use self::domains::DomainNames;
 use crate::members::{ClusterMembers, NodeProcessId};
 
 /// Number of partitions of the session table. No stored or wire format depends on it.
@@ -66,12 +68,9 @@ pub struct DeadNodeSession {
 #[derive(Debug)]
 pub(crate) struct SessionTable {
     shards: Box<[RwLock<Arc<SessionTablePartition>>]>,
-    domains: RwLock<DomainNames>,
+    domains: RwLock<Arc<DomainNames>>,
     hasher: RandomState,
 }
-
-/// The XMPP domains, which account records refer to by index. There are few, and none is ever removed.
-pub(crate) type DomainNames = Arc<[Box<str>]>;
 
 /// The decoded routes of one account.
 pub(crate) type AccountSessionRoutes = SmallVec<[SessionRoute; 4]>;
@@ -102,7 +101,7 @@ impl SessionTable {
         account: &BareJid,
         read: impl FnOnce(EncodedSessionRoutes<'_>) -> T,
     ) -> Option<T> {
-        let domain = number(&self.domains.read(), account.domain())?;
+        let domain = self.domains.read().number(account.domain())?;
         let key = SessionTableKey::new(domain, account.local());
         let hash = self.hasher.hash_one(key);
         let shard = self.shard(key).read();
@@ -178,7 +177,7 @@ impl SessionTable {
     }
 
     /// Returns shared references to the current partitions and host names, for a snapshot.
-    pub(crate) fn freeze(&self) -> (Vec<Arc<SessionTablePartition>>, DomainNames) {
+    pub(crate) fn freeze(&self) -> (Vec<Arc<SessionTablePartition>>, Arc<DomainNames>) {
         let freeze = |shard: &RwLock<Arc<SessionTablePartition>>| Arc::clone(&shard.read());
         let shards = self.shards.iter().map(freeze).collect();
         (shards, Arc::clone(&self.domains.read()))
@@ -223,16 +222,9 @@ impl SessionTable {
 
     /// The index of an XMPP domain in the list of domains, to which it is added on first use.
     fn number(&self, domain: &str) -> u32 {
-        if let Some(number) = number(&self.domains.read(), domain) {
+        if let Some(number) = self.domains.read().number(domain) {
             return number;
         }
-        let mut domains = self.domains.write();
-        *domains = domains.iter().cloned().chain([domain.into()]).collect();
-        number(&domains, domain).unwrap_or(u32::MAX)
+        Arc::make_mut(&mut self.domains.write()).insert(domain)
     }
-}
-
-fn number(domains: &DomainNames, name: &str) -> Option<u32> {
-    let at = domains.iter().position(|domain| **domain == *name)?;
-    u32::try_from(at).ok()
 }

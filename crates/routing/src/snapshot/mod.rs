@@ -32,7 +32,7 @@ pub struct RoutingTableSnapshot {
     members: Arc<ClusterMembers>,
     components: Arc<ComponentRoutes>,
     shards: Vec<Arc<SessionTablePartition>>,
-    domains: DomainNames,
+    domains: Arc<DomainNames>,
     rooms: Vec<Arc<RoomNodeAssignmentPartition>>,
 }
 
@@ -110,16 +110,25 @@ impl RoutingTableSnapshot {
             ..SnapshotFrameProto::default()
         };
         let accounts = self.shards.iter().filter(|shard| shard.len() > 0);
-        let accounts = accounts.map(|shard| SnapshotFrameProto {
-            domains: self.domains.iter().map(ToString::to_string).collect(),
-            accounts: shard
-                .iter()
-                .filter_map(|(key, routes)| {
-                    let (domain, local) = key.parts();
-                    self.account(domain, local, routes)
-                })
-                .collect(),
-            ..SnapshotFrameProto::default()
+        let accounts = accounts.map(|shard| {
+            // A frame lists only the domains of its own accounts.
+            let mut used: Vec<u32> = shard.iter().map(|(key, _)| key.parts().0).collect();
+            used.sort_unstable();
+            used.dedup();
+            let accounts = shard.iter().filter_map(|(key, routes)| {
+                let (domain, local) = key.parts();
+                self.account(
+                    u32::try_from(used.binary_search(&domain).ok()?).ok()?,
+                    local,
+                    routes,
+                )
+            });
+            let name = |number: &u32| self.domains.name(*number).unwrap_or_default().to_owned();
+            SnapshotFrameProto {
+                domains: used.iter().map(name).collect(),
+                accounts: accounts.collect(),
+                ..SnapshotFrameProto::default()
+            }
         });
         let rooms = self.rooms.iter().filter(|part| !part.is_empty());
         let rooms = rooms.map(|part| SnapshotFrameProto {

@@ -7,6 +7,7 @@ mod console;
 mod files;
 mod fixture;
 mod host_data;
+mod hosts;
 mod links;
 mod manual;
 mod messages;

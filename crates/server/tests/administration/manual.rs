@@ -3,15 +3,17 @@
 use std::path::Path;
 use std::process::Command;
 
-use rookery_testkit::Server;
+use rookery_testkit::{Server, TestCertificateAuthority};
 
 use crate::fixture::{options, run, token};
+use crate::hosts::certificate_files;
 
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 5] = [
     "administration.md",
     "cannot-log-in.md",
     "abuse.md",
     "backend.md",
+    "many-domains.md",
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,6 +29,8 @@ async fn every_command_on_the_pages_succeeds() {
         &server,
         "room create lobby@conference.example.org --owner alice@example.org",
     );
+    let authority = TestCertificateAuthority::new("CA").unwrap();
+    certificate_files(&server, &authority, "shop.example");
     let binaries = Path::new(env!("CARGO_BIN_EXE_rookery")).parent().unwrap();
     for page in PAGES {
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))

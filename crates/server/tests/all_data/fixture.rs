@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery_testkit::{Client, Server, ServerOptions};
+use rookery_testkit::{Client, Server, ServerOptions, TestCertificateAuthority};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -102,6 +102,37 @@ async fn unauthenticated(server: &Server) -> Client {
     client
 }
 
+/// Adds a host whose certificate does not come from the server's development CA.
+fn add_host(server: &Server) {
+    let issued = TestCertificateAuthority::new("CA")
+        .unwrap()
+        .issue("shop.example")
+        .unwrap();
+    let file = server.directory().join("shop.pem");
+    std::fs::write(&file, issued.certificate + &issued.key).unwrap();
+    let file = file.to_str().unwrap();
+    crate::run(
+        server,
+        &[
+            "host",
+            "add",
+            "shop.example",
+            "--certificate",
+            file,
+            "--key",
+            file,
+        ],
+    );
+}
+
+pub(crate) fn has_host(server: &Server) -> bool {
+    let shown = server
+        .command(&["host", "show", "shop.example", "--output", "json"])
+        .unwrap();
+    let shown: serde_json::Value = serde_json::from_slice(&shown.stdout).unwrap();
+    shown["certificate_names"] == serde_json::json!(["shop.example"])
+}
+
 /// Starts a server and fills it. Alice stays connected, because some records exist only while she is online.
 pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     // The previous release has no SIP gateway, and no records of hosts.
@@ -118,6 +149,10 @@ pub(crate) async fn start(mut options: ServerOptions) -> (Server, Client) {
     })
     .await
     .unwrap();
+
+    if has_gateway {
+        add_host(&server);
+    }
 
     // Delete Dave while the server is down. That stores a pending update for his contact Carol,
     // which stays until she logs in.

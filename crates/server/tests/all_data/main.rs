@@ -97,6 +97,7 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_ev
         assert!(String::from_utf8_lossy(&added.stderr).contains("reserved"));
         let listed = server.command(&["user", "list"]).unwrap().stdout;
         assert!(listed.starts_with(b"alice@localhost\n"));
+        assert!(fixture::has_host(server));
     }
 }
 

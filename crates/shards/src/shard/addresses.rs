@@ -7,7 +7,9 @@ use std::sync::{Arc, OnceLock};
 use actix::dev::ToEnvelope;
 use actix::{Addr, Context, Handler, MailboxError, Message};
 use rookery_delivery::{ClusterPeerRouting, DomainServices, InFlightCounter, LocalSessions};
+use rookery_extension::VirtualHosts;
 use rookery_homes::ServiceRouter;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::Jid;
 use rookery_telemetry::Gauge;
 use tokio::sync::RwLock;
@@ -21,6 +23,7 @@ pub(crate) struct AccountWorkerAddresses {
     pub(crate) addresses: OnceLock<Box<[Addr<AccountWorkerActor>]>>,
     /// Gauge of the actor messages that are queued in the shards' mailboxes.
     pub(crate) waiting: Gauge,
+    pub(crate) hosts: ReloadableSettings<VirtualHosts>,
     /// This node's handlers for rooms, pubsub, components and federation.
     pub(crate) services: DomainServices,
     /// The other nodes of the cluster; `None` on a single node.

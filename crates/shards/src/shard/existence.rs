@@ -99,16 +99,10 @@ impl StoreJobBatcher {
 
     /// Checks in the background whether an account was removed from the store, and if so notifies
     /// its contacts. Called after the account's sessions were closed.
-    pub(super) fn notify_contacts_if_removed(
-        &self,
-        account: BareJid,
-        rules: &SharedAccountContext,
-        clock: &Clock,
-    ) {
+    pub(super) fn notify_contacts_if_removed(&self, account: BareJid, clock: &Clock) {
         let removal = AccountRemovalNotifier {
             shards: Arc::clone(&self.tasks.shards),
             store: Arc::clone(&self.entities.store),
-            hosts: rules.hosts.clone(),
             clock: clock.clone(),
             metrics: self.tasks.metrics.clone(),
         };

@@ -72,6 +72,7 @@ impl AccountWorkerActor {
     ) {
         self.local.now = self.local.clock.unix_millis();
         let began = self.local.clock.now();
+        self.local.refresh_hosts();
         work(self);
         self.finish();
         self.local

@@ -67,6 +67,16 @@ impl UniqueNumberGenerator {
 // === impl WorkerLocalAccounts ===
 
 impl WorkerLocalAccounts {
+    /// Switches to the current hosts. Done once per actor message, so that the lookups for each stanza need no
+    /// synchronisation.
+    pub(super) fn refresh_hosts(&mut self) {
+        let hosts = self.shards.hosts.get();
+        if !hosts.is_same(&self.env.hosts) {
+            Arc::make_mut(&mut self.env).hosts.clone_from(&hosts);
+            self.dispatcher.env = Arc::clone(&self.env);
+        }
+    }
+
     pub(super) fn new(parts: AccountWorkerDeps) -> Self {
         let AccountWorkerDeps {
             index,

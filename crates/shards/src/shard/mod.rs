@@ -229,11 +229,9 @@ impl AccountWorkerActor {
             }
             for (account, reason) in std::mem::take(&mut self.local.ending) {
                 self.local.close_account(&account, reason);
-                self.local.store.notify_contacts_if_removed(
-                    account,
-                    &self.local.env,
-                    &self.local.clock,
-                );
+                self.local
+                    .store
+                    .notify_contacts_if_removed(account, &self.local.clock);
             }
         }
     }

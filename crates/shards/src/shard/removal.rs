@@ -14,7 +14,6 @@ use rookery_delivery::{
     FlowControlPermit, HandledStanzaNotifier, RoutedPayload, RoutedStanzas, SenderCredit,
     ServiceStanza, StanzaAndByteCount,
 };
-use rookery_extension::VirtualHosts;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::{AccountDataStore, StoreError, removal};
@@ -38,7 +37,6 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct AccountRemovalNotifier {
     pub(crate) shards: Arc<AccountWorkerAddresses>,
     pub(crate) store: Arc<dyn AccountDataStore>,
-    pub(crate) hosts: VirtualHosts,
     pub(crate) clock: Clock,
     pub(crate) metrics: RouterMetrics,
 }
@@ -87,21 +85,24 @@ impl AccountRemovalNotifier {
 
     /// The contacts that have a removal record for this account.
     async fn contacts(&self, account: &BareJid) -> Result<Vec<BareJid>, StoreError> {
-        let mut contacts = Vec::new();
-        let hosts = self.hosts.iter().map(|host| host.name());
-        for domain in hosts.chain(self.shards.services.domains()) {
-            let terms = vec![removal::account_search_term(account)];
-            let found =
-                self.store
-                    .find_data(domain, removal::REMOVED_CONTACT_KIND, terms, usize::MAX);
-            let found = found.await?;
-            // The store matches search terms by prefix, so keep only the records that name exactly this account.
-            let noted = found
-                .into_iter()
-                .filter(|(_, note)| note.name == account.as_str());
-            contacts.extend(noted.map(|(contact, _)| contact));
-        }
-        Ok(contacts)
+        let mut domains = self.shards.services.domains_with_records();
+        domains.extend(
+            self.shards
+                .hosts
+                .get()
+                .iter()
+                .map(|host| host.name().to_owned()),
+        );
+        let terms = vec![removal::account_search_term(account)];
+        let found = self
+            .store
+            .find_in_domains(&domains, removal::REMOVED_CONTACT_KIND, terms);
+        // The store matches search terms by prefix, so keep only the records that name exactly this account.
+        let noted = found
+            .await?
+            .into_iter()
+            .filter(|(_, note)| note.name == account.as_str());
+        Ok(noted.map(|(contact, _)| contact).collect())
     }
 
     /// Sends stanzas to their recipients' accounts, and waits until those have processed them.

@@ -1,9 +1,7 @@
 //! Converts messages to the arrays that the SQL functions take, and result rows back to messages.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
 use bytes::Bytes;
+use rookery_lifecycle::DomainSet;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::backup::MessageRowBackup;
@@ -20,7 +18,7 @@ use crate::statement::{Statement, column, unsigned};
 
 /// The domains whose archived messages get a word filter for full-text search. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct SearchableDomains(Arc<BTreeSet<String>>);
+pub(crate) struct SearchableDomains(DomainSet);
 
 /// Messages as thirteen arrays, in the order in which `rookery.append` and `rookery.import_messages` take them.
 #[derive(Debug, Default)]
@@ -49,8 +47,8 @@ pub(super) struct MessageWrite {
 // === impl SearchableDomains ===
 
 impl SearchableDomains {
-    pub(crate) fn new(domains: BTreeSet<String>) -> Self {
-        Self(Arc::new(domains))
+    pub(crate) fn new(domains: DomainSet) -> Self {
+        Self(domains)
     }
 
     /// The halves of a message's word filter; null unless the account's domain is searchable.

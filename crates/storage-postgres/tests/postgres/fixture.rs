@@ -65,7 +65,7 @@ pub(crate) fn impatient(config: PostgresConfig) -> PostgresConfig {
 /// Opens a store in which `montague.example` is searchable.
 pub(crate) async fn open(config: &PostgresConfig) -> Arc<PostgresStore> {
     let (searchable, registry) = (
-        ["montague.example".to_owned()].into(),
+        ["montague.example"].into_iter().collect(),
         MetricRegistry::new(),
     );
     let runtime = tokio::runtime::Handle::current();

@@ -30,7 +30,7 @@ use rookery_delivery::{
     SenderCredit, ServiceStanzaSink as _, StanzaAndByteCount,
 };
 use rookery_extension::{FeatureRegistry, VirtualHost, VirtualHosts};
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_session::{NodeSessions, SessionContext};
 use rookery_shards::{AccountRouter, AccountRouterDeps, SessionSaver};
 use rookery_stanza::{BareJid, Stanza};
@@ -167,7 +167,7 @@ impl Node {
         let parts = AccountRouterDeps {
             hooks: rookery_delivery::Hooks::default(),
             config: router_config(context),
-            hosts: hosts(),
+            hosts: ReloadableSettings::new(hosts()),
             services: services.all.clone(),
             nodes: running.nodes.clone(),
             features: features(context, &process),

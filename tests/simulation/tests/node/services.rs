@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix_rt::ArbiterHandle;
 use rookery_delivery::{ClusterPeerRouting, DomainService, DomainServices, ServiceStanzaSink};
 use rookery_homes::ServiceActorDeps;
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, DomainSet, TaskScope};
 use rookery_muc::MucService;
 use rookery_pubsub_service::PubsubService;
 use rookery_shards::AccountRouter;
@@ -46,16 +46,16 @@ impl NodeServices {
     ) -> Self {
         let rooms = MucService::new(rookery_muc::MucDependencies {
             config: rookery_muc::MucConfig::default(),
-            domains: vec![ROOMS.to_owned()],
-            hosts: vec![HOST.to_owned()],
-            searchable: [].into(),
+            domains: DomainSet::from_iter([ROOMS]),
+            hosts: DomainSet::from_iter([HOST]),
+            searchable: DomainSet::default(),
             clock: clock.clone(),
             registry: registry.clone(),
         });
         let pubsub = PubsubService::new(rookery_pubsub_service::PubsubDependencies {
             config: rookery_pubsub::PubsubConfig::default(),
-            domains: vec![PUBSUB.to_owned()],
-            hosts: vec![HOST.to_owned()],
+            domains: DomainSet::from_iter([PUBSUB]),
+            hosts: DomainSet::from_iter([HOST]),
             clock: clock.clone(),
             registry: registry.clone(),
         });
@@ -67,7 +67,7 @@ impl NodeServices {
             component.clone(),
         ];
         let all =
-            DomainServices::new(own).with_federation(remote.clone(), [HOST.to_owned()].into());
+            DomainServices::new(own).with_federation(remote.clone(), DomainSet::from_iter([HOST]));
         Self {
             rooms,
             pubsub,

@@ -324,9 +324,9 @@ fn close(why: SessionCloseReason) -> wire::Close {
     match why {
         SessionCloseReason::Conflict => wire::Close::Conflict,
         // An administrator closes a session on its own node, so that reason needs no code.
-        SessionCloseReason::NotAuthorized | SessionCloseReason::Administrator => {
-            wire::Close::NotAuthorized
-        }
+        SessionCloseReason::NotAuthorized
+        | SessionCloseReason::Administrator
+        | SessionCloseReason::HostGone => wire::Close::NotAuthorized,
         SessionCloseReason::SystemShutdown => wire::Close::SystemShutdown,
         SessionCloseReason::SlowConsumer => wire::Close::SlowConsumer,
         SessionCloseReason::Internal => wire::Close::Internal,

@@ -22,7 +22,7 @@ use crate::metrics::{MessageLossReason, RouterMetrics, RoutingOutcome};
 
 /// Routes the outgoing stanzas of one worker thread's accounts to other accounts and to services such as rooms.
 pub(super) struct StanzaDispatcher {
-    env: Arc<SharedAccountContext>,
+    pub(super) env: Arc<SharedAccountContext>,
     tasks: ShardTaskSpawner,
     clock: Clock,
     metrics: RouterMetrics,

@@ -22,7 +22,7 @@ use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler, IqHandlerScope,
     IqMethod, IqRequest, VirtualHost, VirtualHosts,
 };
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Stanza, StanzaError, ns};
 use rookery_storage::message_log::{MemoryMessageLog, MessageLog};
 use rookery_storage::{AccountStore, ScramCredentials, ScramKeys};
@@ -186,8 +186,10 @@ impl TestShards {
         let parts = AccountRouterDeps {
             hooks: rookery_delivery::Hooks::default(),
             config,
-            hosts: VirtualHosts::new([host, VirtualHost::new(unarchived)])
-                .with_components(["irc.example.com".to_owned()]),
+            hosts: ReloadableSettings::new(
+                VirtualHosts::new([host, VirtualHost::new(unarchived)])
+                    .with_components(["irc.example.com".to_owned()]),
+            ),
             services: DomainServices::new([service]),
             nodes: None,
             features: registry.freeze().unwrap(),

@@ -1,0 +1,159 @@
+//! Lists hosts, and shows the details of one.
+
+use super::prelude::*;
+use crate::values::DomainName;
+
+/// List the served hosts.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListHosts {
+    /// Only this host.
+    pub host: Option<String>,
+}
+
+/// The served hosts.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Hosts {
+    /// The hosts' domain names, in order.
+    pub hosts: Vec<String>,
+}
+
+impl Operation for ListHosts {
+    type Answer = Hosts;
+    const SPEC: OperationSpec = OperationSpec::read("list_hosts", "hosts", EVERYONE)
+        .host_field("host")
+        .command("host", "list");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Hosts> {
+        let hosts = match self.host {
+            Some(host) => vec![cx.host(&host)?.to_string()],
+            None => cx.hosts.to_vec(),
+        };
+        Ok(Hosts { hosts })
+    }
+}
+
+/// Find hosts by a part of their name, and show when their certificates expire.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SearchHosts {
+    /// A part of the name.
+    query: Option<String>,
+    /// Only this host.
+    host: Option<DomainName>,
+    /// Start after this host.
+    after: Option<String>,
+    /// The maximum number of hosts.
+    #[serde(default)]
+    limit: PageLimit,
+}
+
+/// A page of hosts, ordered by name.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct FoundHosts {
+    hosts: Vec<FoundHost>,
+    /// The value of `after` for the next page; absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+}
+
+/// A host. The details of its certificate are null if no server runs.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct FoundHost {
+    host: String,
+    certificate_expires: Option<Timestamp>,
+    /// False if the certificate has expired, lacks its issuer, or does not name the host.
+    certificate_usable: Option<bool>,
+}
+
+impl Operation for SearchHosts {
+    type Answer = FoundHosts;
+    const SPEC: OperationSpec = OperationSpec::read("search_hosts", "found_hosts", EVERYONE)
+        .host_field("host")
+        .command("host", "search");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<FoundHosts> {
+        let (control, all) = (cx.host_control()?, cx.hosts.snapshot());
+        let query = self.query.unwrap_or_default().to_lowercase();
+        let wanted = all.iter().filter(|name| {
+            Some(*name) > self.after.as_ref()
+                && name.contains(&query)
+                && self.host.as_ref().is_none_or(|it| it.0 == **name)
+        });
+        let describe = |host: &String| {
+            let certificate = control.certificate(host);
+            FoundHost {
+                host: host.clone(),
+                certificate_expires: certificate.as_ref().map(|it| Timestamp(it.expires)),
+                certificate_usable: certificate.map(|it| it.problems.is_empty()),
+            }
+        };
+        let mut hosts = wanted.take(self.limit.count() + 1).map(describe).collect();
+        let next = cut_page(&mut hosts, self.limit.count(), |it| it.host.clone());
+        Ok(FoundHosts { hosts, next })
+    }
+}
+
+/// Show a host's options, services and certificate.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ShowHost {
+    /// The host's domain.
+    host: DomainName,
+}
+
+/// The details of a host. Those of its certificate are empty if no server runs.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct HostDetails {
+    host: String,
+    /// Where the host is defined: `file` or `store`.
+    source: String,
+    services: Vec<String>,
+    certificate_expires: Option<Timestamp>,
+    certificate_names: Vec<String>,
+    /// Why clients refuse the certificate.
+    certificate_problems: Vec<String>,
+    options: Vec<HostOption>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct HostOption {
+    option: String,
+    value: String,
+}
+
+impl Operation for ShowHost {
+    type Answer = HostDetails;
+    const SPEC: OperationSpec = OperationSpec::read("show_host", "host", VIEWERS)
+        .host_field("host")
+        .command("host", "show");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostDetails> {
+        let (control, host) = (cx.host_control()?, self.host.0);
+        let (mut settings, certificate) = (control.settings(&host)?, control.certificate(&host));
+        let certificate_expires = certificate.as_ref().map(|it| Timestamp(it.expires));
+        let mut certificate = certificate.unwrap_or_default();
+        if cx.caller.host.is_some() {
+            // A shared certificate names other hosts, and its problems quote those names.
+            certificate.names.retain(|it| cx.check_host(it).is_ok());
+            settings.services.retain(|it| cx.check_host(it).is_ok());
+            if !certificate.problems.is_empty() {
+                certificate.problems =
+                    vec!["the certificate is not valid for this host".to_owned()];
+            }
+        }
+        Ok(HostDetails {
+            host,
+            source: if settings.is_stored { "store" } else { "file" }.to_owned(),
+            services: settings.services,
+            certificate_expires,
+            certificate_names: certificate.names,
+            certificate_problems: certificate.problems,
+            options: settings
+                .options
+                .into_iter()
+                .map(|(option, value)| HostOption { option, value })
+                .collect(),
+        })
+    }
+}

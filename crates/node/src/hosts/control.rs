@@ -1,0 +1,227 @@
+//! Validates and stores changes to hosts, and has all nodes apply them.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use rookery_admin::hosts::{
+    CertificateSummary, HostControl, HostSettings, PemCertificate, PendingNodes,
+};
+use rookery_admin::{AdminError, AdminResult};
+use rookery_cluster::ClusterSessionTransfer;
+use rookery_config::HostOptions;
+use rookery_lifecycle::Clock;
+use rookery_tls::{CertificateError, PemBlockKind, UploadedCertificate};
+
+use super::catalog::{ADDRESS, HostChange};
+use super::registry::{HostDefinition, HostRegistry};
+
+/// Asks another node to reload the stored hosts. It answers with the same bytes when it has done so.
+pub(crate) const RELOAD_REQUEST: &[u8] = b"reload_hosts";
+
+/// No host is added beyond this number, because each change rebuilds the tables of all hosts.
+const MAX_HOSTS: usize = 100_000;
+/// Maximum total size of a host's option values.
+const MAX_OPTION_BYTES: usize = 8192;
+
+/// Administration of hosts.
+#[derive(Debug)]
+pub(crate) struct HostAdmin {
+    pub(crate) registry: Arc<HostRegistry>,
+    /// The other nodes, in a running cluster.
+    pub(crate) peers: Option<ClusterSessionTransfer>,
+}
+
+impl HostAdmin {
+    async fn reload_peers(&self) -> PendingNodes {
+        let Some(peers) = &self.peers else {
+            return Vec::new();
+        };
+        let answers = peers
+            .ask_all(Bytes::from_static(RELOAD_REQUEST))
+            .await
+            .into_iter();
+        let pending = answers.filter(|(_, answer)| answer.as_deref() != Some(RELOAD_REQUEST));
+        pending.map(|(node, _)| node.0).collect()
+    }
+
+    async fn commit(&self, host: &str, change: HostChange) -> AdminResult<PendingNodes> {
+        self.registry.catalog.write(host, change).await?;
+        let (reloaded, pending) = tokio::join!(self.registry.reload(), self.reload_peers());
+        reloaded.map_err(|error| {
+            AdminError::failed(format!(
+                "the change is stored, and applies when the store can be read again: {error}"
+            ))
+        })?;
+        Ok(pending)
+    }
+}
+
+#[async_trait]
+impl HostControl for HostAdmin {
+    fn settings(&self, host: &str) -> AdminResult<HostSettings> {
+        let (is_stored, section) = match self
+            .registry
+            .definition(host)
+            .ok_or_else(|| unknown(host))?
+        {
+            HostDefinition::File(section) => (false, section),
+            HostDefinition::Store(section) => (
+                true,
+                section.map_err(|problem| {
+                    AdminError::refused(format!("{host} is stored but not served: {problem}"))
+                })?,
+            ),
+        };
+        let services = self
+            .registry
+            .served
+            .table
+            .get()
+            .get(host)
+            .map(|it| it.components.clone());
+        Ok(HostSettings {
+            is_stored,
+            options: HostOptions::of(&section).0,
+            services: services.unwrap_or_default(),
+        })
+    }
+
+    fn certificate(&self, host: &str) -> Option<CertificateSummary> {
+        let status = self.registry.certificates.as_ref()?.status(host);
+        let expires = u64::try_from(status.not_after)
+            .unwrap_or_default()
+            .saturating_mul(1000);
+        Some(CertificateSummary {
+            names: status.names,
+            expires,
+            problems: status.problems,
+        })
+    }
+
+    async fn check_is_stored(&self, host: &str) -> AdminResult<()> {
+        self.registry.reload().await?;
+        match self
+            .registry
+            .definition(host)
+            .ok_or_else(|| unknown(host))?
+        {
+            HostDefinition::Store(_) => Ok(()),
+            HostDefinition::File(_) => Err(AdminError::refused(format!(
+                "{host} is in the configuration file: change it there"
+            ))),
+        }
+    }
+
+    async fn add(
+        &self,
+        host: &str,
+        options: &[String],
+        certificate: Option<PemCertificate>,
+    ) -> AdminResult<PendingNodes> {
+        let options = with_assignments(host, HostOptions::default(), options)?;
+        check_certificate(host, certificate.as_ref())?;
+        let served = &self.registry.served;
+        if served.all_domains.contains(host)
+            || host == ADDRESS
+            || self.registry.catalog.options(host).await?.is_some()
+        {
+            return Err(AdminError::refused(format!(
+                "{host} is already a host or a service of this server"
+            )));
+        }
+        if served.names.snapshot().len() >= MAX_HOSTS {
+            return Err(AdminError::refused(format!(
+                "a server has at most {MAX_HOSTS} hosts"
+            )));
+        }
+        // A node of the previous release would get the host's accounts and rooms, but never learn of the host.
+        if let Some(node) = self.reload_peers().await.first() {
+            return Err(AdminError::node_missing(*node));
+        }
+        self.commit(host, HostChange::Add(options, certificate))
+            .await
+    }
+
+    async fn configure(&self, host: &str, options: &[String]) -> AdminResult<PendingNodes> {
+        self.check_is_stored(host).await?;
+        let current = self
+            .registry
+            .catalog
+            .options(host)
+            .await?
+            .ok_or_else(|| unknown(host))?;
+        self.commit(
+            host,
+            HostChange::SetOptions(with_assignments(host, current, options)?),
+        )
+        .await
+    }
+
+    async fn set_certificate(
+        &self,
+        host: &str,
+        certificate: Option<PemCertificate>,
+    ) -> AdminResult<PendingNodes> {
+        self.check_is_stored(host).await?;
+        check_certificate(host, certificate.as_ref())?;
+        self.commit(host, HostChange::SetCertificate(certificate))
+            .await
+    }
+
+    async fn remove(&self, host: &str) -> AdminResult<PendingNodes> {
+        self.check_is_stored(host).await?;
+        self.commit(host, HostChange::Remove).await
+    }
+}
+
+fn unknown(host: &str) -> AdminError {
+    AdminError::refused(format!("there is no host {host}"))
+}
+
+fn with_assignments(
+    host: &str,
+    mut options: HostOptions,
+    assignments: &[String],
+) -> AdminResult<HostOptions> {
+    let invalid = |problem| AdminError::invalid("options", problem);
+    assignments
+        .iter()
+        .try_for_each(|it| options.set(it))
+        .map_err(invalid)?;
+    if options.0.values().map(String::len).sum::<usize>() > MAX_OPTION_BYTES {
+        return Err(invalid(format!(
+            "must have at most {MAX_OPTION_BYTES} bytes in all"
+        )));
+    }
+    options.to_section(host).map_err(invalid)?;
+    Ok(options)
+}
+
+/// Refuses a certificate that the host's clients would refuse.
+fn check_certificate(host: &str, pem: Option<&PemCertificate>) -> AdminResult<()> {
+    let Some(pem) = pem else { return Ok(()) };
+    let certificate =
+        UploadedCertificate::parse(host, &pem.chain, &pem.key.0).map_err(|error| match error {
+            CertificateError::KeyMismatch { .. } => {
+                AdminError::invalid("key", "does not belong to the certificate")
+            }
+            CertificateError::UnknownKey { .. }
+            | CertificateError::Unusable {
+                wanted: PemBlockKind::Key,
+                ..
+            } => AdminError::invalid(
+                "key",
+                "must be an unencrypted key in PEM: RSA with 2048 bits or more, ECDSA or Ed25519",
+            ),
+            _ => AdminError::invalid("certificate", "must be a certificate chain in PEM"),
+        })?;
+    match certificate
+        .status(Clock::system().unix_seconds())
+        .problems
+        .first()
+    {
+        Some(problem) => Err(AdminError::invalid("certificate", problem)),
+        None => Ok(()),
+    }
+}

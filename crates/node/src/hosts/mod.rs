@@ -1,0 +1,16 @@
+//! The served hosts: those of the configuration file, and those that were added to the store.
+//!
+//! * `catalog.rs` reads and writes the stored hosts;
+//! * `registry.rs` merges them with the file's, and follows changes;
+//! * `served.rs` has the tables through which the subsystems see the result;
+//! * `control.rs` implements the administrative operations.
+
+mod catalog;
+mod control;
+mod registry;
+mod served;
+
+pub(crate) use control::{HostAdmin, RELOAD_REQUEST};
+pub use registry::HostRegistry;
+pub(crate) use registry::HostsChanged;
+pub(crate) use served::{ServedHosts, default_host, host_names, normalized_hosts};

@@ -1,0 +1,238 @@
+//! Merges the stored hosts with those of the configuration file, and applies each change to the running node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use rookery_config::{HostSection, RookeryConfig};
+use rookery_storage::StoreError;
+use rookery_tls::{CertificateStore, UploadedCertificate};
+
+use super::catalog::{HostCatalog, Revision};
+use super::served::{ServedHosts, host_names, normalized_hosts};
+use crate::service_names;
+use crate::stores::OpenedStores;
+
+/// How often the store is checked for a change that this node was not told of.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of hosts that are read from the store at a time.
+const CONCURRENT_READS: usize = 16;
+
+/// The hosts of the file and of the store.
+pub struct HostRegistry {
+    pub(crate) served: ServedHosts,
+    pub(super) catalog: HostCatalog,
+    /// `None` if no server runs.
+    pub(super) certificates: Option<Arc<CertificateStore>>,
+    sources: Mutex<HostSources>,
+    /// The catalog's revision at the last reload. Locked during a reload.
+    revision: Arc<tokio::sync::Mutex<Revision>>,
+    on_change: Box<dyn Fn(HostsChanged<'_>) + Send + Sync>,
+}
+
+/// What the subsystems need after a change, besides the updated [`ServedHosts`].
+pub(crate) struct HostsChanged<'a> {
+    /// The running configuration, without the stored hosts.
+    pub(crate) file: &'a RookeryConfig,
+    /// The certificates of the stored hosts.
+    pub(crate) certificates: Vec<UploadedCertificate>,
+    /// The stored hosts that have no certificate of their own.
+    pub(crate) without_certificate: Vec<String>,
+    pub(crate) is_any_removed: bool,
+}
+
+struct HostSources {
+    file: RookeryConfig,
+    stored: BTreeMap<String, StoredHost>,
+}
+
+struct StoredHost {
+    revision: Revision,
+    /// The error says why the host's records cannot be used.
+    content: Result<(HostSection, Option<UploadedCertificate>), String>,
+}
+
+/// Where a host is defined.
+pub(super) enum HostDefinition {
+    File(HostSection),
+    /// The error says why the host is not served.
+    Store(Result<HostSection, String>),
+}
+
+impl HostRegistry {
+    /// Loads the hosts for a command that has opened the store itself.
+    pub async fn load(
+        config: &RookeryConfig,
+        stores: &OpenedStores,
+    ) -> Result<Arc<Self>, StoreError> {
+        let registry = Self::new(config, ServedHosts::new(config), stores, None, |_| ());
+        registry.reload().await?;
+        Ok(registry)
+    }
+
+    /// Starts with the hosts of the file, which `served` must have.
+    pub(crate) fn new(
+        config: &RookeryConfig,
+        served: ServedHosts,
+        stores: &OpenedStores,
+        certificates: Option<Arc<CertificateStore>>,
+        on_change: impl Fn(HostsChanged<'_>) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            served,
+            certificates,
+            catalog: HostCatalog::new(stores.store()),
+            sources: Mutex::new(HostSources {
+                file: config.clone(),
+                stored: BTreeMap::new(),
+            }),
+            revision: Arc::default(),
+            on_change: Box::new(on_change),
+        })
+    }
+
+    /// Applies a reloaded configuration file. Blocks.
+    pub(crate) fn set_file(&self, config: &RookeryConfig) {
+        let mut sources = self.sources.lock();
+        sources.file.clone_from(config);
+        self.apply(&sources);
+    }
+
+    /// Reads the hosts that have changed in the store, and applies them. Concurrent calls share the work.
+    pub(crate) async fn reload(self: &Arc<Self>) -> Result<(), StoreError> {
+        let mut applied = Arc::clone(&self.revision).lock_owned().await;
+        let revision = self.catalog.revision().await?;
+        if revision == *applied {
+            return Ok(());
+        }
+        let current = self.catalog.host_revisions().await?;
+        let changed = self.sources.lock().outdated(&current);
+        let reads = stream::iter(changed).map(|(name, revision)| self.read(name, revision));
+        let changed: Vec<_> = reads
+            .buffer_unordered(CONCURRENT_READS)
+            .try_collect()
+            .await?;
+        let registry = Arc::clone(self);
+        let applying = tokio::task::spawn_blocking(move || {
+            let mut sources = registry.sources.lock();
+            sources.stored.retain(|name, _| current.contains_key(name));
+            sources.stored.extend(changed);
+            registry.apply(&sources);
+            *applied = revision;
+        });
+        applying
+            .await
+            .map_err(|error| StoreError::Unavailable(error.to_string()))
+    }
+
+    /// Reloads periodically.
+    pub(crate) async fn poll(self: Arc<Self>) -> ! {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Err(error) = self.reload().await {
+                tracing::debug!(%error, "cannot check the store for changed hosts");
+            }
+        }
+    }
+
+    /// Finds a host. The file takes precedence over the store.
+    pub(super) fn definition(&self, name: &str) -> Option<HostDefinition> {
+        let sources = self.sources.lock();
+        if let Some((_, host)) =
+            normalized_hosts(&sources.file).find(|(jid, _)| jid.as_str() == name)
+        {
+            return Some(HostDefinition::File(host.clone()));
+        }
+        let content = sources.stored.get(name)?.content.clone();
+        Some(HostDefinition::Store(content.map(|(section, _)| section)))
+    }
+
+    async fn read(
+        &self,
+        name: String,
+        revision: Revision,
+    ) -> Result<(String, StoredHost), StoreError> {
+        let content =
+            match tokio::try_join!(self.catalog.options(&name), self.catalog.certificate(&name)) {
+                Ok((Some(options), pem)) => options.to_section(&name).and_then(|section| {
+                    let certificate =
+                        pem.map(|it| UploadedCertificate::parse(&name, &it.chain, &it.key.0));
+                    Ok((
+                        section,
+                        certificate.transpose().map_err(|error| error.to_string())?,
+                    ))
+                }),
+                Ok((None, _)) => Err("it was removed while it was being changed".to_owned()),
+                // One damaged host must not keep the others from being served.
+                Err(StoreError::Corrupt(problem)) => Err(problem),
+                Err(error) => return Err(error),
+            };
+        Ok((name, StoredHost { revision, content }))
+    }
+
+    fn apply(&self, sources: &HostSources) {
+        let file = &sources.file;
+        let (mut merged, mut certificates, mut without_certificate) =
+            (file.clone(), Vec::new(), Vec::new());
+        let in_file: BTreeSet<_> = host_names(file).into_iter().collect();
+        let services = service_names::configured(file);
+        for (host, stored) in sources
+            .stored
+            .iter()
+            .filter(|(name, _)| !in_file.contains(*name))
+        {
+            match &stored.content {
+                Err(problem) => tracing::error!(
+                    host,
+                    problem,
+                    "a stored host is not served: remove it and add it again"
+                ),
+                Ok(_) if services.contains(host) => {
+                    tracing::error!(
+                        host,
+                        "a stored host is not served: the configuration gives its domain to a service"
+                    );
+                }
+                Ok((section, certificate)) => {
+                    merged.host.push(section.clone());
+                    match certificate {
+                        Some(certificate) => certificates.push(certificate.clone()),
+                        None => without_certificate.push(host.clone()),
+                    }
+                }
+            }
+        }
+        let before = self.served.names.snapshot();
+        self.served.update(&merged);
+        let is_any_removed = !before.is_subset(&self.served.names.snapshot());
+        (self.on_change)(HostsChanged {
+            file,
+            certificates,
+            without_certificate,
+            is_any_removed,
+        });
+    }
+}
+
+impl HostSources {
+    /// The hosts of `current` that are new or have another revision.
+    fn outdated(&self, current: &BTreeMap<String, Revision>) -> Vec<(String, Revision)> {
+        let changed = current.iter().filter(|(name, revision)| {
+            self.stored
+                .get(*name)
+                .is_none_or(|it| it.revision != **revision)
+        });
+        changed
+            .map(|(name, revision)| (name.clone(), revision.clone()))
+            .collect()
+    }
+}
+
+impl fmt::Debug for HostRegistry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HostRegistry").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,161 @@
+//! Derives from a configuration the tables in which the subsystems look up hosts and their services' domains.
+
+use std::collections::HashMap;
+
+use rookery_auth::HostAuthConfig;
+use rookery_config::{self as config, RookeryConfig};
+use rookery_extension::{ContactAddressKind, HostContactAddresses, VirtualHost, VirtualHosts};
+use rookery_features::archive::ArchiveConfig;
+use rookery_lifecycle::{DomainSet, ReloadableSettings};
+use rookery_relay::StreamHosts;
+use rookery_stanza::BareJid;
+
+use crate::{components, files, relay, service_names};
+
+/// The current hosts and service domains. Cheap to clone, and every clone sees each change.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ServedHosts {
+    pub(crate) table: ReloadableSettings<VirtualHosts>,
+    pub(crate) names: DomainSet,
+    /// The hosts, and the domains of all services, components and gateways.
+    pub(crate) all_domains: DomainSet,
+    pub(crate) rooms: DomainSet,
+    pub(crate) pubsub: DomainSet,
+    pub(crate) upload: DomainSet,
+    pub(crate) pass: DomainSet,
+    pub(crate) proxy: StreamHosts,
+    /// The domains whose archives can be searched.
+    pub(crate) searchable: DomainSet,
+    pub(crate) auth: ReloadableSettings<HashMap<String, HostAuthConfig>>,
+    pub(crate) retention: ReloadableSettings<Vec<(String, ArchiveConfig)>>,
+}
+
+impl ServedHosts {
+    pub(crate) fn new(config: &RookeryConfig) -> Self {
+        let hosts = Self::default();
+        hosts.update(config);
+        hosts
+    }
+
+    /// Replaces all tables.
+    pub(super) fn update(&self, config: &RookeryConfig) {
+        let names = host_names(config);
+        self.rooms.set(service_names::rooms(config, &names));
+        self.pubsub.set(service_names::pubsub(config, &names));
+        let upload = files::domains(config, &names).into_iter();
+        self.upload
+            .set(upload.filter(|it| !self.rooms.contains(it) && !self.pubsub.contains(it)));
+        self.pass.set(relay::pass_domains(config, &names));
+        self.proxy.set(relay::stream_hosts(config, &names));
+        self.searchable.set(service_names::searchable(config));
+        self.retention.set(archive_configs(config));
+        let auth = normalized_hosts(config).map(|(jid, host)| (jid.to_string(), host.auth.clone()));
+        self.auth.set(auth.collect());
+
+        let built_in = [&self.rooms, &self.pubsub, &self.upload, &self.pass];
+        let mut services: Vec<_> = built_in.into_iter().flat_map(DomainSet::to_vec).collect();
+        services.extend(self.proxy.get().keys().cloned());
+        services.extend(components::domains(config));
+        let gateways = service_names::sip(config);
+        self.all_domains
+            .set(names.iter().chain(&services).chain(&gateways).cloned());
+        self.names.set(names);
+        // This table comes last, because it lets clients in.
+        let table = hosts(config)
+            .with_federation(config.federation.is_enabled())
+            .with_gateway_domains(gateways)
+            .with_components(services)
+            .with_privileges(&components::privileges(config));
+        self.table.set(table);
+    }
+}
+
+/// The normalised names of the hosts, in configuration order.
+pub(crate) fn host_names(config: &RookeryConfig) -> Vec<String> {
+    normalized_hosts(config)
+        .map(|(jid, _)| jid.to_string())
+        .collect()
+}
+
+/// The first host, which answers a stream that names no served host.
+pub(crate) fn default_host(config: &RookeryConfig) -> String {
+    normalized_hosts(config)
+        .next()
+        .map(|(jid, _)| jid.to_string())
+        .unwrap_or_default()
+}
+
+/// Builds the table of served hosts from a validated configuration.
+fn hosts(config: &RookeryConfig) -> VirtualHosts {
+    VirtualHosts::new(normalized_hosts(config).map(|(jid, host)| VirtualHost {
+        contacts: contacts(&host.contact),
+        anonymous: host.auth.anonymous,
+        anonymous_federation: host.auth.anonymous_federation,
+        registration: host.registration,
+        invitations: host.invitations,
+        user_search: host.user_search,
+        archive: host.archive.unwrap_or(config.archive.enabled),
+        archive_search: host.archive_search,
+        privacy_lists: host.privacy_lists,
+        outages: host.outages.clone(),
+        uploads: files::host_uploads(config, jid.domain()),
+        ..VirtualHost::new(jid)
+    }))
+}
+
+/// The hosts with their normalised names, in configuration order.
+pub(crate) fn normalized_hosts(
+    config: &RookeryConfig,
+) -> impl Iterator<Item = (BareJid, &config::HostSection)> {
+    config
+        .host
+        .iter()
+        .filter_map(|host| Some((BareJid::parse(&host.name).ok()?, host)))
+}
+
+/// The archive retention settings of each host, and of each room service whose messages expire.
+fn archive_configs(config: &RookeryConfig) -> Vec<(String, ArchiveConfig)> {
+    let hosts =
+        normalized_hosts(config).map(|(name, host)| (name.to_string(), archive(config, host)));
+    let mut domains: Vec<_> = hosts.collect();
+    if config.muc.archive_max_age_days > 0 {
+        let names: Vec<String> = domains.iter().map(|(name, _)| name.clone()).collect();
+        let of_rooms = ArchiveConfig {
+            max_age_days: config.muc.archive_max_age_days,
+            max_messages: 0,
+            ..config.archive.clone()
+        };
+        let rooms = service_names::rooms(config, &names).into_iter();
+        domains.extend(rooms.map(|name| (name, of_rooms.clone())));
+    }
+    domains
+}
+
+fn archive(config: &RookeryConfig, host: &config::HostSection) -> ArchiveConfig {
+    let general = &config.archive;
+    ArchiveConfig {
+        max_age_days: host.archive_max_age_days.unwrap_or(general.max_age_days),
+        max_messages: host.archive_max_messages.unwrap_or(general.max_messages),
+        ..general.clone()
+    }
+}
+
+fn contacts(contact: &config::HostContactConfig) -> HostContactAddresses {
+    let addresses = [
+        (ContactAddressKind::Abuse, &contact.abuse),
+        (ContactAddressKind::Admin, &contact.admin),
+        (ContactAddressKind::Feedback, &contact.feedback),
+        (ContactAddressKind::Sales, &contact.sales),
+        (ContactAddressKind::Security, &contact.security),
+        (ContactAddressKind::Status, &contact.status),
+        (ContactAddressKind::Support, &contact.support),
+    ];
+    let known = addresses
+        .into_iter()
+        .filter(|(_, addresses)| !addresses.is_empty());
+    HostContactAddresses {
+        addresses: known
+            .map(|(kind, addresses)| (kind, addresses.clone()))
+            .collect(),
+    }
+}
