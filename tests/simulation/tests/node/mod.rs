@@ -182,10 +182,7 @@ impl Node {
         services.open(&router, running);
         let inner = session_homes(&router, joined.as_ref(), &scope);
         let homes = InstrumentedAccountActors::new((context, node), &process, &stores.disk, inner);
-        let peers = |joined: &ClusterHandle| -> Arc<dyn ClusterSessionRestore> {
-            Arc::new(joined.peer_sessions())
-        };
-        let saved = SessionSaver::new(joined.as_ref().map(peers));
+        let saved = SessionSaver::new(joined.as_ref().map(peer_sessions));
         let sessions = sessions(context, &homes, &saved, (clock, &metrics));
         let local_sessions = Arc::new(InstrumentedSessions {
             homes: homes.clone(),
@@ -350,6 +347,10 @@ fn sessions(
         clock,
         metrics,
     )
+}
+
+fn peer_sessions(joined: &ClusterHandle) -> Arc<dyn ClusterSessionRestore> {
+    Arc::new(joined.peer_sessions())
 }
 
 fn hosts() -> VirtualHosts {

@@ -233,9 +233,7 @@ impl TestServer {
             }
             AccountEffect::AnswerLater(..)
             | AccountEffect::Results(..)
-            | AccountEffect::Redo(_) => {
-                panic!("unexpected deferred reply")
-            }
+            | AccountEffect::Redo(_) => panic!("unexpected deferred reply"),
             AccountEffect::Accepted => self.ledger.accepted += 1,
             AccountEffect::Settled(kind, outcome) => self.settle(kind, outcome),
             AccountEffect::Unreadable => panic!("everything stored can be read"),
