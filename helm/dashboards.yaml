@@ -751,6 +751,11 @@ node:
         unit: ops
         queries:
           '{{reason}}': sum by (reason) (rate(rookery_admin_denied_total[$__rate_interval]))
+      - title: Postponed messages of the day
+        question: How often is the check for a message of the day left to a later login?
+        unit: ops
+        queries:
+          postponed: sum(rate(rookery_motd_postponed_total[$__rate_interval]))
       - title: Relay streams
         question: How many file transfers are being relayed?
         unit: short

@@ -42,13 +42,15 @@ class Nodes(UnderLoad):
 
     async def test_any_node_lists_and_closes_the_streams_of_all(self):
         juliet, romeo = await self.person("juliet", self.cluster.nodes[0]), await self.person("romeo", self.montague)
-        self.assertIsNone(await self.says(juliet, romeo))
+        juliet.send_message(ROMEO, "good morrow", mtype="chat")
+        await romeo.hear("chat")
         owner = await asyncio.to_thread(self.cluster.with_stream, "montague.example", "out")
         other = self.cluster.without(owner)[0]
         [stream] = [it for it in await asyncio.to_thread(other.streams, "montague.example") if it["direction"] == "out"]
         closed = await asyncio.to_thread(other.ask, "s2s", "close", "montague.example", "--node", str(stream["node"]))
         self.assertRegex(closed, r"^closing [1-9]")
-        self.assertIsNone(await self.says(juliet, romeo))
+        juliet.send_message(ROMEO, "good morrow", mtype="chat")
+        await romeo.hear("chat")
 
     async def test_people_on_any_node_talk_with_others_and_see_them(self):
         romeo = await self.person("romeo", self.montague)

@@ -5,8 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use rookery_delivery::{HookEvent, Hooks};
 use rookery_lifecycle::{Clock, DomainSet};
-use rookery_stanza::jid::{JidError, enforce_localpart};
+use rookery_stanza::jid::enforce_localpart;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
 use rookery_storage::{
@@ -16,11 +17,12 @@ use rookery_storage::{
 };
 use zeroize::Zeroizing;
 
+use crate::account_error::AccountError;
 use crate::clients::ClientRegistry;
-use crate::hashing::{PasswordHashingError, PasswordHashingPool};
-use crate::password::{PasswordError, ScramSalts, derive};
+use crate::hashing::PasswordHashingPool;
+use crate::password::{ScramSalts, derive};
 use crate::status::{AccountBan, AccountStatus, StatusChange};
-use crate::stored_keys::{self, InvalidScramKeys};
+use crate::stored_keys;
 
 /// Number of accounts per store write during an import.
 const IMPORT_BATCH: usize = 512;
@@ -39,6 +41,7 @@ pub struct AccountManager {
     /// Deletes the data that a removed account has outside the store.
     external_data: Option<Arc<dyn RemovedAccountCleanup>>,
     hashing: PasswordHashingPool,
+    hooks: Hooks,
     iterations: u32,
     parallel_hash_jobs: usize,
     clients: Option<ClientRegistry>,
@@ -64,52 +67,6 @@ pub struct NewAccount {
     /// The account's password, or SCRAM keys exported from another server (RFC 5803 §2). Keys for several hashes are
     /// separated by spaces.
     pub password: String,
-}
-
-/// Why an account operation failed.
-#[derive(Debug, thiserror::Error)]
-pub enum AccountError {
-    /// The text is not a valid JID (RFC 7622).
-    #[error("invalid account JID: {0}")]
-    Address(#[from] JidError),
-    /// The JID is a bare domain.
-    #[error("invalid account JID: it has no localpart (expected user@domain)")]
-    NoLocalpart,
-    /// The JID's domain is not one of this server's hosts.
-    #[error(
-        "the host {0} is not served here; add it to the configuration, or with `rookery host add`"
-    )]
-    UnknownHost(String),
-    /// The password cannot be used.
-    #[error(transparent)]
-    Password(#[from] PasswordError),
-    /// The imported password looks like SCRAM keys but is malformed.
-    #[error(transparent)]
-    Keys(#[from] InvalidScramKeys),
-    /// An account with this JID already exists.
-    #[error("the account exists already")]
-    Exists,
-    /// The name is reserved.
-    #[error("the name is reserved; `rookery name release` frees it")]
-    Reserved,
-    /// The invitation or password reset cannot be used.
-    #[error("this link is unknown, was used, or has expired")]
-    InvalidLink,
-    /// The host's records have reached their size limit.
-    #[error("the host has too many reserved names or open invitations; remove some")]
-    HostFull,
-    /// No account with this JID exists.
-    #[error("there is no such account")]
-    NoSuchAccount,
-    /// The store failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// The password could not be hashed.
-    #[error(transparent)]
-    Hashing(#[from] PasswordHashingError),
-    /// No random bytes are available for a salt.
-    #[error("no random bytes available for a salt: {0}")]
-    Randomness(getrandom::Error),
 }
 
 // === impl AccountManager ===
@@ -146,6 +103,7 @@ impl AccountManager {
             log: None,
             external_data: None,
             hashing,
+            hooks: Hooks::default(),
             iterations: config.iterations,
             parallel_hash_jobs: config.hashers(),
             clients: None,
@@ -171,9 +129,8 @@ impl AccountManager {
     /// Sets the component that keeps account data outside the store. Deleting an account then deletes that data too.
     #[must_use]
     pub fn with_external_data(self, belongings: Arc<dyn RemovedAccountCleanup>) -> Self {
-        let belongings = Some(belongings);
         Self {
-            external_data: belongings,
+            external_data: Some(belongings),
             ..self
         }
     }
@@ -183,6 +140,17 @@ impl AccountManager {
     pub fn with_clients(mut self, clients: ClientRegistry) -> Self {
         self.clients = Some(clients);
         self
+    }
+
+    /// Sets the hooks to which new and deleted accounts are reported.
+    #[must_use]
+    pub fn with_hooks(self, hooks: Hooks) -> Self {
+        Self { hooks, ..self }
+    }
+
+    /// The hooks, which also check registrations.
+    pub fn hooks(&self) -> &Hooks {
+        &self.hooks
     }
 
     /// The client registry, if one was set.
@@ -209,6 +177,8 @@ impl AccountManager {
             .create_accounts(vec![(account.clone(), credentials)])
             .await?;
         let account = creation_result(account, created.first())?;
+        self.hooks
+            .report(HookEvent::AccountCreated(account.clone()));
         let now = StatusChange::Created(self.clock.unix_millis());
         if let Err(error) = now.write(&*self.store, account.clone()).await {
             tracing::warn!(%account, %error, "the account was created, but the time of its creation is not stored");
@@ -256,6 +226,7 @@ impl AccountManager {
     /// even after a crash, a new account with the same name inherits no presence subscriptions.
     pub async fn delete(&self, jid: &str) -> Result<BareJid, AccountError> {
         let account = BareJid::parse(jid)?;
+        // The records of a host, and the list of stored hosts, must not be deleted as if they were an account.
         if account.local().is_none()
             && (self.hosts.contains(account.domain())
                 || self.store.entity(&account).await? == Some(StoredEntityKind::Host))
@@ -270,6 +241,10 @@ impl AccountManager {
             belongings.remove_account_data(&account).await?;
         }
         let existed = self.store.delete_account(&account).await?;
+        if existed {
+            self.hooks
+                .report(HookEvent::AccountDeleted(account.clone()));
+        }
         self.erase_messages(&account).await?;
         require_account_existed(existed).map(|()| account)
     }
@@ -442,6 +417,10 @@ impl AccountManager {
         let mut settled = Vec::with_capacity(answers.len());
         for answer in answers {
             settled.push(answer.and_then(|account| creation_result(account, created.next())));
+        }
+        for account in settled.iter().flatten() {
+            self.hooks
+                .report(HookEvent::AccountCreated(account.clone()));
         }
         settled
     }

@@ -10,7 +10,8 @@ use rookery_storage::{
     WriteFencingToken,
 };
 
-use crate::accounts::{AccountError, AccountManager};
+use crate::account_error::AccountError;
+use crate::accounts::AccountManager;
 use crate::status::StatusChange;
 
 /// The kind of the records of reserved names. A record is named after the localpart.
@@ -183,15 +184,6 @@ impl HostRecords<'_> {
             }
             None => Ok(self.remove(MESSAGE, kind.name()).await?),
         }
-    }
-
-    /// Erases all records of the host, but not its accounts.
-    pub async fn erase(&self) -> Result<(), StoreError> {
-        self.accounts
-            .store
-            .delete_account(&self.host)
-            .await
-            .map(drop)
     }
 
     pub(crate) fn now(&self) -> u64 {

@@ -13,6 +13,7 @@
 //!
 //! [`SaslExchange`] is one SASL exchange without I/O; each mechanism has a file of its own.
 
+mod account_error;
 mod accounts;
 mod anonymous;
 mod authenticator;
@@ -42,7 +43,8 @@ mod stored_keys;
 mod tests;
 mod upgrade;
 
-pub use accounts::{AccountError, AccountManager, AccountReferenceLocations, NewAccount};
+pub use account_error::AccountError;
+pub use accounts::{AccountManager, AccountReferenceLocations, NewAccount};
 pub use authenticator::{Authenticator, AuthenticatorDependencies, LoginStepResult};
 pub use clients::{ClientRegistry, KnownClient, RevokeClientAccessResult};
 pub use config::{

@@ -8,7 +8,8 @@ use rookery_storage::{
 };
 use sha2::{Digest, Sha256};
 
-use crate::accounts::{AccountError, AccountManager};
+use crate::account_error::AccountError;
+use crate::accounts::AccountManager;
 use crate::host_records::{HostRecords, NameReservation, RESERVED_NAME, put, record, removal};
 
 /// The kind of a host's invitations. A record is named after the hash of its token.

@@ -16,6 +16,9 @@ use crate::output;
 use rookery_config::RookeryConfig;
 use rookery_node::{HostRegistry, NodeError, OpenedStores};
 
+/// How long a command that has changed the store directly waits for the webhook service to accept its events.
+const WEBHOOK_FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// Where a command executes administration requests: on the running server, or directly on the store.
 #[derive(Debug)]
 pub(crate) enum AdminRequestTarget {
@@ -31,6 +34,7 @@ pub(crate) struct DirectStoreAccess {
     runtime: Runtime,
     operations: AdminOperations,
     stores: OpenedStores,
+    webhooks: rookery_webhooks::Webhooks,
 }
 
 // === impl AdminRequestTarget ===
@@ -136,6 +140,7 @@ impl DirectStoreAccess {
             ));
         }
         let registry = MetricRegistry::new();
+        let webhooks = rookery_node::start_webhooks(&config, runtime.handle(), &registry)?;
         let opened = OpenedStores::open(&config, &directory, runtime.handle(), &registry);
         let stores = runtime.block_on(Box::pin(opened))?;
         let accounts = rookery_node::AccountDependencies {
@@ -148,6 +153,7 @@ impl DirectStoreAccess {
             registry: &registry,
             secret: directory.secret()?,
             files: rookery_node::open_files(&config, &directory, &registry)?,
+            hooks: webhooks.hooks(),
         };
         let operations = AdminOperations::new(
             accounts.admin_services(&accounts.authenticator()),
@@ -157,6 +163,7 @@ impl DirectStoreAccess {
             runtime,
             operations,
             stores,
+            webhooks,
         })
     }
 }
@@ -164,5 +171,11 @@ impl DirectStoreAccess {
 impl Drop for DirectStoreAccess {
     fn drop(&mut self) {
         self.runtime.block_on(self.stores.close());
+        let flush = self.webhooks.stop(WEBHOOK_FLUSH_TIMEOUT);
+        if self.runtime.block_on(flush) > 0 {
+            output::print_error(
+                "the change was made, but the webhook service did not accept its events",
+            );
+        }
     }
 }

@@ -36,6 +36,8 @@ pub struct AccountDependencies<'a> {
     pub secret: [u8; 32],
     /// The store of uploaded files, if uploads are enabled.
     pub files: Option<UploadManager>,
+    /// The receiver of account events.
+    pub hooks: rookery_delivery::Hooks,
 }
 
 // === impl AccountDependencies ===
@@ -86,6 +88,7 @@ impl AccountDependencies<'_> {
             rookery_auth::AccountManager::new(&self.config.auth, self.host_names(), store, hashing)
                 .with_clients(authenticator.clients().clone())
                 .with_log(self.stores.log())
+                .with_hooks(self.hooks.clone())
                 .with_lists(self.account_lists());
         match &self.files {
             Some(files) => accounts.with_external_data(Arc::new(files.clone())),

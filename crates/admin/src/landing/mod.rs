@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use maud::Markup;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rookery_auth::{AccountError, AccountInvitation};
-use rookery_stanza::BareJid;
+use rookery_stanza::{BareJid, Condition, StanzaError};
 
 use crate::console::TextPairs;
 use crate::error::AdminResult;
@@ -172,13 +172,14 @@ impl Visit<'_> {
         let uri = is_in_band.then(|| registration_uri(&invitation, &host, self.token));
         let content = pages::invitation(&invitation, &host, uri.as_deref(), self.field("username"));
         let submit = async {
-            let account = records
-                .redeem(
-                    &invitation,
-                    self.new_account(&invitation)?,
-                    self.password()?,
-                )
-                .await?;
+            let (account, password) = (self.new_account(&invitation)?, self.password()?);
+            let check = self
+                .services
+                .accounts
+                .hooks()
+                .check_registration(account.clone(), self.request.from);
+            check.await.map_err(|error| Refusal::from(*error))?;
+            let account = records.redeem(&invitation, account, password).await?;
             tracing::info!(%account, invitation = invitation.id, peer = %self.request.from, "account registered");
             Ok(pages::done("Your account is ready", &account))
         };
@@ -265,6 +266,22 @@ fn value<'a>(pairs: &'a TextPairs, name: &str) -> &'a str {
         .iter()
         .find(|(key, _)| key == name)
         .map_or("", |(_, value)| value)
+}
+
+impl From<StanzaError> for Refusal {
+    /// Converts the verdict of the provider's registration check.
+    fn from(error: StanzaError) -> Self {
+        if error.condition != Condition::PolicyViolation {
+            return Self::Unavailable;
+        }
+        Self::Form(
+            error
+                .text
+                .as_deref()
+                .unwrap_or("This account cannot be created.")
+                .to_owned(),
+        )
+    }
 }
 
 impl From<AccountError> for Refusal {

@@ -13,7 +13,8 @@ use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
 use super::ITERATIONS;
-use crate::accounts::{AccountError, AccountManager, NewAccount};
+use crate::account_error::AccountError;
+use crate::accounts::{AccountManager, NewAccount};
 use crate::config::AuthConfig;
 use crate::hashing::PasswordHashingPool;
 use crate::password::PasswordError;

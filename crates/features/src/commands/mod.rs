@@ -8,7 +8,7 @@ mod sessions;
 mod tests;
 
 use rookery_extension::{
-    Feature, FeatureRegistry, FeatureSpec, HostDiscoNodes, IqAddressee, IqAnswer, IqContext,
+    AccountDiscoNodes, Feature, FeatureRegistry, FeatureSpec, HostDiscoNodes, IqAnswer, IqContext,
     IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelationToAccount, SupportStatus,
     SupportedStandard,
 };
@@ -43,6 +43,7 @@ impl Feature for AdHocCommandsFeature {
     fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.command(sessions::EndSessionsCommand);
         registry.host_nodes(AdHocCommandsFeature);
+        registry.account_nodes(AdHocCommandsFeature);
         registry.iq(*self);
     }
 }
@@ -100,6 +101,23 @@ impl IqRequest for AdHocCommandRequest {
     }
 }
 
+/// A user's own bare JID lists the commands of the host.
+impl AccountDiscoNodes for AdHocCommandsFeature {
+    fn list(&self, _: &IqContext<'_>) -> Vec<Element> {
+        Vec::new()
+    }
+
+    fn info(&self, _: &str, _: &IqContext<'_>) -> Option<IqAnswer> {
+        None
+    }
+
+    fn items(&self, node: &str, context: &IqContext<'_>) -> Option<IqAnswer> {
+        let is_own_list =
+            node == ns::COMMANDS && context.from.bare_str() == context.account.jid.as_str();
+        is_own_list.then(|| IqAnswer::Now(Ok(HostDiscoNodes::items(self, node, context))))
+    }
+}
+
 impl HostDiscoNodes for AdHocCommandsFeature {
     /// Answers disco#info for the command list node and for the node of each command (§2.2).
     fn info(&self, node: &str, context: &IqContext<'_>) -> Option<Element> {
@@ -128,9 +146,7 @@ impl HostDiscoNodes for AdHocCommandsFeature {
         if !is_own(context) {
             return Some(items);
         }
-        let IqAddressee::Host = context.addressee else {
-            return None;
-        };
+
         let commands = context
             .features
             .commands()

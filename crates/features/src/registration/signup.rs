@@ -217,6 +217,14 @@ impl SignupState {
         {
             return Err((RegistrationOutcome::Refused, Condition::Conflict.into()));
         }
+
+        let check = self
+            .accounts
+            .hooks()
+            .check_registration(account.clone(), peer.ip());
+        check
+            .await
+            .map_err(|error| (RegistrationOutcome::Refused, *error))?;
         if invited.is_none() {
             self.check_rate_limit(&self.account_limiter, 1, peer, TOO_MANY_ACCOUNTS)?;
         }

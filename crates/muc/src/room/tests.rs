@@ -59,7 +59,7 @@ impl TestRoom {
                 ..MucConfig::default()
             }),
             secret: vec![7; 32],
-            searchable: rookery_lifecycle::DomainSet::default(),
+            searchable: DomainSet::default(),
         };
         let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
         Self {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{RoutedPayload, RoutedStanzas};
+use rookery_delivery::{HookEvent, RoomChange, RoutedPayload, RoutedStanzas};
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, ns as names};
 use rookery_storage::message_log::{
@@ -157,7 +157,13 @@ impl MucService {
             limit: u64::MAX,
         };
         match store.update_data(update, WriteFencingToken::NONE).await? {
-            RecordUpdateOutcome::Done => Ok(()),
+            RecordUpdateOutcome::Done => {
+                let owned = RoomChange::Affiliation(owner.clone(), Affiliation::Owner.as_str());
+                for change in [RoomChange::Created(owner.clone()), owned] {
+                    context.hooks.report(HookEvent::Room(room.clone(), change));
+                }
+                Ok(())
+            }
             _ => Err(RoomAdminError::NoRoom(room.clone())),
         }
     }

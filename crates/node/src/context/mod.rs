@@ -282,6 +282,7 @@ impl NodeContext {
             registry: &self.registry,
             secret,
             files,
+            hooks: self.webhooks.hooks(),
         })
     }
 

@@ -108,6 +108,25 @@ async fn assert_alice_and_dave_are_banned(admin: &mut Client) {
     );
 }
 
+/// Carol's bare JID lists and runs the commands for her, and for nobody else.
+async fn assert_own_jid_stands_for_the_host(server: &Server, list: &str) {
+    let count = format!(
+        "<iq type='set' id='d' to='localhost'><command xmlns='http://jabber.org/protocol/commands' \
+         node='{ADMIN}#get-online-users-num'/></iq>"
+    );
+    for user in ["bob", "carol"] {
+        let mut client = server.log_in(user, "own").await.unwrap();
+        for (request, expected) in [(list, "admin#add-user"), (&count, "completed")] {
+            client
+                .send(request.replace("localhost", "carol@localhost"))
+                .await
+                .unwrap();
+            let reply = expect(&mut client, "id='d'").await;
+            assert_eq!(reply.contains(expected), user == "carol", "{reply}");
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn only_administrators_see_and_run_the_commands_and_only_for_their_host() {
     let server = Server::start(options()).await.unwrap();
@@ -148,6 +167,7 @@ async fn only_administrators_see_and_run_the_commands_and_only_for_their_host() 
                 .contains("<forbidden")
         );
     }
+    assert_own_jid_stands_for_the_host(&server, list).await;
     // The role `support` must not become an administrator through that account's password.
     let takeover = json!({ "jid": "Carol@localhost", "password": "secret-word" });
     assert_eq!(

@@ -47,6 +47,34 @@ async fn stream(server: &Server, trust: &TestTlsConnector) -> (Client, String) {
     (client, String::from_utf8(features.to_vec()).unwrap())
 }
 
+/// Chats with the new host's user, asks its services, and joins both users to one of its rooms.
+async fn use_services(server: &Server, alice: &mut Client, client: &mut Client) {
+    alice.tell("eve@shop.example", "hello").await.unwrap();
+    expect(client, "hello").await;
+    for service in ["conference", "pubsub", "upload"] {
+        let query = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
+        client
+            .send(format!(
+                "<iq type='get' id='info' to='{service}.{HOST}'>{query}</iq>"
+            ))
+            .await
+            .unwrap();
+        assert!(expect(client, "id='info'").await.contains("<identity"));
+    }
+    run(
+        server,
+        "room create den@conference.shop.example --owner eve@shop.example",
+    );
+    for (user, nick) in [(alice, "alice"), (client, "eve")] {
+        user.send(format!(
+            "<presence to='den@conference.{HOST}/{nick}'>{JOIN}"
+        ))
+        .await
+        .unwrap();
+        expect(user, "code='110'").await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_is_added_changed_and_removed_on_all_nodes() {
     let mut cluster = Cluster::start(2, options()).await.unwrap();
@@ -63,30 +91,7 @@ async fn a_host_is_added_changed_and_removed_on_all_nodes() {
     };
     let (mut alice, trust) = (online(first, "alice", "pc").await, old.trust(&[]).unwrap());
     let mut client = eve(third, &trust).await;
-    alice.tell("eve@shop.example", "hello").await.unwrap();
-    expect(&mut client, "hello").await;
-    for service in ["conference", "pubsub", "upload"] {
-        let query = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
-        client
-            .send(format!(
-                "<iq type='get' id='info' to='{service}.{HOST}'>{query}</iq>"
-            ))
-            .await
-            .unwrap();
-        assert!(expect(&mut client, "id='info'").await.contains("<identity"));
-    }
-    run(
-        second,
-        "room create den@conference.shop.example --owner eve@shop.example",
-    );
-    for (user, nick) in [(&mut alice, "alice"), (&mut client, "eve")] {
-        user.send(format!(
-            "<presence to='den@conference.{HOST}/{nick}'>{JOIN}"
-        ))
-        .await
-        .unwrap();
-        expect(user, "code='110'").await;
-    }
+    use_services(second, &mut alice, &mut client).await;
 
     assert!(!stream(second, &trust).await.1.contains("iq-register"));
     run(first, "host configure shop.example registration=true");

@@ -1,6 +1,7 @@
 //! Tests of webhooks, with server processes and a mock HTTP service.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
+mod accounts;
 mod checks;
 mod events;
 

@@ -69,10 +69,11 @@ pub(super) async fn answer(
     } else {
         LEGACY_CHANNEL_SEARCH
     };
-    let Some(submitted) = DataForm::child_of(search).map_err(|_| Condition::BadRequest)? else {
+    // The first form counts: the XMPP Interop Testing suite sends it twice.
+    let Some(submitted) = search.child("x", names::DATA_FORMS) else {
         return Ok(Element::new("search", namespace).with_child(form::template().to_element()));
     };
-    let query = ChannelQuery::parse(&submitted)?;
+    let query = ChannelQuery::parse(&DataForm::parse(submitted).ok_or(Condition::BadRequest)?)?;
     let mut request = ResultSetRequest::of(search).map_err(|_| Condition::BadRequest)?;
     let _permit = context
         .search

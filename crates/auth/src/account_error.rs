@@ -1,0 +1,54 @@
+//! The error of account management.
+
+use rookery_stanza::jid::JidError;
+use rookery_storage::StoreError;
+
+use crate::hashing::PasswordHashingError;
+use crate::password::PasswordError;
+use crate::stored_keys::InvalidScramKeys;
+
+/// Why an account operation failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AccountError {
+    /// The text is not a valid JID (RFC 7622).
+    #[error("invalid account JID: {0}")]
+    Address(#[from] JidError),
+    /// The JID is a bare domain.
+    #[error("invalid account JID: it has no localpart (expected user@domain)")]
+    NoLocalpart,
+    /// The JID's domain is not one of this server's hosts.
+    #[error(
+        "the host {0} is not served here; add it to the configuration, or with `rookery host add`"
+    )]
+    UnknownHost(String),
+    /// The password cannot be used.
+    #[error(transparent)]
+    Password(#[from] PasswordError),
+    /// The imported password looks like SCRAM keys but is malformed.
+    #[error(transparent)]
+    Keys(#[from] InvalidScramKeys),
+    /// An account with this JID already exists.
+    #[error("the account exists already")]
+    Exists,
+    /// The name is reserved.
+    #[error("the name is reserved; `rookery name release` frees it")]
+    Reserved,
+    /// The invitation or password reset cannot be used.
+    #[error("this link is unknown, was used, or has expired")]
+    InvalidLink,
+    /// The host's records have reached their size limit.
+    #[error("the host has too many reserved names or open invitations; remove some")]
+    HostFull,
+    /// No account with this JID exists.
+    #[error("there is no such account")]
+    NoSuchAccount,
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The password could not be hashed.
+    #[error(transparent)]
+    Hashing(#[from] PasswordHashingError),
+    /// No random bytes are available for a salt.
+    #[error("no random bytes available for a salt: {0}")]
+    Randomness(getrandom::Error),
+}
