@@ -756,6 +756,12 @@ node:
         unit: ops
         queries:
           postponed: sum(rate(rookery_motd_postponed_total[$__rate_interval]))
+      - title: Hosts
+        question: Do all nodes serve the same number of hosts?
+        unit: short
+        queries:
+          fewest: min(rookery_hosts)
+          most: max(rookery_hosts)
       - title: Relay streams
         question: How many file transfers are being relayed?
         unit: short

@@ -22,6 +22,13 @@ from postgres import Postgres, running
 from servers import ArchivingRookery, free_ports, listens
 
 IMPORT_BATCH = 512
+#: Copies the first account, because importing a million into PostgreSQL takes several minutes.
+COPY_ACCOUNT = """
+INSERT INTO rookery.entities (host, localpart, credentials)
+SELECT host, 'u' || number, credentials FROM rookery.entities, generate_series(1, {last}) AS number
+WHERE localpart = 'u0' ON CONFLICT DO NOTHING;
+ANALYZE rookery.entities
+"""
 #: Imported SCRAM keys, which need no hashing.
 KEYS = "SCRAM-SHA-1$4096:c2FsdA==${0}:{0}".format(base64.b64encode(bytes(20)).decode())
 
@@ -90,7 +97,11 @@ def many_accounts(server: AdministeredRookery, count: int) -> None:
             raise SystemExit(f"import refused: {set(answer['refused'])}")
 
     with running(server), ThreadPoolExecutor(2) as pool:
-        list(pool.map(import_batch, range(0, count, IMPORT_BATCH)))
+        if url := server.store.get("store.postgres.url"):
+            import_batch(0)
+            subprocess.run(["psql", "-Xq", url, "--command", COPY_ACCOUNT.format(last=count - 1)], check=True)
+        else:
+            list(pool.map(import_batch, range(0, count, IMPORT_BATCH)))
         numbers = random.Random(1).choices(range(1, 1000), k=200)
         for name, path in [("search", "search_users?query=u"), ("page", "list_users?host=localhost&after=u")]:
             centiles = statistics.quantiles([server.milliseconds(f"{path}{it}") for it in numbers], n=100)
