@@ -237,7 +237,7 @@ impl OperationContext<'_> {
         if Jid::parse(jid).is_ok_and(|jid| is_own(jid.domain())) {
             return Ok(());
         }
-        let reason = format!("this token is valid only for addresses at {own}");
+        let reason = format!("you may administer only addresses at {own}");
         Err(AdminError::Forbidden { reason })
     }
 }

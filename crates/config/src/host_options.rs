@@ -20,11 +20,22 @@ static KINDS: LazyLock<BTreeMap<String, ConfigValueKind>> = LazyLock::new(|| {
         .collect()
 });
 
-/// A host's settings by key, such as `auth.plain`. Values are written as in environment variables.
+/// A host's settings by key, such as `auth.plain`. Values are written as in environment variables, and an empty
+/// one stands for the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostOptions(pub BTreeMap<String, String>);
 
 impl HostOptions {
+    /// Every option, with an empty value.
+    pub fn all_default() -> Self {
+        Self(
+            KINDS
+                .keys()
+                .map(|name| (name.clone(), String::new()))
+                .collect(),
+        )
+    }
+
     /// All options of a host, including those that have their default.
     pub fn of(host: &HostSection) -> Self {
         let table = serde_json::to_value(host).unwrap_or_default();
@@ -40,25 +51,21 @@ impl HostOptions {
         )
     }
 
-    /// Applies `OPTION=VALUE`. An empty value restores the default.
+    /// Applies `OPTION=VALUE`.
     pub fn set(&mut self, assignment: &str) -> Result<(), String> {
         let (name, value) = assignment
             .split_once('=')
             .ok_or("each must be OPTION=VALUE")?;
         let (name, value) = (name.trim(), value.trim());
-        if self.0.remove(name).is_none() {
-            kind(name)?;
-        }
-        if !value.is_empty() {
-            self.0.insert(name.to_owned(), value.to_owned());
-        }
+        kind(name)?;
+        self.0.insert(name.to_owned(), value.to_owned());
         Ok(())
     }
 
     /// Builds and validates the table of the host `name`.
     pub fn to_section(&self, name: &str) -> Result<HostSection, String> {
         let mut table = toml::Table::from_iter([("name".to_owned(), name.into())]);
-        for (option, text) in &self.0 {
+        for (option, text) in self.0.iter().filter(|(_, text)| !text.is_empty()) {
             let value = environment::value(kind(option)?, text)
                 .map_err(|problem| format!("{option}: {problem}"))?;
             environment::insert(&mut table, option, value);

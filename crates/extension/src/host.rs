@@ -195,6 +195,28 @@ impl VirtualHosts {
         }
     }
 
+    /// Adds services that each belong to the host directly above them, such as `conference.HOST`. No other host lists
+    /// them. Call it after [`Self::with_components`].
+    #[must_use]
+    pub fn with_host_services(mut self, domains: impl IntoIterator<Item = String>) -> Self {
+        let (by_name, all) = (
+            Arc::make_mut(&mut self.by_name),
+            Arc::make_mut(&mut self.components),
+        );
+        for domain in domains {
+            if all.insert(domain.clone())
+                && let Some(host) = domain
+                    .split_once('.')
+                    .and_then(|(_, parent)| by_name.get_mut(parent))
+            {
+                let listed = &mut Arc::make_mut(host).components;
+                listed.push(domain);
+                listed.sort();
+            }
+        }
+        self
+    }
+
     /// Grants each component its privileges over the accounts of the hosts that list it in service discovery.
     #[must_use]
     pub fn with_privileges(self, privileges: &BTreeMap<String, ComponentPrivileges>) -> Self {

@@ -39,7 +39,20 @@ async function logIn(page) {
   const line = () => page.$eval("[data-chart=messages] polyline", (it) => it.points.length);
   await until("the charts", async () => (await line()) > 1);
   assert.equal(await page.$eval("[data-chart=sessions] output", (it) => it.textContent), "1");
-  await check(page, "overview", "All is well", "localhost");
+  await check(page, "overview", "All is well");
+}
+
+async function addHost(page) {
+  await click(page, "Hosts");
+  await check(page, "hosts", "localhost");
+  for (const host of ["pubsub.shop.example", "shop.example"]) {
+    await click(page, "Add host");
+    await submit(page, "Add host", { host, options: `contact.abuse=xmpp:${MARKUP.replaceAll(" ", "/")}` });
+    await check(page, "host-added", host === "shop.example" ? "Warning: pubsub.shop.example is a host" : "added");
+    await click(page, "Back");
+  }
+  await click(page, "shop.example");
+  await check(page, "host", "conference.shop.example", "<img/src");
 }
 
 async function moderate(page) {
@@ -94,6 +107,7 @@ async function support() {
   }
   await moderate(page);
   await help(page);
+  await addHost(page);
   await click(page, "Log out");
   await page.goto(`${process.env.TEST_CONSOLE}/console/users`);
   await check(page, "logged-out", "Token");

@@ -52,17 +52,7 @@ impl CommandRun {
                 )
                 .await?;
             }
-            CommandAction::ForEach(operation) => {
-                for jid in self.accounts(MAX_ACCOUNTS)? {
-                    // Only a session has a resource (§4.5).
-                    let jid = if operation == "disconnect" {
-                        &jid
-                    } else {
-                        bare(&jid)
-                    };
-                    self.call(operation, json!({ "jid": jid })).await?;
-                }
-            }
+            CommandAction::ForEach(operation) => self.for_each_account(operation).await?,
             CommandAction::Announce => {
                 let body = self.values(ANNOUNCEMENT.name).join("\n");
                 self.all_pages(
@@ -181,6 +171,32 @@ impl CommandRun {
         });
         let roster = items.fold(Element::new("query", ns::ROSTER), Element::with_child);
         Ok(result([(ACCOUNTS.name, jids)]).with_child(roster))
+    }
+
+    /// Runs an operation for each listed account. Changes nothing if one of them is unknown or of another host.
+    async fn for_each_account(&self, operation: &str) -> AdminResult<()> {
+        let jids = self.accounts(MAX_ACCOUNTS)?;
+        // Only a session has a resource (§4.5), and an anonymous one has no account.
+        let is_for_sessions = operation == "disconnect";
+        for jid in &jids {
+            let answer = self
+                .call("user_exists", json!({ "jid": bare(jid) }))
+                .await?;
+            if !is_for_sessions && answer.get("exists") != Some(&Value::Bool(true)) {
+                return Err(AdminError::refused(format!(
+                    "there is no account {}",
+                    bare(jid)
+                )));
+            }
+        }
+        for jid in &jids {
+            self.call(
+                operation,
+                json!({ "jid": if is_for_sessions { jid } else { bare(jid) } }),
+            )
+            .await?;
+        }
+        Ok(())
     }
 
     async fn statistics(&self) -> AdminResult<Element> {

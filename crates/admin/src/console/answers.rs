@@ -20,7 +20,8 @@ pub(super) fn answer(
     request: &JsonFields,
     answer: &JsonFields,
 ) -> Markup {
-    let is_special = |name: &str| ["answer", "next", "problems", "missing_nodes"].contains(&name);
+    let is_special =
+        |name: &str| ["answer", "next", "problems", "warnings", "missing_nodes"].contains(&name);
     let fields: Vec<_> = answer
         .iter()
         .filter(|(name, _)| !is_special(name))
@@ -33,10 +34,12 @@ pub(super) fn answer(
         .filter(|(_, value)| !value.is_array())
         .collect();
     let problems = answer.get("problems").and_then(Value::as_array);
+    let warnings = answer.get("warnings").and_then(Value::as_array);
     let message = operation.spec.success_message(request, answer);
     let message = message.or_else(|| fields.is_empty().then(|| "Done.".to_owned()));
     html! {
         @for problem in problems.into_iter().flatten() { p.error { (to_text(problem)) } }
+        @for warning in warnings.into_iter().flatten() { p.error { "Warning: " (to_text(warning)) } }
         @if problems.is_some_and(Vec::is_empty) { p.success { "All is well." } }
         @if let Some(nodes) = answer.get("missing_nodes") { p.error { "These nodes did not answer: " (to_text(nodes)) } }
         @if let Some(message) = message {

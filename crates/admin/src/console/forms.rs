@@ -110,7 +110,9 @@ fn input(field: &RequestField, value: Option<&str>) -> Markup {
         @match field.kind {
             RequestFieldKind::Switch => input id=(name) name=(name) type="checkbox" value="true" checked[value == Some("true")];,
             RequestFieldKind::Secret => input id=(name) name=(name) type="password" autocomplete="new-password" required[required];,
-            RequestFieldKind::Pem => textarea id=(name) name=(name) rows="4" autocomplete="off" spellcheck="false" {},
+            // A key is never sent back. After an error, the browser insists that it is entered again.
+            RequestFieldKind::Pem => textarea id=(name) name=(name) rows="4" autocomplete="off" spellcheck="false"
+                required[value.is_some_and(|it| !it.is_empty())] {},
             RequestFieldKind::Number => input id=(name) name=(name) type="number" min="0" value=[value] required[required];,
             RequestFieldKind::Text if !LONG_FIELDS.contains(&name.as_str()) => {
                 input id=(name) name=(name) value=[value] autocapitalize="off" required[required];

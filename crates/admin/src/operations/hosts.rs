@@ -1,32 +1,31 @@
-//! Adds, changes and removes hosts while the server runs.
-
-use std::time::Duration;
-
-use rookery_delivery::SessionCloseReason;
+//! Adds and changes hosts while the server runs.
 
 use super::prelude::*;
 use crate::hosts::{PemCertificate, PendingNodes};
 use crate::values::{DomainName, Pem};
 
-/// How long a removal waits for the host's sessions to end.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The services of a host that other servers connect to.
+const FEDERATED_SERVICES: [&str; 2] = ["conference", "pubsub"];
 
 /// The change is stored and in effect.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(super) struct HostChanged {
-    /// What still needs attention: nodes that have not confirmed the change, and problems of the host's certificate.
+    /// What still needs attention, such as a node that has not confirmed the change, or an unusable certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 impl HostChanged {
-    fn new(cx: &OperationContext<'_>, host: &str, pending: PendingNodes) -> AdminResult<Self> {
-        let certificate = cx
-            .host_control()?
-            .certificate(host)
-            .filter(|_| cx.is_host(host));
-        let mut warnings = certificate.unwrap_or_default().problems;
+    pub(super) fn new(
+        cx: &OperationContext<'_>,
+        host: &str,
+        pending: PendingNodes,
+    ) -> AdminResult<Self> {
+        let mut warnings = if cx.is_host(host) {
+            host_warnings(cx, host)?
+        } else {
+            Vec::new()
+        };
         warnings.extend(pending.iter().map(|node| {
             format!(
                 "node {node} did not answer; it applies the change when it next reads the store"
@@ -34,6 +33,30 @@ impl HostChanged {
         }));
         Ok(Self { warnings })
     }
+}
+
+/// Why clients or other servers cannot use a served host or its services.
+fn host_warnings(cx: &OperationContext<'_>, host: &str) -> AdminResult<Vec<String>> {
+    let control = cx.host_control()?;
+    let problems = |domain: &str| control.certificate(domain).unwrap_or_default().problems;
+    let mut warnings = problems(host);
+    let checks_services =
+        warnings.is_empty() && cx.node.as_ref().is_some_and(|it| it.streams.is_some());
+    for service in FEDERATED_SERVICES.map(|prefix| format!("{prefix}.{host}")) {
+        if cx.is_host(&service) {
+            warnings.push(format!(
+                "{service} is a host, so {host} does not get that service"
+            ));
+        } else if checks_services
+            && cx.all_domains.contains(&service)
+            && !problems(&service).is_empty()
+        {
+            warnings.push(format!(
+                "no certificate names {service}, so servers that require one cannot reach it"
+            ));
+        }
+    }
+    Ok(warnings)
 }
 
 /// Serve a new host on all nodes, with its rooms, pubsub and uploads.
@@ -49,7 +72,7 @@ pub(super) struct AddHost {
     options: Vec<String>,
     /// The certificate chain, in PEM.
     certificate: Option<Pem>,
-    /// The certificate's private key, in PEM.
+    /// The certificate's private key, in PEM, unless it is part of `certificate`.
     key: Option<Pem>,
 }
 
@@ -61,11 +84,19 @@ impl Operation for AddHost {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostChanged> {
         let certificate = pair(self.certificate, self.key)?;
+        let has_accounts = !cx.accounts.list(&self.host.0, None, 1).await?.is_empty();
         let pending = cx
             .host_control()?
             .add(&self.host.0, &self.options, certificate)
             .await?;
-        HostChanged::new(cx, &self.host.0, pending)
+        let mut changed = HostChanged::new(cx, &self.host.0, pending)?;
+        if has_accounts {
+            changed.warnings.push(
+                "the store has accounts of this host from earlier, which can now log in again"
+                    .to_owned(),
+            );
+        }
+        Ok(changed)
     }
 }
 
@@ -105,7 +136,7 @@ pub(super) struct SetHostCertificate {
     host: DomainName,
     /// The certificate chain, in PEM.
     certificate: Option<Pem>,
-    /// The certificate's private key, in PEM.
+    /// The certificate's private key, in PEM, unless it is part of `certificate`.
     key: Option<Pem>,
     /// Delete the host's certificate, and use the server's default one.
     #[serde(default)]
@@ -134,71 +165,6 @@ impl Operation for SetHostCertificate {
     }
 }
 
-/// Stop serving a host that is not in the configuration file, and end its sessions.
-///
-/// Its options and certificate are deleted. Its accounts and rooms stay in the store, and return if it is added again.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RemoveHost {
-    /// The host's domain.
-    host: DomainName,
-    /// Remove the host although it has accounts.
-    #[serde(default)]
-    confirmed: bool,
-}
-
-impl Operation for RemoveHost {
-    type Answer = HostChanged;
-    const SPEC: OperationSpec = OperationSpec::write("remove_host", "done", ADMINS)
-        .command("host", "remove")
-        .message("{host} removed");
-
-    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostChanged> {
-        let (control, host) = (cx.host_control()?, self.host.0);
-        control.check_is_stored(&host).await?;
-        if !self.confirmed && !cx.accounts.list(&host, Some(""), 1).await?.is_empty() {
-            let consequence = format!(
-                "{host} has accounts: their sessions end, and their data stays in the store"
-            );
-            return Err(AdminError::Unconfirmed { consequence });
-        }
-        // End the sessions while the host is still served, so that other servers accept their unavailable presence.
-        // Each node ends the remaining ones when it applies the removal.
-        let closing = async {
-            while cx
-                .on_all_nodes(CloseHostSessions(host.clone()))
-                .await
-                .is_ok_and(|open| open.rows.contains(&true))
-            {
-                tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
-            }
-        };
-        if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
-            tracing::debug!(host, "removing a host that may still have sessions");
-        }
-        HostChanged::new(cx, &host, control.remove(&host).await?)
-    }
-}
-
-/// Ends the sessions of a host. The row says whether the node had any.
-#[derive(Serialize, Deserialize)]
-pub(super) struct CloseHostSessions(String);
-
-impl NodeQuery for CloseHostSessions {
-    type Row = bool;
-    const NAME: &'static str = "close_host_sessions";
-
-    fn answer(&self, node: &LocalNode, _: u64) -> Vec<bool> {
-        let sessions = node
-            .sessions
-            .list("", None, usize::MAX, |jid| jid.domain() == self.0);
-        for session in &sessions {
-            session.port.close(SessionCloseReason::HostGone);
-        }
-        vec![!sessions.is_empty()]
-    }
-}
-
 fn pair(certificate: Option<Pem>, key: Option<Pem>) -> AdminResult<Option<PemCertificate>> {
     match (certificate, key) {
         (Some(Pem(chain)), Some(Pem(key))) => Ok(Some(PemCertificate {
@@ -206,7 +172,10 @@ fn pair(certificate: Option<Pem>, key: Option<Pem>) -> AdminResult<Option<PemCer
             key,
         })),
         (None, None) => Ok(None),
-        (Some(_), None) => Err(AdminError::invalid("key", "is required with a certificate")),
+        (Some(Pem(both)), None) => Ok(Some(PemCertificate {
+            chain: both.0.clone(),
+            key: both,
+        })),
         (None, Some(_)) => Err(AdminError::invalid("certificate", "is required with a key")),
     }
 }

@@ -8,6 +8,7 @@ mod export;
 mod failed_logins;
 mod files;
 mod host_details;
+mod host_removal;
 mod hosts;
 mod links;
 pub(crate) mod messages;
@@ -105,7 +106,7 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<hosts::AddHost>(),
     AnyOperation::of::<hosts::ConfigureHost>(),
     AnyOperation::of::<hosts::SetHostCertificate>(),
-    AnyOperation::of::<hosts::RemoveHost>(),
+    AnyOperation::of::<host_removal::RemoveHost>(),
     AnyOperation::of::<server::NodeHealth>(),
     AnyOperation::of::<CompareSettings>(),
     AnyOperation::of::<ListStreams>(),
@@ -122,7 +123,7 @@ pub(crate) const ALL: &[AnyOperation] = &[
 pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
     AnyNodeQuery::of::<sessions::ListSessions>(),
     AnyNodeQuery::of::<sessions::Disconnect>(),
-    AnyNodeQuery::of::<hosts::CloseHostSessions>(),
+    AnyNodeQuery::of::<host_removal::CloseHostSessions>(),
     AnyNodeQuery::of::<failed_logins::ListFailedLogins>(),
     AnyNodeQuery::of::<motd::ReloadMessages>(),
     AnyNodeQuery::of::<ListStreams>(),

@@ -1,7 +1,8 @@
 //! Stores the hosts that are not in the configuration file.
 //!
-//! They are the records of one entity, so backups and copies of the store include them. Each write also sets a random
-//! revision for its host and for the whole catalog, by which nodes find what has changed.
+//! They are the records of one entity, so backups and copies of the store include them. Each option and each
+//! certificate is a record of its own, so simultaneous changes do not undo each other. The catalog and each certificate
+//! have a random revision, by which nodes find what has changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use rookery_storage::{
 /// The entity's address. No real domain ends in `.invalid` (RFC 6761 §6.4).
 pub(super) const ADDRESS: &str = "hosts.invalid";
 
-const OPTIONS: &str = "host.options";
+/// Named `HOST/OPTION`. The record `HOST/` says that the host exists.
+const OPTION: &str = "host.options";
 const CERTIFICATE: &str = "host.certificate";
 const REVISION: &str = "host.revision";
 /// The name of the whole catalog's revision record.
@@ -35,18 +37,27 @@ pub(super) struct HostCatalog {
     address: BareJid,
 }
 
-/// A change to one host. Options and certificate are separate records, so a renewal never undoes a change of options.
+/// A stored host, without its certificate.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct CatalogEntry {
+    /// `None` if the host has no certificate.
+    pub(super) certificate_revision: Option<Revision>,
+    options: BTreeMap<String, Vec<u8>>,
+}
+
+/// A change to one host.
 pub(super) enum HostChange {
     Add(HostOptions, Option<PemCertificate>),
+    /// Changes only the listed options.
     SetOptions(HostOptions),
     SetCertificate(Option<PemCertificate>),
     Remove,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct HostOptionsProto {
-    #[prost(btree_map = "string, string", tag = "1")]
-    options: BTreeMap<String, String>,
+struct HostOptionProto {
+    #[prost(string, tag = "1")]
+    value: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -56,6 +67,16 @@ struct HostCertificateProto {
     chain: String,
     #[prost(string, tag = "2")]
     key: String,
+}
+
+impl CatalogEntry {
+    pub(super) fn options(&self) -> Result<HostOptions, StoreError> {
+        let decoded = self
+            .options
+            .iter()
+            .map(|(name, record)| Ok((name.clone(), HostOptionProto::from_record(record)?.value)));
+        decoded.collect::<Result<_, _>>().map(HostOptions)
+    }
 }
 
 impl HostCatalog {
@@ -74,26 +95,30 @@ impl HostCatalog {
             .unwrap_or_default())
     }
 
-    /// The revision of each host.
-    pub(super) async fn host_revisions(&self) -> Result<BTreeMap<String, Revision>, StoreError> {
-        let records = self
+    /// A consistent snapshot of all hosts.
+    pub(super) async fn entries(&self) -> Result<BTreeMap<String, CatalogEntry>, StoreError> {
+        let state = self
             .store
-            .read_data(&self.address, REVISION, None)
-            .await?
-            .into_iter();
-        Ok(records
-            .filter(|it| it.name != WHOLE_CATALOG)
-            .map(|it| (it.name, it.value))
-            .collect())
+            .load_account(&self.address, &[OPTION, REVISION])
+            .await?;
+        let mut entries = BTreeMap::<String, CatalogEntry>::new();
+        for record in state.unwrap_or_default().data {
+            if let Some((host, option)) = record.name.split_once('/') {
+                entries
+                    .entry(host.to_owned())
+                    .or_default()
+                    .options
+                    .insert(option.to_owned(), record.value);
+            } else {
+                entries.entry(record.name).or_default().certificate_revision = Some(record.value);
+            }
+        }
+        entries.retain(|_, entry| entry.options.remove("").is_some());
+        Ok(entries)
     }
 
-    /// A host's options; `None` if the host is not stored.
-    pub(super) async fn options(&self, host: &str) -> Result<Option<HostOptions>, StoreError> {
-        let record = self
-            .read(OPTIONS, host)
-            .await?
-            .map(|it| HostOptionsProto::from_record(&it));
-        Ok(record.transpose()?.map(|it| HostOptions(it.options)))
+    pub(super) async fn contains(&self, host: &str) -> Result<bool, StoreError> {
+        Ok(self.read(OPTION, &format!("{host}/")).await?.is_some())
     }
 
     pub(super) async fn certificate(
@@ -114,40 +139,39 @@ impl HostCatalog {
     pub(super) async fn write(&self, host: &str, change: HostChange) -> Result<(), StoreError> {
         let random =
             getrandom::u64().map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        let revision = Some(random.to_be_bytes().to_vec());
-        let options = |it: Option<HostOptions>| {
-            set(
-                OPTIONS,
-                host,
-                it.map(|it| HostOptionsProto { options: it.0 }.to_record()),
-            )
-        };
-        let certificate = |it: Option<PemCertificate>| {
-            set(
-                CERTIFICATE,
-                host,
-                it.map(|it| {
-                    HostCertificateProto {
-                        chain: it.chain,
-                        key: it.key.0,
-                    }
-                    .to_record()
-                }),
-            )
-        };
-        let changed = set(REVISION, host, revision.clone());
+        let revision = random.to_be_bytes();
+        let exists = |is: bool| set(OPTION, &format!("{host}/"), is.then(Vec::new));
+        let certificate = |pem| set_certificate(host, pem, &revision);
         let mut writes = match change {
-            HostChange::Add(new, pem) => {
+            HostChange::Add(options, pem) => {
                 self.store
                     .create_entities(vec![(self.address.clone(), StoredEntityKind::Host)])
                     .await?;
-                vec![options(Some(new)), certificate(pem), changed]
+                let mut all = HostOptions::all_default();
+                all.0.extend(options.0);
+                [vec![exists(true)], set_options(host, all), certificate(pem)].concat()
             }
-            HostChange::SetOptions(new) => vec![options(Some(new)), changed],
-            HostChange::SetCertificate(pem) => vec![certificate(pem), changed],
-            HostChange::Remove => vec![options(None), certificate(None), set(REVISION, host, None)],
+            HostChange::SetOptions(options) => set_options(host, options),
+            HostChange::SetCertificate(pem) => certificate(pem),
+            HostChange::Remove => {
+                // The store may have options that only a later version knows.
+                let stored = self
+                    .entries()
+                    .await?
+                    .remove(host)
+                    .unwrap_or_default()
+                    .options
+                    .into_keys();
+                let cleared = HostOptions(stored.map(|name| (name, String::new())).collect());
+                [
+                    vec![exists(false)],
+                    set_options(host, cleared),
+                    certificate(None),
+                ]
+                .concat()
+            }
         };
-        writes.push(set(REVISION, WHOLE_CATALOG, revision));
+        writes.push(set(REVISION, WHOLE_CATALOG, Some(revision.to_vec())));
         let update = AccountRecordUpdate {
             account: self.address.clone(),
             writes,
@@ -174,6 +198,32 @@ impl HostCatalog {
     }
 }
 
+fn set_certificate(
+    host: &str,
+    pem: Option<PemCertificate>,
+    revision: &[u8],
+) -> Vec<AccountRecordWrite> {
+    let proto = pem.map(|it| HostCertificateProto {
+        chain: it.chain,
+        key: it.key.0,
+    });
+    vec![
+        set(REVISION, host, proto.is_some().then(|| revision.to_vec())),
+        set(CERTIFICATE, host, proto.map(|it| it.to_record())),
+    ]
+}
+
+fn set_options(host: &str, options: HostOptions) -> Vec<AccountRecordWrite> {
+    let write = |(name, value): (String, String)| {
+        set(
+            OPTION,
+            &format!("{host}/{name}"),
+            (!value.is_empty()).then(|| HostOptionProto { value }.to_record()),
+        )
+    };
+    options.0.into_iter().map(write).collect()
+}
+
 /// Puts a record, or removes it if there is no value.
 fn set(kind: &'static str, name: &str, value: Option<Vec<u8>>) -> AccountRecordWrite {
     let name = name.to_owned();
@@ -188,8 +238,8 @@ fn set(kind: &'static str, name: &str, value: Option<Vec<u8>>) -> AccountRecordW
     }
 }
 
-impl VersionedRecord for HostOptionsProto {
-    const NAME: &'static str = "host options";
+impl VersionedRecord for HostOptionProto {
+    const NAME: &'static str = "host option";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {

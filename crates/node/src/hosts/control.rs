@@ -21,7 +21,7 @@ pub(crate) const RELOAD_REQUEST: &[u8] = b"reload_hosts";
 
 /// No host is added beyond this number, because each change rebuilds the tables of all hosts.
 const MAX_HOSTS: usize = 100_000;
-/// Maximum total size of a host's option values.
+/// Maximum total size of the option values in one request.
 const MAX_OPTION_BYTES: usize = 8192;
 
 /// Administration of hosts.
@@ -119,13 +119,13 @@ impl HostControl for HostAdmin {
         options: &[String],
         certificate: Option<PemCertificate>,
     ) -> AdminResult<PendingNodes> {
-        let options = with_assignments(host, HostOptions::default(), options)?;
+        if host == ADDRESS {
+            return Err(AdminError::refused(format!("{host} is reserved")));
+        }
+        let options = parse_options(host, options)?;
         check_certificate(host, certificate.as_ref())?;
         let served = &self.registry.served;
-        if served.all_domains.contains(host)
-            || host == ADDRESS
-            || self.registry.catalog.options(host).await?.is_some()
-        {
+        if served.all_domains.contains(host) || self.registry.catalog.contains(host).await? {
             return Err(AdminError::refused(format!(
                 "{host} is already a host or a service of this server"
             )));
@@ -145,17 +145,8 @@ impl HostControl for HostAdmin {
 
     async fn configure(&self, host: &str, options: &[String]) -> AdminResult<PendingNodes> {
         self.check_is_stored(host).await?;
-        let current = self
-            .registry
-            .catalog
-            .options(host)
-            .await?
-            .ok_or_else(|| unknown(host))?;
-        self.commit(
-            host,
-            HostChange::SetOptions(with_assignments(host, current, options)?),
-        )
-        .await
+        self.commit(host, HostChange::SetOptions(parse_options(host, options)?))
+            .await
     }
 
     async fn set_certificate(
@@ -179,11 +170,8 @@ fn unknown(host: &str) -> AdminError {
     AdminError::refused(format!("there is no host {host}"))
 }
 
-fn with_assignments(
-    host: &str,
-    mut options: HostOptions,
-    assignments: &[String],
-) -> AdminResult<HostOptions> {
+fn parse_options(host: &str, assignments: &[String]) -> AdminResult<HostOptions> {
+    let mut options = HostOptions::default();
     let invalid = |problem| AdminError::invalid("options", problem);
     assignments
         .iter()

@@ -11,7 +11,7 @@ use rookery_config::{HostSection, RookeryConfig};
 use rookery_storage::StoreError;
 use rookery_tls::{CertificateStore, UploadedCertificate};
 
-use super::catalog::{HostCatalog, Revision};
+use super::catalog::{CatalogEntry, HostCatalog, Revision};
 use super::served::{ServedHosts, host_names, normalized_hosts};
 use crate::service_names;
 use crate::stores::OpenedStores;
@@ -50,7 +50,7 @@ struct HostSources {
 }
 
 struct StoredHost {
-    revision: Revision,
+    entry: CatalogEntry,
     /// The error says why the host's records cannot be used.
     content: Result<(HostSection, Option<UploadedCertificate>), String>,
 }
@@ -108,9 +108,9 @@ impl HostRegistry {
         if revision == *applied {
             return Ok(());
         }
-        let current = self.catalog.host_revisions().await?;
+        let current = self.catalog.entries().await?;
         let changed = self.sources.lock().outdated(&current);
-        let reads = stream::iter(changed).map(|(name, revision)| self.read(name, revision));
+        let reads = stream::iter(changed).map(|(name, entry)| self.read(name, entry));
         let changed: Vec<_> = reads
             .buffer_unordered(CONCURRENT_READS)
             .try_collect()
@@ -138,39 +138,53 @@ impl HostRegistry {
         }
     }
 
-    /// Finds a host. The file takes precedence over the store.
+    /// Finds a host, with the values that it inherits filled in. The file takes precedence over the store.
     pub(super) fn definition(&self, name: &str) -> Option<HostDefinition> {
         let sources = self.sources.lock();
+        let archive = &sources.file.archive;
+        let complete = |mut host: HostSection| {
+            host.archive.get_or_insert(archive.enabled);
+            host.archive_max_age_days
+                .get_or_insert(archive.max_age_days);
+            host.archive_max_messages
+                .get_or_insert(archive.max_messages);
+            host
+        };
         if let Some((_, host)) =
             normalized_hosts(&sources.file).find(|(jid, _)| jid.as_str() == name)
         {
-            return Some(HostDefinition::File(host.clone()));
+            return Some(HostDefinition::File(complete(host.clone())));
         }
         let content = sources.stored.get(name)?.content.clone();
-        Some(HostDefinition::Store(content.map(|(section, _)| section)))
+        Some(HostDefinition::Store(
+            content.map(|(section, _)| complete(section)),
+        ))
     }
 
     async fn read(
         &self,
         name: String,
-        revision: Revision,
+        entry: CatalogEntry,
     ) -> Result<(String, StoredHost), StoreError> {
-        let content =
-            match tokio::try_join!(self.catalog.options(&name), self.catalog.certificate(&name)) {
-                Ok((Some(options), pem)) => options.to_section(&name).and_then(|section| {
-                    let certificate =
-                        pem.map(|it| UploadedCertificate::parse(&name, &it.chain, &it.key.0));
-                    Ok((
-                        section,
-                        certificate.transpose().map_err(|error| error.to_string())?,
-                    ))
-                }),
-                Ok((None, _)) => Err("it was removed while it was being changed".to_owned()),
-                // One damaged host must not keep the others from being served.
-                Err(StoreError::Corrupt(problem)) => Err(problem),
-                Err(error) => return Err(error),
-            };
-        Ok((name, StoredHost { revision, content }))
+        let pem = match entry.certificate_revision {
+            Some(_) => self.catalog.certificate(&name).await,
+            None => Ok(None),
+        };
+        let content = match pem.and_then(|pem| Ok((entry.options()?, pem))) {
+            Ok((options, pem)) => options.to_section(&name).and_then(|section| {
+                let certificate =
+                    pem.map(|it| UploadedCertificate::parse(&name, &it.chain, &it.key.0));
+                Ok((
+                    section,
+                    certificate.transpose().map_err(|error| error.to_string())?,
+                ))
+            }),
+
+            // One damaged host must not keep the others from being served.
+            Err(StoreError::Corrupt(problem)) => Err(problem),
+            Err(error) => return Err(error),
+        };
+        Ok((name, StoredHost { entry, content }))
     }
 
     fn apply(&self, sources: &HostSources) {
@@ -218,15 +232,13 @@ impl HostRegistry {
 }
 
 impl HostSources {
-    /// The hosts of `current` that are new or have another revision.
-    fn outdated(&self, current: &BTreeMap<String, Revision>) -> Vec<(String, Revision)> {
-        let changed = current.iter().filter(|(name, revision)| {
-            self.stored
-                .get(*name)
-                .is_none_or(|it| it.revision != **revision)
-        });
+    /// The hosts of `current` that are new or have changed.
+    fn outdated(&self, current: &BTreeMap<String, CatalogEntry>) -> Vec<(String, CatalogEntry)> {
+        let changed = current
+            .iter()
+            .filter(|(name, entry)| self.stored.get(*name).is_none_or(|it| it.entry != **entry));
         changed
-            .map(|(name, revision)| (name.clone(), revision.clone()))
+            .map(|(name, entry)| (name.clone(), entry.clone()))
             .collect()
     }
 }

@@ -55,16 +55,17 @@ impl ServedHosts {
         let built_in = [&self.rooms, &self.pubsub, &self.upload, &self.pass];
         let mut services: Vec<_> = built_in.into_iter().flat_map(DomainSet::to_vec).collect();
         services.extend(self.proxy.get().keys().cloned());
-        services.extend(components::domains(config));
+        let configured = service_names::configured(config);
         let gateways = service_names::sip(config);
         self.all_domains
-            .set(names.iter().chain(&services).chain(&gateways).cloned());
+            .set(names.iter().chain(&services).chain(&configured).cloned());
         self.names.set(names);
         // This table comes last, because it lets clients in.
         let table = hosts(config)
             .with_federation(config.federation.is_enabled())
+            .with_components(configured.into_iter().filter(|it| !gateways.contains(it)))
+            .with_host_services(services)
             .with_gateway_domains(gateways)
-            .with_components(services)
             .with_privileges(&components::privileges(config));
         self.table.set(table);
     }

@@ -141,6 +141,13 @@ async fn only_administrators_see_and_run_the_commands_and_only_for_their_host() 
                 .contains("admin#add-user"),
             is_admin
         );
+        let partly_unknown = Some("accountjids=alice@localhost,nobody@localhost");
+        assert!(
+            command(&mut client, "disable-user", partly_unknown)
+                .await
+                .contains("<error")
+        );
+        assert!(run(&server, "user show alice@localhost")["ban"].is_null());
         let reply = command(
             &mut client,
             "disable-user",

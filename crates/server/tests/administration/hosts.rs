@@ -47,6 +47,31 @@ async fn stream(server: &Server, trust: &TestTlsConnector) -> (Client, String) {
     (client, String::from_utf8(features.to_vec()).unwrap())
 }
 
+/// Turns on one option through each node at the same time. None may be lost.
+async fn configure_at_once(nodes: [&Server; 3]) {
+    let names = ["registration", "invitations", "user_search"];
+    let configure = async |index: usize| {
+        let body = json!({ "host": HOST, "options": [format!("{}=true", names[index])] });
+        request(nodes[index], "admin", "configure_host", &body)
+            .await
+            .0
+    };
+    assert_eq!(
+        tokio::join!(configure(0), configure(1), configure(2)),
+        (200, 200, 200)
+    );
+    let shown = run(nodes[0], "host show shop.example");
+    for name in names {
+        assert!(
+            shown["options"]
+                .as_array()
+                .unwrap()
+                .contains(&json!({ "option": name, "value": "true" })),
+            "{shown}"
+        );
+    }
+}
+
 /// Chats with the new host's user, asks its services, and joins both users to one of its rooms.
 async fn use_services(server: &Server, alice: &mut Client, client: &mut Client) {
     alice.tell("eve@shop.example", "hello").await.unwrap();
@@ -94,7 +119,7 @@ async fn a_host_is_added_changed_and_removed_on_all_nodes() {
     use_services(second, &mut alice, &mut client).await;
 
     assert!(!stream(second, &trust).await.1.contains("iq-register"));
-    run(first, "host configure shop.example registration=true");
+    configure_at_once([first, second, third]).await;
     run(
         third,
         &format!(
@@ -113,6 +138,11 @@ async fn a_host_is_added_changed_and_removed_on_all_nodes() {
     run(first, "host remove shop.example --yes");
     expect(&mut client, "host-gone").await;
     assert!(expect(&mut alice, "unavailable").await.contains("/eve"));
+    assert!(
+        expect(&mut alice, "This service has closed")
+            .await
+            .contains("code='110'")
+    );
     late.bind("late").await.unwrap_err();
     alice.tell("eve@shop.example", "anyone?").await.unwrap();
     expect(&mut alice, "type='error'").await;
@@ -121,7 +151,11 @@ async fn a_host_is_added_changed_and_removed_on_all_nodes() {
     }
 
     // The data returns with the host, which now has the development certificate.
-    run(second, "host add shop.example");
+    assert!(
+        run(second, "host add shop.example")
+            .to_string()
+            .contains("can now log in again")
+    );
     drop(eve(first, &first.trust(&[]).unwrap()).await);
     let room = "room show den@conference.shop.example";
     assert_eq!(
@@ -141,6 +175,13 @@ async fn hosts_come_from_the_store_and_from_a_reloaded_file() {
     assert_ne!(try_run(&server, "user delete hosts.invalid").0, 0);
     server.restart().await.unwrap();
     let mut client = eve(&server, &server.trust(&[]).unwrap()).await;
+    run(&server, "host add a.shop.example");
+    assert!(
+        !run(&server, "host show shop.example")["services"]
+            .to_string()
+            .contains(".a.shop")
+    );
+    run(&server, "host remove a.shop.example");
     let shown = run(&server, "host show shop.example");
     assert_eq!(shown["source"], "store");
     assert!(

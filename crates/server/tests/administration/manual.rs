@@ -29,6 +29,12 @@ async fn every_command_on_the_pages_succeeds() {
         &server,
         "room create lobby@conference.example.org --owner alice@example.org",
     );
+    run(&server, "host add old.example");
+    run(&server, "user add eve@old.example --password correct-horse");
+    run(
+        &server,
+        "room create den@conference.old.example --owner alice@example.org",
+    );
     let authority = TestCertificateAuthority::new("CA").unwrap();
     certificate_files(&server, &authority, "shop.example");
     let binaries = Path::new(env!("CARGO_BIN_EXE_rookery")).parent().unwrap();
@@ -47,7 +53,12 @@ async fn every_command_on_the_pages_succeeds() {
             .concat()
             .replace("127.0.0.1:9091", &server.ops.to_string());
         let output = Command::new("bash")
-            .args(["-exc", &format!("PATH=$BINARIES:$PATH\n{script}")])
+            .args([
+                "-o",
+                "pipefail",
+                "-exc",
+                &format!("PATH=$BINARIES:$PATH\n{script}"),
+            ])
             .current_dir(server.directory())
             .env("BINARIES", binaries)
             .env("TOKEN", token("admin"))
@@ -58,6 +69,14 @@ async fn every_command_on_the_pages_succeeds() {
             output.status.success(),
             "{page}: {}",
             String::from_utf8_lossy(&output.stderr)
+        );
+    }
+    // The page's commands have erased the removed host's data.
+    run(&server, "host add old.example");
+    for (list, field) in [("user list", "users"), ("room list", "rooms")] {
+        assert_eq!(
+            run(&server, &format!("{list} old.example"))[field],
+            serde_json::json!([])
         );
     }
 }

@@ -1,0 +1,124 @@
+//! Removes a host while the server runs.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use rookery_delivery::SessionCloseReason;
+use rookery_stanza::BareJid;
+
+use super::hosts::HostChanged;
+use super::prelude::*;
+use crate::rooms::RoomControl;
+use crate::values::DomainName;
+
+/// How long a removal waits for the host's sessions to end.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a removal takes at most to remove the occupants of the host's rooms.
+const KICK_TIMEOUT: Duration = Duration::from_secs(15);
+/// Number of rooms that are emptied at a time, and of occupants that are removed from one at a time.
+const CONCURRENT_KICKS: usize = 8;
+
+/// Stop serving a host that is not in the configuration file, end its sessions and empty its rooms.
+///
+/// Its options and certificate are deleted. Its accounts and rooms stay in the store, and return if it is added again.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RemoveHost {
+    /// The host's domain.
+    host: DomainName,
+    /// Remove the host although it has accounts.
+    #[serde(default)]
+    confirmed: bool,
+}
+
+impl Operation for RemoveHost {
+    type Answer = HostChanged;
+    const SPEC: OperationSpec = OperationSpec::write("remove_host", "done", ADMINS)
+        .command("host", "remove")
+        .message("{host} removed");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostChanged> {
+        let (control, host) = (cx.host_control()?, self.host.0);
+        control.check_is_stored(&host).await?;
+        if !self.confirmed && !cx.accounts.list(&host, Some(""), 1).await?.is_empty() {
+            let consequence = format!(
+                "{host} has accounts: their sessions end, and their data stays in the store"
+            );
+            return Err(AdminError::Unconfirmed { consequence });
+        }
+        // End the sessions while the host is still served, so that other servers accept their unavailable presence.
+        // Each node ends the remaining ones when it applies the removal.
+        let closing = async {
+            while cx
+                .on_all_nodes(CloseHostSessions(host.clone()))
+                .await
+                .is_ok_and(|open| open.rows.contains(&true))
+            {
+                tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
+            }
+        };
+        if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
+            tracing::debug!(host, "removing a host that may still have sessions");
+        }
+        let is_empty = match cx.rooms.as_deref() {
+            Some(rooms) => {
+                tokio::time::timeout(KICK_TIMEOUT, empty_rooms(rooms, &host)).await == Ok(Ok(()))
+            }
+            None => true,
+        };
+        let mut changed = HostChanged::new(cx, &host, control.remove(&host).await?)?;
+        if !is_empty {
+            changed
+                .warnings
+                .push("some occupants of the host's rooms were not told of the removal".to_owned());
+        }
+        Ok(changed)
+    }
+}
+
+/// Ends the sessions of a host. The row says whether the node had any.
+#[derive(Serialize, Deserialize)]
+pub(super) struct CloseHostSessions(String);
+
+impl NodeQuery for CloseHostSessions {
+    type Row = bool;
+    const NAME: &'static str = "close_host_sessions";
+
+    fn answer(&self, node: &LocalNode, _: u64) -> Vec<bool> {
+        let sessions = node
+            .sessions
+            .list("", None, usize::MAX, |jid| jid.domain() == self.0);
+        for session in &sessions {
+            session.port.close(SessionCloseReason::HostGone);
+        }
+        vec![!sessions.is_empty()]
+    }
+}
+
+/// Removes the occupants of a host's rooms. Their clients would otherwise still show them as joined.
+async fn empty_rooms(rooms: &dyn RoomControl, host: &str) -> AdminResult<()> {
+    let mut after = None;
+    loop {
+        let page = rooms.list(Some(host), after.as_deref()).await?;
+        after = page.last().cloned();
+        if after.is_none() {
+            return Ok(());
+        }
+        stream::iter(page)
+            .for_each_concurrent(CONCURRENT_KICKS, |room| empty_room(rooms, room))
+            .await;
+    }
+}
+
+async fn empty_room(rooms: &dyn RoomControl, room: String) {
+    // A room may end, and an occupant may leave, at any time.
+    let occupants = rooms.show(&room).await.unwrap_or_default().occupants;
+    let room = &BareJid::from_prepared(&room);
+    let kicks = stream::iter(occupants).for_each_concurrent(CONCURRENT_KICKS, |occupant| async move {
+if let Err(error) = rooms.kick(room, &occupant.nick, Some("This service has closed.".to_owned())).await {
+tracing::debug!(%room, %error, "an occupant of a removed host's room was not removed");
+}
+});
+    kicks.await;
+}
