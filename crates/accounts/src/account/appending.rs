@@ -124,8 +124,12 @@ impl PendingMessageAppend {
             return step.append_row(self);
         }
         let out = step.next_effects();
-        let input = match (self.next_action, &self.stanza.from) {
-            (ActionAfterLogAppend::Forward(id), Some(from)) => {
+        let sender = match self.next_action {
+            ActionAfterLogAppend::Forward(id) => Some(id),
+            _ => self.own_sender,
+        };
+        let input = match (sender, &self.stanza.from) {
+            (Some(id), Some(from)) => {
                 // The node that took over the account will count this message as accepted again. Count it as forwarded
                 // here, so that the metrics of accepted and finished messages still balance.
                 out.settled(self.stanza.kind, RoutingOutcome::Node);
@@ -227,6 +231,7 @@ impl Account {
                     purpose: MessageStoragePurpose::Archive,
                     treatment,
                     needs_event: false,
+                    own_sender: None,
                     next_action: plan,
                 });
             }
@@ -312,6 +317,7 @@ impl Account {
             purpose,
             treatment,
             needs_event,
+            own_sender: None,
             next_action: ActionAfterLogAppend::DeliverTo(to),
         });
     }

@@ -7,7 +7,7 @@ use rookery_extension::{FilterVerdict, VirtualHost};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaDedupId, StanzaType, ns};
 
-use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
+use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation};
 use super::{Account, AccountInputContext, iq};
 use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
@@ -91,7 +91,7 @@ impl Account {
         match stanza.kind {
             StanzaType::Message(_) => {
                 stanza.to = Some(self.jid.to_jid());
-                self.received(without_forged_delay(stanza, cx), None, cx, step);
+                self.message_to_self(session.id, without_forged_delay(stanza, cx), cx, step);
             }
             StanzaType::Presence(kind) => self.broadcast(session, stanza, kind, cx, step),
             StanzaType::Iq(kind) if kind.is_request() => self.iq_to_account(stanza, cx, step),
@@ -111,7 +111,7 @@ impl Account {
             StanzaType::Message(_) => {
                 let stanza = without_forged_delay(stanza, cx);
                 if self.is_own(to) {
-                    self.received(stanza, None, cx, step);
+                    self.message_to_self(session.id, stanza, cx, step);
                 } else {
                     self.message_sent(session.id, stanza, cx, step);
                 }
@@ -154,6 +154,26 @@ impl Account {
                 step.next_effects().bounce(stanza, Condition::Forbidden);
             }
             StanzaType::Iq(_) => self.route_or_receive(stanza, to, cx, step),
+        }
+    }
+
+    /// Receives a client's message to its own account.
+    ///
+    /// If another node takes over before the message is stored, it must be handled again as that client's stanza. As an
+    /// inbound one, it would overtake the client's earlier stanzas, which wait for those that are still in flight.
+    fn message_to_self(
+        &mut self,
+        session: SessionId,
+        stanza: Stanza,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        let earlier = step.writes.len();
+        self.received(stanza, None, cx, step);
+        for (write, _) in step.writes.iter_mut().skip(earlier) {
+            if let AccountStoreOperation::Append(append) = &mut write.change {
+                append.own_sender = Some(session);
+            }
         }
     }
 

@@ -20,6 +20,8 @@ pub(crate) struct PendingMessageAppend {
     pub(super) treatment: MessageClassification,
     /// Whether to report the message to the hooks once it is durable.
     pub(super) needs_event: bool,
+    /// The sending session, for a message from the account to itself.
+    pub(super) own_sender: Option<SessionId>,
     pub(super) next_action: ActionAfterLogAppend,
 }
 

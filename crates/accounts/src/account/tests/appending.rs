@@ -444,6 +444,26 @@ fn no_stanza_overtakes_a_fenced_message() {
     assert_eq!(order, [Some(0), Some(1), Some(2)], "{received:?}");
 }
 
+/// A client's stanzas and inbound ones take different routes to the next home, and are ordered only within each.
+#[test]
+fn a_fenced_message_to_the_own_account_is_retried_as_the_clients_stanza() {
+    for to in ["", "to='romeo@example.com'", &format!("to='{ROMEO}'")] {
+        let mut server = server();
+        server.clear_received();
+        server.fence("romeo@example.com");
+        server.send_at_once(
+            ROMEO,
+            &[&format!(
+                "<message type='chat' {to}><body>note</body></message>"
+            )],
+        );
+        // Only a client's stanza counts as accepted.
+        assert_eq!(server.ledger.accepted, 2, "{to}");
+        assert_eq!(messages(&mut server, ROMEO).len(), 1);
+        assert_eq!(archive(&server, "romeo@example.com").len(), 1);
+    }
+}
+
 fn write_row(row: &MessageRow) -> String {
     String::from_utf8(row.payload.to_vec()).unwrap()
 }
