@@ -120,7 +120,10 @@ impl InputQueue {
     }
 
     /// The first input that matches the predicate, with its index.
-    pub fn find(&self, is_such: impl Fn(&AccountInput) -> bool) -> Option<(usize, &AccountInput)> {
+    pub fn find(
+        &self,
+        mut is_such: impl FnMut(&AccountInput) -> bool,
+    ) -> Option<(usize, &AccountInput)> {
         let mut inputs = self.list.iter().map(|(input, _)| input).enumerate();
         inputs.find(|(_, input)| is_such(input))
     }

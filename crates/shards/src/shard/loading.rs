@@ -58,20 +58,21 @@ impl WorkerLocalAccounts {
             return;
         }
         let is_suspend = |input: &AccountInput| matches!(input, AccountInput::Suspend(_));
-        let move_request = slot.home.queue.find(is_suspend).map(|(at, _)| at);
-        let move_request = move_request.filter(|_| self.remote.is_some());
-        if move_request.is_some() && slot.is_persisting_confirmations() {
+        let is_moving = self.remote.is_some() && slot.home.queue.find(is_suspend).is_some();
+        if is_moving && slot.is_persisting_confirmations() {
             // A session is waiting to move to another node, and the account may follow it. Wait
             // until the pending delivery confirmations are written, or the new node would deliver
             // those messages again. Then retry loading the account.
             return self.store.resume_after_confirmations(slot);
         }
         // The move must also wait for confirmations that are still queued ahead of its request. Start their writes.
-        let is_confirmed = |input: &AccountInput| matches!(input, AccountInput::Confirmed { .. });
-        let confirmation = slot.home.queue.find(is_confirmed).map(|(at, _)| at);
-        let must_wait = |at: &usize| confirmation.is_some_and(|first| first < *at);
-        let Some(at) = move_request.filter(|at| slot.home.account.is_loaded() && must_wait(at))
-        else {
+        // That need not be the first request: a cancelled one, or another session's, may come before them.
+        let mut is_after_confirmation = false;
+        let must_wait = slot.home.queue.find(|input| {
+            is_after_confirmation |= matches!(input, AccountInput::Confirmed { .. });
+            is_after_confirmation && is_suspend(input)
+        });
+        let Some((at, _)) = must_wait.filter(|_| is_moving && slot.home.account.is_loaded()) else {
             return self.process_without_store(account, place);
         };
         let later = slot.home.queue.split_off(at);

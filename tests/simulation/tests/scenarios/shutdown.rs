@@ -206,3 +206,27 @@ fn a_session_moves_while_its_account_cannot_be_reloaded() {
         sim.set_store_failing(false);
     });
 }
+
+/// Regression: the same, with the confirmation queued between a cancelled request to move and the next one.
+#[test]
+fn a_session_begins_to_move_twice_while_its_account_cannot_be_reloaded() {
+    run_scenario_from(500, CHAT, async |sim| {
+        let nurse = sim.log_in("nurse/one", 0).await;
+        let juliet = sim.log_in("juliet/one", 1).await;
+        sim.stall(nurse);
+        sim.send_to(juliet, &sim.jid(nurse), false);
+        sim.run_for(200).await;
+        sim.set_store_failing(true);
+        for _ in 0..24 {
+            sim.send_to(juliet, &sim.jid(nurse), false);
+            sim.run_for(40).await;
+        }
+        for node in [2, 0, 2] {
+            sim.resume_on(nurse, node);
+            sim.unstall(nurse);
+            sim.run_for(300).await;
+        }
+        sim.run_for(20_000).await;
+        sim.set_store_failing(false);
+    });
+}
