@@ -45,7 +45,8 @@ check: ## everything that must hold besides the tests
 	target/cargo-deny/bin/cargo-deny check --allow unused-wrapper licenses bans sources
 	.ci/advisories
 	cargo clippy --workspace --all-targets -- --deny warnings
-	RUSTDOCFLAGS='--deny warnings' cargo doc --workspace --no-deps
+	@# With the examples, cargo enables the same features as for clippy, and checks no dependency again.
+	RUSTDOCFLAGS='--deny warnings' cargo doc --workspace --no-deps --lib --bins --examples
 
 bench: ## the same load on the server, its peers and a relay, and one table: ten minutes
 	.ci/setup bench
