@@ -138,7 +138,7 @@ async fn an_import_stops_on_a_full_disk_and_can_be_resumed() {
     let (code, out, err) = import();
     assert_eq!(
         (code, out.as_str()),
-        (1, "accounts made: 0; lines refused: 0\n"),
+        (1, "accounts made: 0; lines refused: 0; there already: 1\n"),
         "{err}"
     );
     assert!(err.contains("run the same command again"), "{err}");
