@@ -10,7 +10,7 @@ const FEDERATED_SERVICES: [&str; 2] = ["conference", "pubsub"];
 /// The change is stored and in effect.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(super) struct HostChanged {
-    /// What still needs attention, such as a node that has not confirmed the change, or an unusable certificate.
+    /// Warnings, such as a node that has not confirmed the change, or an unusable certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
 }

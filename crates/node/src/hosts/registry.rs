@@ -33,7 +33,7 @@ pub struct HostRegistry {
     on_change: Box<dyn Fn(HostsChanged<'_>) + Send + Sync>,
 }
 
-/// What the subsystems need after a change, besides the updated [`ServedHosts`].
+/// Data for the subsystems after a host change, besides the updated [`ServedHosts`].
 pub(crate) struct HostsChanged<'a> {
     /// The running configuration, without the stored hosts.
     pub(crate) file: &'a RookeryConfig,
