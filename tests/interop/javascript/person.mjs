@@ -45,6 +45,10 @@ export function person(username, options = {}) {
     password: process.env.TEST_PASSWORD,
     ...options,
   });
+  // xmpp.js listens for the server's stream header only after its own is written. Node.js may report a TLS write after
+  // it has read the reply, and the login then times out. So listen before writing.
+  const open = somebody.open.bind(somebody);
+  somebody.open = (stream) => Promise.race([new Promise((resolve) => somebody.once("open", resolve)), open(stream)]);
   const said = new Said();
   somebody.on("element", (element) => said.push(element));
   somebody.on("error", () => {});

@@ -105,7 +105,8 @@ async fn a_support_engineer_clicks_through_the_console() {
     let (status, output) = ChildProcess::start(&mut command).end();
     assert!(
         status.success() && output.contains("all went well"),
-        "{output}"
+        "{output}\n{}",
+        fixture.server.log()
     );
 }
 
