@@ -403,6 +403,11 @@ impl Account {
                 return out.ignore(stanza);
             };
             match (stanza.kind, &stanza.from) {
+                // A room on this server has removed the session after a fault, and its join may yet be resent. The
+                // room stays a recipient, so that the session's unavailable presence follows that join.
+                (StanzaType::Presence(PresenceType::Unavailable), Some(from))
+                    if cx.env.hosts.is_local_domain(from.domain())
+                        && room_status::has(stanza, room_status::REMOVED_BY_ERROR) => {}
                 // The sender is gone, so it is no longer a recipient of directed presence (RFC 6121 §4.6.1).
                 (StanzaType::Presence(PresenceType::Unavailable), Some(from)) => {
                     session.remove_directed_recipient(from);

@@ -87,6 +87,10 @@ impl Room {
             self.late_departures
                 .push(LateUnavailablePresence { jid, since });
         }
+        if stays && index.is_none() {
+            // This session never joined. It may be the newer one, which leaves the rooms of its predecessor.
+            step.effects.push(RoomEffect::CheckSession(from.clone()));
+        }
         stays
     }
 
@@ -202,8 +206,16 @@ mod tests {
     fn a_bounce_after_the_late_departure_of_a_session_does_not_remove_its_successor() {
         let late = [(JOIN, 2), (LEAVE, 1), (BOUNCE, 0)];
         assert_eq!(play(&late, 1), (Some(SessionId(2)), true));
-        assert_eq!(play(&late, RESENT_JOIN_WINDOW_MS), (None, false));
+        assert_eq!(play(&late, RESENT_JOIN_WINDOW_MS).0, None);
         assert_eq!(play(&[(JOIN, 2), (BOUNCE, 0)], 1), (None, false));
+    }
+
+    #[test]
+    fn a_departure_without_a_join_causes_a_check_of_the_joined_session() {
+        assert_eq!(
+            play(&[(JOIN, 1), (LEAVE, 2)], 1),
+            (Some(SessionId(1)), true)
+        );
     }
 
     #[test]

@@ -10,6 +10,9 @@ pub const SELF: &str = "110";
 /// Status code for an occupant who is changing nickname.
 pub const NEW_NICKNAME: &str = "303";
 
+/// Status code for an occupant who was removed because of a technical problem.
+pub const REMOVED_BY_ERROR: &str = "333";
+
 /// Whether a presence has this status code.
 pub fn has(presence: &Stanza, code: &str) -> bool {
     // Search the raw bytes for the code first: most presence in a large room lacks it and is not worth parsing.

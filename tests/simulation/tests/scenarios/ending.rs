@@ -200,3 +200,21 @@ fn an_overloaded_account_sends_to_a_room_whose_node_crashes() {
         sim.run_for(100).await;
     });
 }
+
+/// Regression (seed 11339266134381): a room removed a crashed session, whose account then owed it no unavailable
+/// presence. The session's resent join made it a ghost occupant.
+#[test]
+fn a_session_and_its_room_crash_during_the_join() {
+    run_scenario(SimulationSetup { nodes: 2, ..ROOMS }, async |sim| {
+        sim.log_in("romeo/two", 0).await;
+        let clients = ["romeo/one", "romeo/three"].map(|name| sim.begin_login(name, 1));
+        sim.run_for(60).await;
+        sim.crash(1);
+        // The successors keep the room's stanzas from bouncing, but do not join.
+        for client in clients {
+            sim.run_for(30).await;
+            sim.log_in_without_joining(client, 1);
+        }
+        sim.run_for(500).await;
+    });
+}

@@ -386,3 +386,26 @@ fn a_session_resumes_while_its_home_cannot_reload() {
         sim.set_store_failing(false);
     });
 }
+
+/// Regression (seed 3087074939447): a short login on another node fenced an idle account. A message to the own account
+/// was then retried ahead of an earlier one that is not stored.
+#[test]
+fn a_fenced_account_sends_to_itself() {
+    run_scenario_from(100, CHAT, async |sim| {
+        let nurse = sim.log_in("nurse/one", 1).await;
+        let juliet = sim.log_in("juliet/one", 0).await;
+        let own = sim.jid(juliet).bare();
+        for node in [2, 0] {
+            sim.log_out(juliet);
+            sim.run_for(200).await;
+            sim.resume_on(juliet, node);
+            sim.run_for(400).await;
+        }
+        sim.pause(1, 1000);
+        sim.send_to(juliet, &sim.jid(nurse), true);
+        sim.send_to(juliet, &sim.jid(nurse), false);
+        sim.send_to(juliet, &own.to_jid(), true);
+        sim.send_to(juliet, &own.to_jid(), false);
+        sim.run_for(100).await;
+    });
+}

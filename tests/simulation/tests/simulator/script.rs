@@ -82,6 +82,13 @@ impl Simulator {
         }
     }
 
+    /// Starts a new session of a disconnected client, which neither resumes its stream nor joins rooms.
+    pub(crate) fn log_in_without_joining(&mut self, client: usize, node: usize) {
+        self.clients[client].on_stream_end();
+        self.clients[client].joins_services = false;
+        self.connect_to(client, node);
+    }
+
     /// Makes a client stop reading.
     pub(crate) fn stall(&mut self, client: usize) {
         self.clients[client].is_stalled = true;
