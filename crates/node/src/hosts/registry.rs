@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -28,8 +29,10 @@ pub struct HostRegistry {
     /// `None` if no server runs.
     pub(super) certificates: Option<Arc<CertificateStore>>,
     sources: Mutex<HostSources>,
-    /// The catalog's revision at the last reload. Locked during a reload.
-    revision: Arc<tokio::sync::Mutex<Revision>>,
+    /// Number of reloads that have been requested.
+    requests: AtomicU64,
+    /// Locked during a reload.
+    last_reload: Arc<tokio::sync::Mutex<CompletedReload>>,
     on_change: Box<dyn Fn(HostsChanged<'_>) + Send + Sync>,
 }
 
@@ -42,6 +45,14 @@ pub(crate) struct HostsChanged<'a> {
     /// The stored hosts that have no certificate of their own.
     pub(crate) without_certificate: Vec<String>,
     pub(crate) is_any_removed: bool,
+}
+
+#[derive(Default)]
+struct CompletedReload {
+    /// The catalog's revision.
+    revision: Revision,
+    /// Number of requests that were made before the reload began, and which it has therefore satisfied.
+    requests: u64,
 }
 
 struct HostSources {
@@ -89,7 +100,8 @@ impl HostRegistry {
                 file: config.clone(),
                 stored: BTreeMap::new(),
             }),
-            revision: Arc::default(),
+            requests: AtomicU64::new(0),
+            last_reload: Arc::default(),
             on_change: Box::new(on_change),
         })
     }
@@ -103,9 +115,15 @@ impl HostRegistry {
 
     /// Reads the hosts that have changed in the store, and applies them. Concurrent calls share the work.
     pub(crate) async fn reload(self: &Arc<Self>) -> Result<(), StoreError> {
-        let mut applied = Arc::clone(&self.revision).lock_owned().await;
+        let earlier_requests = self.requests.fetch_add(1, Ordering::SeqCst);
+        let mut last = Arc::clone(&self.last_reload).lock_owned().await;
+        if last.requests > earlier_requests {
+            return Ok(());
+        }
+        let requests = self.requests.load(Ordering::SeqCst);
         let revision = self.catalog.revision().await?;
-        if revision == *applied {
+        if revision == last.revision {
+            last.requests = requests;
             return Ok(());
         }
         let current = self.catalog.entries().await?;
@@ -121,7 +139,7 @@ impl HostRegistry {
             sources.stored.retain(|name, _| current.contains_key(name));
             sources.stored.extend(changed);
             registry.apply(&sources);
-            *applied = revision;
+            *last = CompletedReload { revision, requests };
         });
         applying
             .await
