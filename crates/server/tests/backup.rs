@@ -292,7 +292,14 @@ async fn a_single_account_can_be_restored_after_its_deletion() {
     let bob = ["backup", "restore", file, "--account", "bob@localhost"];
     refused(&server, &bob, "user delete");
     done(&server, &["user", "delete", "bob@localhost"]);
-    done(&server, &bob);
+    let restored = server
+        .command(&[&bob[..], &["--output", "json"]].concat())
+        .unwrap();
+    let answer: serde_json::Value = serde_json::from_slice(&restored.stdout).unwrap();
+    assert!(
+        restored.status.success() && answer["skipped_uploads"] == 0,
+        "{answer}"
+    );
     let nobody = ["backup", "restore", file, "--account", "carol@localhost"];
     refused(&server, &nobody, "no such account");
     let host = ["backup", "restore", file, "--host", "localhost"];

@@ -61,8 +61,11 @@ async fn reformed(first: &mut Server, gone: &[&mut Server]) -> (String, [Resumab
     until_output(first, &["cluster", "reform"], "--confirm").await;
     let (code, words) = run_command(first, &["cluster", "reform", "--confirm", "another"]);
     assert_eq!(code, Some(3), "{words}");
-    let (code, words) = run_command(first, &reform);
-    assert_eq!(code, Some(0), "{words}");
+    let (code, words) = run_command(first, &[&reform[..], &["--output", "json"]].concat());
+    assert!(
+        code == Some(0) && words.starts_with('{') && words.contains("\"abandoned\""),
+        "{words}"
+    );
     let ended = first.terminate().await.unwrap();
     assert_eq!(ended.code(), Some(0), "{}", first.log());
     first.restart().await.unwrap();

@@ -88,7 +88,12 @@ async fn copy_and_compare(
     let target = StoreReader::open(target, directory).await?;
     let mut line = BackupProgressLine::new();
     let show = |report: &ComparisonReport| {
-        line.show(|| format!("compared: accounts: {}", report.accounts));
+        line.show(|| {
+            format!(
+                "compared: accounts, rooms and services: {}",
+                report.accounts
+            )
+        });
     };
     let report = compare(source.source(), target.source(), show).await;
     target.close().await;
@@ -102,7 +107,7 @@ fn describe(progress: &CopyProgress) -> String {
         existing,
     } = progress;
     format!(
-        "copied: accounts: {accounts}; messages: {messages}; accounts already in the target: {existing}"
+        "copied: accounts, rooms and services: {accounts}; messages: {messages}; already in the target: {existing}"
     )
 }
 
@@ -117,12 +122,14 @@ fn conclude(report: &ComparisonReport, format: OutputFormat) -> Result<(), CliEr
     if *different > 0 {
         let examples: Vec<String> = examples.iter().map(ToString::to_string).collect();
         return Err(CliError::Refused(format!(
-            "{different} of {accounts} accounts differ in the target, such as {}: it had them before, or a server has \
+            "{different} of {accounts} accounts, rooms and services differ in the target, such as {}: it had them before, or a server has \
              used one of the stores; delete them there with `rookery user delete` and copy again, or use an empty target",
             examples.join(", ")
         )));
     }
-    let line = format!("equal in both stores: accounts: {accounts}; messages: {messages}");
+    let line = format!(
+        "equal in both stores: accounts, rooms and services: {accounts}; messages: {messages}"
+    );
     let json = json!({ "answer": "copied", "entities": accounts, "messages": messages, "missing": damaged });
     format.print_result(&line, &json)?;
     if *damaged > 0 {

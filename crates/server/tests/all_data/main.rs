@@ -219,7 +219,7 @@ async fn store_copy_moves_everything_through_every_store_and_continues_when_run_
                 .unwrap();
             let (code, text) = copy(&source, &target);
             assert!(
-                code == Some(0) && text.starts_with("copied: accounts: 1;"),
+                code == Some(0) && text.starts_with("copied: accounts, rooms and services: 1;"),
                 "{text}"
             );
             postgres
@@ -234,6 +234,20 @@ async fn store_copy_moves_everything_through_every_store_and_continues_when_run_
                 .sql("UPDATE rookery.archive SET received = received - 1")
                 .unwrap();
         }
+        let file = target.directory().join("rookery.toml");
+        let again = source.command(&[
+            "store",
+            "copy",
+            "--to",
+            file.to_str().unwrap(),
+            "--output",
+            "json",
+        ]);
+        let answer: serde_json::Value = serde_json::from_slice(&again.unwrap().stdout).unwrap();
+        assert!(
+            answer["messages"].as_u64() > Some(0) && answer["missing"] == 0,
+            "{answer}"
+        );
         target.restart().await.unwrap();
         source = target;
     }
