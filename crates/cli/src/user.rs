@@ -109,7 +109,11 @@ fn list(
     format: OutputFormat,
 ) -> Result<(), CliError> {
     let mut all = Vec::new();
-    for host in target.call(&ListHosts { host })?.hosts {
+    let hosts = match host {
+        Some(host) => vec![host],
+        None => target.call(&ListHosts { host })?.hosts,
+    };
+    for host in hosts {
         let mut request = ListUsers { host, after: None };
         loop {
             let page = target.call(&request)?;

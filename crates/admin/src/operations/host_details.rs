@@ -75,6 +75,11 @@ impl Operation for SearchHosts {
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<FoundHosts> {
         let (control, all) = (cx.host_control()?, cx.hosts.snapshot());
         let query = self.query.unwrap_or_default().to_lowercase();
+        // Hosts are kept in Unicode, but may be searched for in Punycode.
+        let decoded = DomainName::try_from(query.clone())
+            .ok()
+            .filter(|_| query.contains("xn--"));
+        let query = decoded.map_or(query, |it| it.0);
         let wanted = all.iter().filter(|name| {
             Some(*name) > self.after.as_ref()
                 && name.contains(&query)

@@ -27,7 +27,7 @@ const CONCURRENT_KICKS: usize = 8;
 pub(super) struct RemoveHost {
     /// The host's domain.
     host: DomainName,
-    /// Remove the host although it has accounts.
+    /// Remove the host although it has accounts or sessions.
     #[serde(default)]
     confirmed: bool,
 }
@@ -41,11 +41,8 @@ impl Operation for RemoveHost {
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostChanged> {
         let (control, host) = (cx.host_control()?, self.host.0);
         control.check_is_stored(&host).await?;
-        if !self.confirmed && !cx.accounts.list(&host, Some(""), 1).await?.is_empty() {
-            let consequence = format!(
-                "{host} has accounts: their sessions end, and their data stays in the store"
-            );
-            return Err(AdminError::Unconfirmed { consequence });
+        if !self.confirmed {
+            check_unused(cx, &host).await?;
         }
         // End the sessions while the host is still served, so that other servers accept their unavailable presence.
         // Each node ends the remaining ones when it applies the removal.
@@ -74,6 +71,40 @@ impl Operation for RemoveHost {
                 .push("some occupants of the host's rooms were not told of the removal".to_owned());
         }
         Ok(changed)
+    }
+}
+
+/// Asks for confirmation if the host has accounts, or sessions of anonymous users.
+async fn check_unused(cx: &OperationContext<'_>, host: &str) -> AdminResult<()> {
+    let consequence = if !cx.accounts.list(host, Some(""), 1).await?.is_empty() {
+        format!("{host} has accounts: their sessions end, and their data stays in the store")
+    } else if cx.node.is_some()
+        && cx
+            .on_all_nodes(HasHostSessions(host.to_owned()))
+            .await?
+            .rows
+            .contains(&true)
+    {
+        format!("{host} has anonymous users: their sessions end")
+    } else {
+        return Ok(());
+    };
+    Err(AdminError::Unconfirmed { consequence })
+}
+
+/// Asks whether a node has sessions of a host.
+#[derive(Serialize, Deserialize)]
+pub(super) struct HasHostSessions(String);
+
+impl NodeQuery for HasHostSessions {
+    type Row = bool;
+    const NAME: &'static str = "has_host_sessions";
+
+    fn answer(&self, node: &LocalNode, _: u64) -> Vec<bool> {
+        let first = node
+            .sessions
+            .list("", None, 1, |jid| jid.domain() == self.0);
+        vec![!first.is_empty()]
     }
 }
 
@@ -115,10 +146,13 @@ async fn empty_room(rooms: &dyn RoomControl, room: String) {
     // A room may end, and an occupant may leave, at any time.
     let occupants = rooms.show(&room).await.unwrap_or_default().occupants;
     let room = &BareJid::from_prepared(&room);
-    let kicks = stream::iter(occupants).for_each_concurrent(CONCURRENT_KICKS, |occupant| async move {
-if let Err(error) = rooms.kick(room, &occupant.nick, Some("This service has closed.".to_owned())).await {
-tracing::debug!(%room, %error, "an occupant of a removed host's room was not removed");
-}
-});
-    kicks.await;
+    let kick = async |nick: String| {
+        let reason = Some("This service has closed.".to_owned());
+        if let Err(error) = rooms.kick(room, &nick, reason).await {
+            tracing::debug!(%room, %error, "an occupant of a removed host's room was not removed");
+        }
+    };
+    stream::iter(occupants)
+        .for_each_concurrent(CONCURRENT_KICKS, |occupant| kick(occupant.nick))
+        .await;
 }

@@ -124,6 +124,7 @@ pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
     AnyNodeQuery::of::<sessions::ListSessions>(),
     AnyNodeQuery::of::<sessions::Disconnect>(),
     AnyNodeQuery::of::<host_removal::CloseHostSessions>(),
+    AnyNodeQuery::of::<host_removal::HasHostSessions>(),
     AnyNodeQuery::of::<failed_logins::ListFailedLogins>(),
     AnyNodeQuery::of::<motd::ReloadMessages>(),
     AnyNodeQuery::of::<ListStreams>(),

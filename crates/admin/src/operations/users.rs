@@ -5,7 +5,7 @@ use rookery_stanza::BareJid;
 
 use super::prelude::*;
 use super::trace::DiscardTrace;
-use crate::values::Secret;
+use crate::values::{DomainName, Secret};
 
 /// The maximum number of accounts in one import and in one page.
 pub const MAX_USERS_PER_BATCH: usize = 512;
@@ -159,11 +159,23 @@ impl Operation for ListUsers {
         OperationSpec::read("list_users", "users", VIEWERS).host_field("host");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<UserPage> {
-        let host = cx.host(&self.host)?;
+        let host = served_or_removed_host(cx, &self.host).await?;
         let (users, next) = page(cx, &host, self.after.as_deref(), MAX_USERS_PER_BATCH).await?;
         let users = users.iter().map(BareJid::to_string).collect();
         Ok(UserPage { users, next })
     }
+}
+
+/// Also accepts a removed host whose accounts are still in the store, so that they can be found and deleted.
+async fn served_or_removed_host(cx: &OperationContext<'_>, name: &str) -> AdminResult<BareJid> {
+    if let Ok(DomainName(domain)) = DomainName::try_from(name.to_owned())
+        && !cx.is_host(&domain)
+        && let Some(first) = cx.accounts.list(&domain, Some(""), 1).await?.first()
+        && cx.data.store.credentials(first).await?.is_some()
+    {
+        return Ok(BareJid::from_prepared(&domain));
+    }
+    cx.host(name)
 }
 
 /// Reads a page of a host's accounts, and the cursor of the next page.

@@ -150,6 +150,12 @@ async fn a_host_is_added_changed_and_removed_on_all_nodes() {
         assert_eq!(node.metric("rookery_hosts").await.unwrap(), Some(2.0));
     }
 
+    assert_eq!(
+        run(second, "user list shop.example")["users"],
+        json!(["eve@shop.example"])
+    );
+    assert_ne!(try_run(second, "user list conference.shop.example").0, 0);
+
     // The data returns with the host, which now has the development certificate.
     assert!(
         run(second, "host add shop.example")
@@ -263,4 +269,38 @@ async fn an_invalid_host_is_refused_and_changes_nothing() {
         json!(["example.org", "localhost"])
     );
     assert!(!server.log().contains("PRIVATE KEY"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_of_many_concurrent_hosts_is_served_when_its_request_returns() {
+    let server = Server::start(options()).await.unwrap();
+    let add = async |number: usize| {
+        let body = json!({ "host": format!("{number}.bücher.example") });
+        assert_eq!(request(&server, "admin", "add_host", &body).await.0, 200);
+        let search = format!("search_hosts?query={number}.xn--bcher-kva.example");
+        let found = request(&server, "admin", &search, &Value::Null).await.1;
+        assert_eq!(column(&found["hosts"], "host"), [&body["host"]]);
+    };
+    futures_util::future::join_all((10..26).map(add)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removing_a_host_with_anonymous_users_needs_confirmation() {
+    let server = Server::start(options()).await.unwrap();
+    run(
+        &server,
+        "host add shop.example --options auth.anonymous=true",
+    );
+    let (mut guest, _) = stream(&server, &server.trust(&[]).unwrap()).await;
+    guest
+        .send("<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='ANONYMOUS'>=</auth>")
+        .await
+        .unwrap();
+    expect(&mut guest, "success").await;
+    guest.open(HOST).await.unwrap();
+    guest.bind("web").await.unwrap();
+    let (code, _, error) = try_run(&server, "host remove shop.example");
+    assert!(code != 0 && error.contains("anonymous users"), "{error}");
+    run(&server, "host remove shop.example --yes");
+    expect(&mut guest, "host-gone").await;
 }
