@@ -8,6 +8,8 @@ use rookery_tls::NodeTlsConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::FailureTimeout;
+
 /// `[cluster]`: runs several nodes as one server. They share one store, so `store.kind` must be `"postgres"` or `"redis"`. All nodes
 /// may use the same settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -44,6 +46,10 @@ pub struct ClusterConfig {
     /// Interval between the leader's heartbeats, in milliseconds. After 10 to 12 missed heartbeats the other nodes
     /// elect a new leader.
     pub heartbeat_ms: NonZeroU32,
+    /// Seconds without a sign of life after which the other nodes declare this one dead and take over: 5 to 15. Messages
+    /// for its users wait that long. The node's lease is one second shorter, and at most 10 seconds: a longer pause
+    /// disconnects its clients. The value may differ between nodes, so change it with a rolling restart.
+    pub failure_timeout_seconds: u32,
 }
 
 /// Whether this node may found a cluster.
@@ -110,6 +116,13 @@ impl ClusterConfig {
                 );
             }
         }
+        if !FailureTimeout::SECONDS.contains(&self.failure_timeout_seconds) {
+            let (min, max) = FailureTimeout::SECONDS.into_inner();
+            return wrong(
+                "failure_timeout_seconds",
+                format!("must be from {min} to {max}"),
+            );
+        }
         if self.max_voters.get().is_multiple_of(2) {
             return wrong(
                 "max_voters",
@@ -117,6 +130,11 @@ impl ClusterConfig {
             );
         }
         Ok(())
+    }
+
+    /// This node's failure timeout.
+    pub fn failure_timeout(&self) -> FailureTimeout {
+        FailureTimeout::from_seconds(self.failure_timeout_seconds)
     }
 
     /// The leader's heartbeat interval.
@@ -137,6 +155,7 @@ impl Default for ClusterConfig {
             plaintext: false,
             max_voters: NonZeroUsize::MIN.saturating_add(4),
             heartbeat_ms: NonZeroU32::MIN.saturating_add(249),
+            failure_timeout_seconds: FailureTimeout::MAX.seconds(),
         }
     }
 }
@@ -186,5 +205,9 @@ mod tests {
         assert_eq!(message, "");
         let message = error_for(|config| config.max_voters = NonZeroUsize::MIN.saturating_add(3));
         assert!(message.starts_with("max_voters must be odd"), "{message}");
+        for seconds in [0, 4, 16] {
+            let message = error_for(|config| config.failure_timeout_seconds = seconds);
+            assert_eq!(message, "failure_timeout_seconds must be from 5 to 15");
+        }
     }
 }

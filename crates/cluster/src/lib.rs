@@ -49,6 +49,7 @@ pub use error::ClusterError;
 pub use forwarding::{PeerForwarder, PeerQueueLimits, RoutingTableView};
 pub use identity::{ClusterSecret, NodeIdentityError};
 pub use leader_transfer::LeaderTransferError;
+pub use lease::timeout::FailureTimeout;
 pub use member::ProposeError;
 pub use node::{ClusterNode, ClusterNodeSettings};
 pub use peer_api::{PeerAckStream, PeerRpcClient};

@@ -29,6 +29,7 @@ use crate::identity::{ClusterSecret, NodeIdentity};
 use crate::last_contact::LastRaftContact;
 use crate::leader_transfer::ProposalPauseFlag;
 use crate::lease::ClusterLeaseState;
+use crate::lease::timeout::FailureTimeout;
 use crate::member::{MAX_CONCURRENT_PROPOSALS, ProposeError, RaftMember};
 use crate::metrics::ClusterMetrics;
 use crate::peer_api::PeerRpcClient;
@@ -73,6 +74,8 @@ pub struct ClusterNodeSettings {
     pub max_voters: usize,
     /// The leader's heartbeat interval.
     pub heartbeat: Duration,
+    /// How long this node may be silent before the others declare it dead.
+    pub failure_timeout: FailureTimeout,
     /// Time limit for becoming able to serve clients, counted from registration with the cluster. Start-up then fails.
     pub join_timeout: Duration,
     /// Publishes what start-up is currently waiting for, such as the store or a quorum.

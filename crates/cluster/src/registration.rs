@@ -63,7 +63,13 @@ impl NodeProcessRegistrar<'_> {
         let deadline = Instant::now() + self.settings.join_timeout;
         loop {
             let RegisteredNodeProcess { run, proposed_at } = registered;
-            let acquired = lease::acquire(self.member, run, &self.settings.wait, scope);
+            let acquired = lease::acquire(
+                self.member,
+                run,
+                self.settings.failure_timeout,
+                &self.settings.wait,
+                scope,
+            );
             let Ok(acquired) = timeout_at(deadline, acquired).await else {
                 return Err(self.timed_out());
             };

@@ -271,6 +271,7 @@ fn settings(
         tls,
         max_voters: config.max_voters.get(),
         heartbeat: config.heartbeat(),
+        failure_timeout: config.failure_timeout(),
         join_timeout: JOIN_TIMEOUT,
         wait: context.health.wait_status().clone(),
     })

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_testkit::{Client, Cluster, Server};
+use rookery_testkit::{Client, Cluster, Server, ServerOptions};
 use rookery_xml::Element;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{account, body, nodes, online};
+use crate::support::{account, body, online, options};
 
 /// Time limit for failover after a crash. It is shorter than after a freeze, where the node may still be alive.
 const CRASH_FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,7 +19,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts three voters, which tolerate the loss of one. The first node is the leader.
 async fn three_voters() -> Cluster {
-    let cluster = nodes(3).await;
+    three_voters_with(options(10, "")).await
+}
+
+async fn three_voters_with(options: ServerOptions) -> Cluster {
+    let cluster = Cluster::start(3, options).await.unwrap();
     let voters = "rookery_raft_members{role=\"voter\"}";
     for node in &cluster.nodes {
         node.until_metric(voters, 3.0).await.unwrap();
@@ -143,8 +147,7 @@ async fn the_cluster_fails_over_when_the_leader_crashes() {
 }
 
 /// Freezes the node of user 1 until the others have taken over, then lets it continue.
-async fn freeze_and_check(frozen: usize) {
-    let mut cluster = three_voters().await;
+async fn freeze_and_check(mut cluster: Cluster, frozen: usize) {
     let mut alice = online(&cluster, frozen, 1, "here").await;
     let mut bob = online(&cluster, (frozen + 1) % 3, 2, "there").await;
     subscribe((&mut bob, 2), (&mut alice, 1)).await;
@@ -171,12 +174,22 @@ async fn freeze_and_check(frozen: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_follower_that_was_declared_dead_exits_without_serving() {
-    freeze_and_check(2).await;
+    freeze_and_check(three_voters().await, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_leader_that_was_declared_dead_exits_without_serving() {
-    freeze_and_check(0).await;
+    freeze_and_check(three_voters().await, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_failure_timeout_also_shortens_the_lease() {
+    let mut options = options(10, "");
+    options.environment.push((
+        "ROOKERY_CLUSTER_FAILURE_TIMEOUT_SECONDS".to_owned(),
+        "5".to_owned(),
+    ));
+    freeze_and_check(three_voters_with(options).await, 2).await;
 }
 
 /// The account is hosted on the node that has its oldest session. This test crashes that node.

@@ -21,14 +21,20 @@ pub(crate) async fn start(count: usize, accounts: usize) -> Cluster {
 
 /// Like [`start`], with further configuration in TOML.
 pub(crate) async fn start_with(count: usize, accounts: usize, configuration: &str) -> Cluster {
-    let options = ServerOptions {
+    Cluster::start(count, options(accounts, configuration))
+        .await
+        .unwrap()
+}
+
+/// The options of a node with this many accounts, and further configuration in TOML.
+pub(crate) fn options(accounts: usize, configuration: &str) -> ServerOptions {
+    ServerOptions {
         extra: format!("\n[auth]\niterations = 4096\n{configuration}"),
         accounts: (0..accounts)
             .map(|number| format!("user{number}"))
             .collect(),
         ..ServerOptions::default()
-    };
-    Cluster::start(count, options).await.unwrap()
+    }
 }
 
 /// Logs in the account with the number `user` on a node, and sends available presence.

@@ -41,6 +41,7 @@ pub(crate) async fn start(
         tls: None,
         max_voters: 3,
         heartbeat: Duration::from_millis(200),
+        failure_timeout: rookery_cluster::FailureTimeout::MAX,
         join_timeout: Duration::from_secs(120),
         wait: StartStopProgressReporter::default(),
         clock: Clock::system(),

@@ -5,14 +5,10 @@ use std::time::Duration;
 
 use rookery_routing::NodeProcessId;
 
-use super::LEASE_DURATION;
+use super::timeout::FailureTimeout;
 
-/// A node that has not renewed its lease for this long is considered dead. By then its last lease has expired.
-const DEAD_AFTER: Duration = Duration::from_secs(15);
-
-/// Time from a node's last lease renewal until it counts as dead, if this voter refuses it further renewals. Slightly
-/// longer than a lease lasts, so that the node has stopped serving by then.
-const DEAD_AFTER_REFUSAL: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(500));
+/// A node whose renewals this voter refuses counts as dead this long after its lease has expired.
+const MARGIN_AFTER_REFUSAL: Duration = Duration::from_millis(500);
 
 /// A node whose port refuses connections is considered dead once it has not renewed its lease for
 /// this long (three renewal intervals).
@@ -38,6 +34,7 @@ pub(crate) struct LeaseRenewalTracker {
 #[derive(Debug)]
 struct GrantedLeaseRenewal {
     at: Duration,
+    timeout: FailureTimeout,
     /// The peers that the renewing node reported as unreachable.
     unreachable: BTreeSet<NodeProcessId>,
 }
@@ -67,6 +64,7 @@ impl LeaseRenewalTracker {
     pub(crate) fn renew(
         &mut self,
         run: NodeProcessId,
+        timeout: FailureTimeout,
         unreachable: BTreeSet<NodeProcessId>,
         now: Duration,
     ) -> bool {
@@ -75,8 +73,14 @@ impl LeaseRenewalTracker {
             return false;
         }
         let at = now;
-        self.last_renewals
-            .insert(run, GrantedLeaseRenewal { at, unreachable });
+        self.last_renewals.insert(
+            run,
+            GrantedLeaseRenewal {
+                at,
+                timeout,
+                unreachable,
+            },
+        );
         true
     }
 
@@ -89,10 +93,14 @@ impl LeaseRenewalTracker {
     /// Whether a node process is dead. `refused` means that its port refuses connections.
     pub(crate) fn is_dead(&mut self, run: NodeProcessId, refused: bool, now: Duration) -> bool {
         self.detect_freeze(now);
+        let timeout = self
+            .last_renewals
+            .get(&run)
+            .map_or(FailureTimeout::MAX, |it| it.timeout);
         let enough = match (refused, self.refused.contains(&run)) {
             (true, _) => DEAD_AFTER_EXIT,
-            (false, true) => DEAD_AFTER_REFUSAL,
-            (false, false) => DEAD_AFTER,
+            (false, true) => timeout.lease() + MARGIN_AFTER_REFUSAL,
+            (false, false) => timeout.duration(),
         };
         self.silence(run, now) >= enough
     }
@@ -167,9 +175,9 @@ mod tests {
     fn witness(until: u64) -> LeaseRenewalTracker {
         let mut witness = LeaseRenewalTracker::new(at(0));
         for second in 1..=until {
-            assert!(witness.renew(OWN, BTreeSet::new(), at(second)));
+            assert!(witness.renew(OWN, FailureTimeout::MAX, BTreeSet::new(), at(second)));
             if second == 10 {
-                assert!(witness.renew(RUN, BTreeSet::new(), at(10)));
+                assert!(witness.renew(RUN, FailureTimeout::MAX, BTreeSet::new(), at(10)));
             }
         }
         witness
@@ -179,7 +187,30 @@ mod tests {
     fn a_silent_run_is_dead_well_after_its_lease_expires() {
         assert!(!witness(24).is_dead(RUN, false, at(24)));
         assert!(witness(25).is_dead(RUN, false, at(25)));
-        assert!(DEAD_AFTER > LEASE_DURATION);
+    }
+
+    #[test]
+    fn a_run_is_dead_between_its_lease_and_its_timeout_whatever_the_voters_setting() {
+        let all = || (0..20).map(FailureTimeout::from_seconds);
+        for (stated, own) in all().flat_map(|stated| all().map(move |own| (stated, own))) {
+            for is_refused in [false, true] {
+                let mut witness = LeaseRenewalTracker::new(at(0));
+                witness.renew(RUN, stated, BTreeSet::new(), at(0));
+                if is_refused {
+                    witness.refuse_renewals(RUN);
+                }
+                let mut silences = (0..200).map(|it| Duration::from_millis(100 * it));
+                let dead_after = silences.find(|silence| {
+                    witness.renew(OWN, own, BTreeSet::new(), at(0) + *silence);
+                    witness.is_dead(RUN, false, at(0) + *silence)
+                });
+                assert!(dead_after > Some(stated.lease()) && dead_after <= Some(stated.duration()));
+            }
+            assert!(
+                stated.lease() <= Duration::from_secs(10),
+                "older voters assume this"
+            );
+        }
     }
 
     #[test]
@@ -208,12 +239,11 @@ mod tests {
         let given_up = |until| {
             let mut witness = witness(until);
             witness.refuse_renewals(RUN);
-            assert!(!witness.renew(RUN, BTreeSet::new(), at(until)));
+            assert!(!witness.renew(RUN, FailureTimeout::MAX, BTreeSet::new(), at(until)));
             witness.is_dead(RUN, false, at(until))
         };
         assert!(!given_up(20));
         assert!(given_up(21));
-        assert!(DEAD_AFTER_REFUSAL > LEASE_DURATION);
     }
 
     #[test]

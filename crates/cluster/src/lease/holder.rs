@@ -13,7 +13,8 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tonic::{Code, Request, Response};
 
-use super::{LEASE_DURATION, RENEW_INTERVAL, RPC_TIMEOUT, UNREACHABLE_AFTER, with_rpc_timeout};
+use super::timeout::FailureTimeout;
+use super::{RENEW_INTERVAL, RPC_TIMEOUT, UNREACHABLE_AFTER, with_rpc_timeout};
 use crate::member::RaftMember;
 use crate::peers::PeerChannels;
 use crate::rpc_metrics::RpcMethod;
@@ -58,6 +59,7 @@ struct LeaseRenewalReplies {
 pub(crate) async fn run(
     member: Arc<RaftMember>,
     own: NodeProcessId,
+    timeout: FailureTimeout,
     lease: Lease,
     obstacle: watch::Sender<Option<String>>,
 ) {
@@ -76,7 +78,7 @@ pub(crate) async fn run(
                 }
                 let members = member.table.members();
                 answers.retain(&members);
-                if member.leases.grant_own_lease(own) {
+                if member.leases.grant_own_lease(own, timeout) {
                     answers.granted.insert(member.identity.member, boot_time());
                 }
                 for (id, other) in members.iter() {
@@ -84,7 +86,7 @@ pub(crate) async fn run(
                     if run != own && asked.insert(run) {
                         answers.last_answered.entry(run).or_insert_with(boot_time);
                         let peer = LeaseRenewalPeer { id: id.0, run };
-                        under_way.push(request_renewal(&member, &peers, peer, Arc::clone(&other.address)));
+                        under_way.push(request_renewal(&member, &peers, peer, Arc::clone(&other.address), timeout));
                     }
                 }
                 *member.leases.unreachable.lock() = answers.unreachable(boot_time());
@@ -97,12 +99,12 @@ pub(crate) async fn run(
         }
         let (voters, members) = (member.voters(), member.table.members());
         if let Some(since) = majority_grant_time(&voters, &answers.granted) {
-            lease.extend(since + LEASE_DURATION);
+            lease.extend(since + timeout.lease());
         }
         if answers.is_refused(&voters, &members) {
             *member.leases.refused.lock() = Some(own);
         }
-        held = log_lease_change(&member, &lease, held);
+        held = log_lease_change(&member, &lease, timeout, held);
         if !obstacle.is_closed() {
             obstacle.send_replace(if held {
                 answers.one_way_connection(&member, own)
@@ -116,11 +118,16 @@ pub(crate) async fn run(
 }
 
 /// Logs when the lease is gained or lost, and returns whether it holds.
-fn log_lease_change(member: &RaftMember, lease: &Lease, held: bool) -> bool {
+fn log_lease_change(
+    member: &RaftMember,
+    lease: &Lease,
+    timeout: FailureTimeout,
+    held: bool,
+) -> bool {
     let holds = lease.holds();
     member.metrics.leases.held.set(i64::from(holds));
     if held && !holds {
-        let seconds = LEASE_DURATION.as_secs();
+        let seconds = timeout.lease().as_secs();
         tracing::error!(
             "lease lost: no quorum has answered for {seconds} s; this node serves no clients until one does"
         );
@@ -136,10 +143,12 @@ async fn request_renewal(
     peers: &PeerChannels,
     peer: LeaseRenewalPeer,
     address: Arc<str>,
+    timeout: FailureTimeout,
 ) -> (LeaseRenewalPeer, Duration, LeaseRenewalReply) {
     let unreachable = member.leases.unreachable.lock().clone();
     let mut request = Request::new(RenewRequest {
         unreachable: unreachable.iter().map(|run| run.0).collect(),
+        failure_timeout_seconds: timeout.seconds(),
     });
     request.set_timeout(RPC_TIMEOUT);
     let mut client = peers.leases(peer.id, &address);
@@ -249,10 +258,10 @@ impl LeaseRenewalReplies {
 
 impl super::ClusterLeaseState {
     /// Records this node's own vote for renewing its lease, and returns whether it is in favour.
-    fn grant_own_lease(&self, own: NodeProcessId) -> bool {
+    fn grant_own_lease(&self, own: NodeProcessId, timeout: FailureTimeout) -> bool {
         self.renewals
             .lock()
-            .renew(own, BTreeSet::new(), boot_time())
+            .renew(own, timeout, BTreeSet::new(), boot_time())
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! * [`holder`]: renews this node's right to serve, the [`Lease`](rookery_lifecycle::Lease);
 //! * [`grants`]: grants renewals to other nodes, and tracks how long each has been silent;
-//! * [`failure`]: the leader declares failed node processes dead in the Raft log.
+//! * [`failure`]: the leader declares failed node processes dead in the Raft log;
+//! * [`timeout`]: how long a lease lasts, and when a silent node is dead.
 //!
 //! No node takes over from one that may still be serving. A node process is declared dead only when a majority of the
 //! voters has granted it no renewal for longer than a lease lasts, or when its port refuses connections. From then on
@@ -13,6 +14,7 @@ pub(crate) mod failure;
 pub(crate) mod grants;
 pub(crate) mod holder;
 pub(crate) mod service;
+pub(crate) mod timeout;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,12 +29,10 @@ use tonic::Status;
 use crate::error::ClusterError;
 use crate::member::RaftMember;
 use grants::LeaseRenewalTracker;
+use timeout::FailureTimeout;
 
 /// Interval between renewals, and between the leader's failure checks.
 const RENEW_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How long a lease lasts, counted from when the node sent its renewal requests.
-const LEASE_DURATION: Duration = Duration::from_secs(10);
 
 /// Timeout of a lease RPC.
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,6 +82,7 @@ pub(crate) fn detect_failures(
 pub(crate) async fn acquire(
     member: &Arc<RaftMember>,
     run: NodeProcessId,
+    timeout: FailureTimeout,
     wait: &StartStopProgressReporter,
     scope: &TaskScope,
 ) -> Result<Option<Lease>, ClusterError> {
@@ -89,7 +90,7 @@ pub(crate) async fn acquire(
     *member.leases.own_run.lock() = Some(run);
     let lease = Lease::ungranted();
     let (obstacle, mut changes) = watch::channel(None);
-    let holder = holder::run(Arc::clone(member), run, lease.clone(), obstacle);
+    let holder = holder::run(Arc::clone(member), run, timeout, lease.clone(), obstacle);
     scope
         .spawn("lease", holder)
         .map_err(|_| ClusterError::stopping())?;

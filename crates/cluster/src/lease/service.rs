@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::RENEW_INTERVAL;
+use super::timeout::FailureTimeout;
 use crate::member::RaftMember;
 
 /// The gRPC service that renews other nodes' leases (their time-limited permission to serve clients), and tells the
@@ -43,8 +44,9 @@ impl Leases for NodeLeaseRpcService {
         let caller = caller
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let run = NodeProcessId(caller.run_id);
-        let unreachable = request.into_inner().unreachable;
-        let unreachable = unreachable.into_iter().map(NodeProcessId).collect();
+        let request = request.into_inner();
+        let failure_timeout = FailureTimeout::from_seconds(request.failure_timeout_seconds);
+        let unreachable = request.unreachable.into_iter().map(NodeProcessId).collect();
         let member = &self.0;
         if member.leases.own_run.lock().is_none() {
             return Err(Status::unavailable("this node is still starting"));
@@ -52,7 +54,7 @@ impl Leases for NodeLeaseRpcService {
         let is_over = member.table.members().has_ended(run);
         let mut witness = member.leases.renewals.lock();
         let is_new = !witness.has_renewed(run);
-        if is_over || !witness.renew(run, unreachable, boot_time()) {
+        if is_over || !witness.renew(run, failure_timeout, unreachable, boot_time()) {
             return Err(Status::aborted(
                 "lease not renewed: the calling node was declared dead",
             ));

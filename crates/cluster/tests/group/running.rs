@@ -63,6 +63,7 @@ impl NodeBuilder {
             tls: None,
             max_voters: 3,
             heartbeat: Duration::from_millis(200),
+            failure_timeout: rookery_cluster::FailureTimeout::MAX,
             join_timeout: Duration::from_secs(120),
             wait: StartStopProgressReporter::default(),
         };

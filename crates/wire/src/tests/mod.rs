@@ -174,6 +174,7 @@ fn directory(lines: &mut GoldenBytesChecker) {
     });
     lines.add(RenewRequest {
         unreachable: vec![7, 8],
+        ..RenewRequest::default()
     });
     lines.add(RenewResponse { votes: true });
     lines.add(InquireRequest {
@@ -459,6 +460,13 @@ fn traces(lines: &mut GoldenBytesChecker) {
     });
 }
 
+fn failure_timeout(lines: &mut GoldenBytesChecker) {
+    lines.add(crate::leases::RenewRequest {
+        unreachable: Vec::new(),
+        failure_timeout_seconds: 5,
+    });
+}
+
 #[test]
 fn every_message_matches_its_golden_bytes() {
     let mut lines = GoldenBytesChecker {
@@ -475,6 +483,7 @@ fn every_message_matches_its_golden_bytes() {
         messages,
         batches,
         traces,
+        failure_timeout,
     ] {
         add(&mut lines);
     }
