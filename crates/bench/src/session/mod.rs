@@ -1,23 +1,23 @@
 //! A client session: logs in, and sends and receives stanzas with reused buffers.
 
-use std::net::SocketAddr;
+mod login;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf as _, BytesMut};
-use memchr::memmem;
 use rookery_xml::{FrameScanner, ScannedFrame, XmlLimits};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use crate::accounts::{self, ScramKeyCache};
+pub(crate) use self::login::LoginContext;
+use crate::accounts;
 use crate::error::BenchError;
 use crate::mechanism::{self, ChosenMechanism};
-use crate::options::{BenchOptions, BenchTransportMode, LoginProtocol};
+use crate::options::BenchOptions;
 use crate::sasl::BenchSaslProfile;
 use crate::scram::ClientScramExchange;
 use crate::stream_management::{self, ClientStreamManagement};
-use crate::transport::{BenchTlsConnector, BenchTransport};
+use crate::transport::BenchTransport;
 use crate::websocket::ClientWebSocket;
 
 /// The buffer space reserved for one socket read, in bytes.
@@ -42,14 +42,6 @@ pub(crate) struct BenchSession {
     pending_acks: BytesMut,
     /// The SASL mechanism that was used.
     pub(crate) mechanism: &'static str,
-}
-
-/// The options, TLS settings and SCRAM key cache that all logins of a benchmark share.
-#[derive(Debug)]
-pub(crate) struct LoginContext {
-    pub(crate) options: BenchOptions,
-    tls: Option<BenchTlsConnector>,
-    pub(crate) accounts: ScramKeyCache,
 }
 
 // === impl BenchSession ===
@@ -311,131 +303,6 @@ impl BenchSession {
             self.expect("stream:features").await?;
         }
         profile.additional(success)
-    }
-}
-
-// === impl LoginContext ===
-
-impl LoginContext {
-    pub(crate) fn new(options: BenchOptions) -> Result<Self, BenchError> {
-        let tls = match options.mode {
-            BenchTransportMode::Plain => None,
-            BenchTransportMode::Starttls
-            | BenchTransportMode::Tls
-            | BenchTransportMode::Websocket => Some(BenchTlsConnector::new(&options)?),
-        };
-        Ok(Self {
-            options,
-            tls,
-            accounts: ScramKeyCache::new(),
-        })
-    }
-
-    /// Connects, authenticates and binds.
-    pub(crate) async fn log_in(&self, index: u32) -> Result<BenchSession, BenchError> {
-        self.log_in_at(self.options.node(index), index).await
-    }
-
-    /// Connects to `server`, authenticates and binds.
-    pub(crate) async fn log_in_at(
-        &self,
-        server: SocketAddr,
-        index: u32,
-    ) -> Result<BenchSession, BenchError> {
-        let attempt = async {
-            let mut session = self.attempt(server, index).await?;
-            if self.options.stream_management {
-                session.enable_management().await?;
-            }
-            Ok(session)
-        };
-        timeout(self.options.timeout(), attempt)
-            .await
-            .map_err(|_| BenchError::Timeout)?
-    }
-
-    /// Resumes a disconnected session's stream at `server`.
-    pub(crate) async fn resume(
-        &self,
-        server: SocketAddr,
-        index: u32,
-        lost: &BenchSession,
-    ) -> Result<BenchSession, BenchError> {
-        let management = lost.management.as_ref();
-        let management =
-            management.ok_or(BenchError::Options("travel needs --stream-management"))?;
-        let attempt = async {
-            let mut session = self.authenticated(server, index).await?;
-            session.open(&self.options.domain).await?;
-            session.send(&management.resume()).await?;
-            let resumed = session.expect("resumed").await?;
-            session.management = Some(Box::new(management.resumed(&resumed)));
-            Ok(session)
-        };
-        timeout(self.options.timeout(), attempt)
-            .await
-            .map_err(|_| BenchError::Timeout)?
-    }
-
-    async fn attempt(&self, server: SocketAddr, index: u32) -> Result<BenchSession, BenchError> {
-        let options = &self.options;
-        let mut session = self.authenticated(server, index).await?;
-        if options.is_relay() || options.login == LoginProtocol::Sasl2 {
-            return Ok(session);
-        }
-        session.open(&options.domain).await?;
-        let request = "<iq type='set' id='bind'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'>\
-                       <resource>bench</resource></bind></iq>";
-        let answer = session.send_iq("bind", request).await?;
-        if memmem::find(answer.as_bytes(), b"<jid>").is_none() {
-            return Err(BenchError::Unexpected("a bound resource", quote(&answer)));
-        }
-        Ok(session)
-    }
-
-    /// Connects and authenticates; SASL2 also binds a resource.
-    async fn authenticated(
-        &self,
-        server: SocketAddr,
-        index: u32,
-    ) -> Result<BenchSession, BenchError> {
-        let options = &self.options;
-        let mut transport = BenchTransport::connect(server, options.source(index)).await?;
-        if options.mode != BenchTransportMode::Starttls
-            && let Some(tls) = &self.tls
-        {
-            transport = tls.secure(transport).await?;
-        }
-        let mut session = BenchSession::new(transport);
-        if options.mode == BenchTransportMode::Websocket {
-            let opened =
-                ClientWebSocket::open(&mut session.transport, &options.domain, session.limits);
-            session.web = Some(Box::new(opened.await?));
-        }
-        if options.is_relay() {
-            session.greet_relay(index).await?;
-            return Ok(session);
-        }
-        let mut features = session.open(&options.domain).await?;
-        if options.mode == BenchTransportMode::Starttls
-            && let Some(tls) = &self.tls
-        {
-            session
-                .send("<starttls xmlns='urn:ietf:params:xml:ns:xmpp-tls'/>")
-                .await?;
-            session.expect("proceed").await?;
-            let transport = std::mem::replace(&mut session.transport, BenchTransport::Upgrading);
-            session.transport = tls.secure(transport).await?;
-            features = session.open(&options.domain).await?;
-        }
-        let profile = match options.login {
-            LoginProtocol::Sasl2 => BenchSaslProfile::Sasl2,
-            LoginProtocol::Sasl => BenchSaslProfile::Sasl,
-        };
-        session
-            .authenticate(self, index, &features, profile)
-            .await?;
-        Ok(session)
     }
 }
 
