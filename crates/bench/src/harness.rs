@@ -25,7 +25,6 @@ pub(crate) struct BenchHarness {
     pub(crate) run_id: u32,
     /// The instant from which the send times in benchmark stanzas are counted.
     epoch: Instant,
-    server: Option<ProcessTree>,
 }
 
 /// The period of a benchmark in which results are measured. It follows the warm-up.
@@ -53,7 +52,6 @@ fn run() -> Result<u32, BenchError> {
 impl BenchHarness {
     pub(crate) fn new(options: BenchOptions) -> Result<Self, BenchError> {
         Ok(Self {
-            server: options.pid.map(ProcessTree::new),
             login: Arc::new(LoginContext::new(options)?),
             progress: BenchProgress::default(),
             run_id: run()?,
@@ -144,14 +142,20 @@ impl BenchHarness {
     pub(crate) fn mark(&self) -> Result<MeasurementStartTimes, BenchError> {
         Ok(MeasurementStartTimes {
             at: Instant::now(),
-            server: self.server.map(ProcessTree::cpu).transpose()?,
-            generator: ProcessTree::new(std::process::id()).cpu()?,
+            server: self.server().map(ProcessTree::cpu).transpose()?,
+            generator: ProcessTree::new(&[std::process::id()]).cpu()?,
         })
+    }
+
+    /// The server's processes, if `--pid` names any.
+    fn server(&self) -> Option<ProcessTree<'_>> {
+        let pids = &self.options().pids;
+        (!pids.is_empty()).then(|| ProcessTree::new(pids))
     }
 
     /// Resident memory of the server.
     pub(crate) fn memory(&self) -> Result<u64, BenchError> {
-        self.server.map_or(Ok(0), ProcessTree::memory)
+        self.server().map_or(Ok(0), ProcessTree::memory)
     }
 
     /// Closes all sessions cleanly, `--parallel` at a time.

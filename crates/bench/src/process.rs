@@ -10,10 +10,10 @@ use crate::error::BenchError;
 /// `USER_HZ`, the unit of times in `/proc/PID/stat` (proc(5)); 100 on all supported platforms.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// A process with all of its descendants.
+/// One or more processes with all of their descendants. Each process is counted once.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ProcessTree {
-    root: u32,
+pub(crate) struct ProcessTree<'a> {
+    roots: &'a [u32],
 }
 
 /// The relevant fields of `/proc/PID/stat`.
@@ -25,26 +25,28 @@ struct ProcessStat {
 
 // === impl ProcessTree ===
 
-impl ProcessTree {
-    pub(crate) fn new(root: u32) -> Self {
-        Self { root }
+impl<'a> ProcessTree<'a> {
+    pub(crate) fn new(roots: &'a [u32]) -> Self {
+        Self { roots }
     }
 
-    /// The user and system CPU time that the process and its descendants have used so far.
+    /// The user and system CPU time that the processes and their descendants have used so far.
     pub(crate) fn cpu(self) -> Result<Duration, BenchError> {
         let all = self.members()?;
         let ticks: u64 = all.values().map(|stat| stat.ticks).sum();
         Ok(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND))
     }
 
-    /// The resident memory of the process and its descendants, in bytes: the sum of `Rss` in
+    /// The resident memory of the processes and their descendants, in bytes: the sum of `Rss` in
     /// `smaps_rollup`.
     pub(crate) fn memory(self) -> Result<u64, BenchError> {
         let mut bytes = 0;
         for pid in self.members()?.into_keys() {
             match fs::read_to_string(format!("/proc/{pid}/smaps_rollup")) {
                 Ok(text) => bytes += resident(&text).unwrap_or(0),
-                Err(error) if pid == self.root => return Err(BenchError::Process(pid, error)),
+                Err(error) if self.roots.contains(&pid) => {
+                    return Err(BenchError::Process(pid, error));
+                }
                 // The child process has exited since it was listed.
                 Err(_) => {}
             }
@@ -53,7 +55,7 @@ impl ProcessTree {
     }
 
     fn members(self) -> Result<BTreeMap<u32, ProcessStat>, BenchError> {
-        let failed = |error| BenchError::Process(self.root, error);
+        let failed = |error| BenchError::File("/proc".to_owned(), error);
         let mut all = BTreeMap::new();
         for entry in fs::read_dir("/proc").map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
@@ -65,9 +67,12 @@ impl ProcessTree {
                 all.insert(pid, stat);
             }
         }
-        let members = descendants(self.root, &all);
-        if members.is_empty() {
-            return Err(failed(io::ErrorKind::NotFound.into()));
+        let mut members = BTreeMap::new();
+        for &root in self.roots {
+            if !all.contains_key(&root) {
+                return Err(BenchError::Process(root, io::ErrorKind::NotFound.into()));
+            }
+            members.extend(descendants(root, &all));
         }
         Ok(members)
     }
@@ -143,8 +148,18 @@ mod tests {
     }
 
     #[test]
+    fn every_root_is_counted_and_must_exist() {
+        let (own, parent) = (std::process::id(), std::os::unix::process::parent_id());
+        let members = ProcessTree::new(&[own, parent]).members().unwrap();
+        assert!(members.contains_key(&own) && members.contains_key(&parent));
+        let missing = ProcessTree::new(&[own, u32::MAX]).cpu();
+        assert!(matches!(missing, Err(BenchError::Process(u32::MAX, _))));
+    }
+
+    #[test]
     fn this_process_can_be_observed() {
-        let tree = ProcessTree::new(std::process::id());
+        let pids = [std::process::id()];
+        let tree = ProcessTree::new(&pids);
         assert!(tree.memory().unwrap() > 0);
         tree.cpu().unwrap();
     }

@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use serde::Serialize;
+use serde::ser::SerializeMap as _;
+use serde::{Serialize, Serializer};
 
 pub use self::scenario::BenchScenario;
 use crate::error::BenchError;
@@ -91,9 +92,10 @@ pub struct BenchOptions {
     /// Source addresses to connect from, round-robin
     #[arg(long, global = true, value_delimiter = ',', value_name = "IP,...")]
     pub source: Vec<IpAddr>,
-    /// The server's process id, to measure CPU and memory of it and its children
-    #[arg(long, global = true)]
-    pub pid: Option<u32>,
+    /// The server's process id, to measure CPU and memory of it and its children; repeat it to sum several processes
+    #[arg(long = "pid", global = true, value_name = "PID")]
+    #[serde(flatten, serialize_with = "serialize_pids")]
+    pub pids: Vec<u32>,
     /// Threads of the generator
     #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: u16,
@@ -146,6 +148,14 @@ pub enum LoginProtocol {
     Sasl2,
 }
 
+/// Writes all process ids as `pids`, and the first as `pid` for scripts that expect a single number.
+fn serialize_pids<S: Serializer>(pids: &[u32], serializer: S) -> Result<S::Ok, S::Error> {
+    let mut fields = serializer.serialize_map(Some(2))?;
+    fields.serialize_entry("pid", &pids.first())?;
+    fields.serialize_entry("pids", pids)?;
+    fields.end()
+}
+
 // === impl BenchOptions ===
 
 impl BenchOptions {
@@ -169,7 +179,7 @@ impl BenchOptions {
             scenario,
             BenchScenario::Idle { .. } | BenchScenario::Away { .. }
         );
-        if memory && self.pid.is_none() {
+        if memory && self.pids.is_empty() {
             return Err(BenchError::Options("idle and away need the server's --pid"));
         }
         if matches!(scenario, BenchScenario::Rooms { size, .. } if *size > self.users) {
@@ -267,7 +277,7 @@ impl Default for BenchOptions {
             parallel: 32,
             login_rate: None,
             source: Vec::new(),
-            pid: None,
+            pids: Vec::new(),
             threads: 1,
             json: None,
         }
@@ -325,6 +335,14 @@ mod tests {
         assert_eq!((options.users, options.mode), (10, BenchTransportMode::Tls));
         assert_eq!(options.source(3), Some([127, 0, 0, 3].into()));
         assert_eq!(BenchOptions::default().source(3), None);
+    }
+
+    #[test]
+    fn pid_may_be_repeated_and_stays_a_number_in_json() {
+        let options = parse("bench chat --pid 7 --pid 8").unwrap().options;
+        let json = serde_json::to_value(options).unwrap();
+        assert_eq!(json["pid"], 7);
+        assert_eq!(json["pids"], serde_json::json!([7, 8]));
     }
 
     #[test]
