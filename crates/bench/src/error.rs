@@ -37,6 +37,9 @@ pub enum BenchError {
     /// The server sent an unexpected response.
     #[error("unexpected response from the server: expected {0}, received {1}")]
     Unexpected(&'static str, String),
+    /// The server answered a request that the scenario depends on with an error.
+    #[error("the server refused {0}: {1}")]
+    Refused(&'static str, String),
     /// Authentication failed.
     #[error(
         "{0} cannot log in: {1} (do the accounts exist? `rookery bench accounts | rookery user import -` \

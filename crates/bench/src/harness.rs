@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Barrier, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
 use crate::error::BenchError;
 use crate::latency::LatencyHistogram;
@@ -15,6 +15,9 @@ use crate::process::ProcessTree;
 use crate::progress::BenchProgress;
 use crate::report::WallAndCpuTime;
 use crate::session::{BenchSession, LoginContext};
+
+/// How often a client checks, after the measurement, whether all stanzas have arrived.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The options, clock and login state that all benchmark scenarios share.
 #[derive(Clone, Debug)]
@@ -30,6 +33,7 @@ pub(crate) struct BenchHarness {
 /// The period of a benchmark in which results are measured. It follows the warm-up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MeasurementWindow {
+    pub(crate) warm_up_from: Instant,
     pub(crate) from: Instant,
     pub(crate) until: Instant,
     /// Stanzas not received by this time count as lost.
@@ -114,13 +118,52 @@ impl BenchHarness {
         Ok((sessions, latency))
     }
 
+    /// Runs a setup step on every session, `--parallel` at a time, and returns the sessions in the same order.
+    ///
+    /// `step` gets a session with its position. Afterwards the session discards its input until all steps are done.
+    pub(crate) async fn prepare<F>(
+        &self,
+        sessions: Vec<BenchSession>,
+        step: impl Fn(u32, BenchSession) -> F,
+    ) -> Result<Vec<BenchSession>, BenchError>
+    where
+        F: Future<Output = Result<BenchSession, BenchError>> + Send + 'static,
+    {
+        let parallel = usize::try_from(self.options().parallel).unwrap_or(1);
+        let permits = Arc::new(Semaphore::new(parallel));
+        let all_done = Arc::new(Barrier::new(sessions.len()));
+        let limit = self.options().timeout();
+        let mut tasks = JoinSet::new();
+        for (index, session) in (0..).zip(sessions) {
+            let (permits, all_done) = (permits.clone(), all_done.clone());
+            let step = step(index, session);
+            tasks.spawn(async move {
+                let permit = permits.acquire().await;
+                let mut session = timeout(limit, step)
+                    .await
+                    .map_err(|_| BenchError::Timeout)??;
+                drop(permit);
+                session.discard_until(all_done.wait()).await?;
+                Ok::<_, BenchError>((index, session))
+            });
+        }
+        let mut sessions = Vec::new();
+        while let Some(done) = tasks.join_next().await {
+            sessions.push(done??);
+        }
+        sessions.sort_unstable_by_key(|(index, _)| *index);
+        Ok(sessions.into_iter().map(|(_, session)| session).collect())
+    }
+
     /// Starts the warm-up now, and returns the measurement period that follows it.
     pub(crate) fn window(&self) -> MeasurementWindow {
         let options = self.options();
-        let from = Instant::now() + Duration::from_secs(options.warm_up);
+        let warm_up_from = Instant::now();
+        let from = warm_up_from + Duration::from_secs(options.warm_up);
         let until = from + Duration::from_secs(options.seconds);
         let deadline = until + Duration::from_secs(options.settle);
         MeasurementWindow {
+            warm_up_from,
             from,
             until,
             deadline,
@@ -207,6 +250,27 @@ impl MeasurementStartTimes {
 impl MeasurementWindow {
     pub(crate) fn contains(&self, at: Instant) -> bool {
         self.from <= at && at < self.until
+    }
+
+    /// When a client that only waits for input must next check whether the run is over.
+    pub(crate) fn wake_at(&self, now: Instant) -> Instant {
+        if now < self.until {
+            self.until
+        } else {
+            self.deadline.min(now + DRAIN_POLL_INTERVAL)
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn one_second() -> Self {
+        let from = Instant::now();
+        let until = from + Duration::from_secs(1);
+        Self {
+            warm_up_from: from,
+            from,
+            until,
+            deadline: until,
+        }
     }
 }
 

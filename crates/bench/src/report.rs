@@ -9,6 +9,7 @@ use crate::error::BenchError;
 use crate::latency::{LatencyHistogram, LatencyPercentiles};
 use crate::ledger::DeliveryCounts;
 use crate::options::{BenchCommand, BenchOptions, BenchScenario};
+use crate::pacing::Pacing;
 
 /// The results of a benchmark.
 #[derive(Clone, Debug, Serialize)]
@@ -99,17 +100,16 @@ impl BenchReport {
         let seconds = used.time.as_secs_f64();
         let detail = match command.scenario {
             BenchScenario::Chat {
-                rate: Some(rate),
+                in_flight,
+                rate,
                 body,
+            } => format!("{}, bodies of {body} bytes", Pacing::new(in_flight, rate)),
+            BenchScenario::Rooms {
+                in_flight,
+                rate,
+                size,
                 ..
-            } => {
-                format!("open loop, {rate}/s, bodies of {body} bytes")
-            }
-            BenchScenario::Chat {
-                in_flight, body, ..
-            } => {
-                format!("closed loop, {in_flight} in flight, bodies of {body} bytes")
-            }
+            } => format!("{}, rooms of {size}", Pacing::new(in_flight, rate)),
             BenchScenario::Presence => format!("{} contacts", command.options.contacts),
             _ => String::new(),
         };

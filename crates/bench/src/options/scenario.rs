@@ -42,7 +42,7 @@ pub enum BenchScenario {
     },
     /// Broadcast presence: each account sends a new status once all its contacts have received the last one
     Presence,
-    /// Join rooms (XEP-0045); one occupant of each sends a new message once all have received the last one
+    /// Join rooms (XEP-0045); one occupant of each sends numbered messages to all
     Rooms {
         /// Occupants per room
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -53,6 +53,12 @@ pub enum BenchScenario {
         /// Disable presence broadcast, as in rooms with thousands of occupants
         #[arg(long)]
         unannounced: bool,
+        /// Closed loop: messages in flight per room
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+        in_flight: u32,
+        /// Open loop: messages per second to all rooms together, regardless of latency
+        #[arg(long, conflicts_with = "in_flight", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+        rate: Option<u32>,
     },
     /// Measure stream resumption on other nodes while the --server node stops or drains. The first account sends to
     /// all others from another node. Needs --stream-management

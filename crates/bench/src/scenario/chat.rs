@@ -1,7 +1,5 @@
 //! Pairs of accounts: one sends numbered messages, and the other checks their delivery.
 
-use std::time::Duration;
-
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -11,22 +9,10 @@ use crate::harness::{BenchHarness, MeasurementWindow};
 use crate::latency::LatencyHistogram;
 use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::options::{BenchCommand, BenchScenario};
+use crate::pacing::{Pacer, Pacing};
 use crate::payload::{self, BenchStanzaPayload};
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-
-/// Sending delay that is attributed to the timer, whose resolution is 1 ms. A message that is sent later than this has
-/// its latency measured from its scheduled send time instead of the actual one.
-const TIMER_TOLERANCE: Duration = Duration::from_millis(2);
-
-/// How the sender of a chat pair paces its messages.
-#[derive(Clone, Copy, Debug)]
-enum MessagePacing {
-    /// Keep this many messages in flight.
-    Closed(u32),
-    /// Send one message per period.
-    Open(Duration),
-}
 
 /// A sending and a receiving client of the chat benchmark.
 struct ChatPair {
@@ -65,9 +51,7 @@ pub(super) async fn run(
     let pairs = command.options.users / 2;
     let (sessions, _) = harness.log_in(0..pairs * 2).await?;
     let mut sessions = sessions.into_iter();
-    let kind = rate.map_or(MessagePacing::Closed(in_flight), |rate| {
-        MessagePacing::Open(Duration::from_secs(1) * pairs / rate)
-    });
+    let pacing = Pacing::new(in_flight, rate);
     let mut ready = Vec::new();
     let window = harness.window();
     for index in 0..pairs {
@@ -84,7 +68,7 @@ pub(super) async fn run(
     }
     let mut tasks = JoinSet::new();
     for (place, pair) in (0..).zip(ready) {
-        tasks.spawn(pair.run(kind, place, pairs));
+        tasks.spawn(pair.run(pacing.pacer(window, place, pairs)));
     }
     let used = harness.measure(window).await?;
     let mut sum = ChatPairResult::new();
@@ -127,23 +111,13 @@ impl ChatPair {
         }
     }
 
-    async fn run(
-        mut self,
-        kind: MessagePacing,
-        place: u32,
-        pairs: u32,
-    ) -> Result<ChatPairResult, BenchError> {
+    async fn run(mut self, mut pacer: Pacer) -> Result<ChatPairResult, BenchError> {
         for session in [&mut self.sender, &mut self.receiver] {
             session.output.extend_from_slice(b"<presence/>");
             session.flush().await?;
         }
-        match kind {
-            MessagePacing::Closed(in_flight) => self.run_closed_loop(u64::from(in_flight)).await?,
-            MessagePacing::Open(period) => {
-                self.run_open_loop(period, period * place / pairs.max(1))
-                    .await?;
-            }
-        }
+        self.send_messages(&mut pacer).await?;
+        self.result.late = pacer.late;
         self.wait_for_in_flight().await?;
         self.result.counts = self.ledger.final_counts(self.sent);
         self.result.counts.refused = self.refused;
@@ -153,45 +127,29 @@ impl ChatPair {
         Ok(self.result)
     }
 
-    /// Closed loop: sends a new message each time one is delivered, to keep `in_flight` in transit.
-    async fn run_closed_loop(&mut self, in_flight: u64) -> Result<(), BenchError> {
+    /// Sends messages and records their delivery until the measurement ends.
+    async fn send_messages(&mut self, pacer: &mut Pacer) -> Result<(), BenchError> {
         loop {
             let now = Instant::now();
+            while let Some(at) = pacer.take(now, self.in_flight()) {
+                self.append_message(at);
+            }
+            self.sender.flush().await?;
             if now >= self.window.until {
                 return Ok(());
             }
-            while self.sent < self.ledger.received() + self.refused + in_flight {
-                self.append_message(now);
-            }
-            self.sender.flush().await?;
-            self.read(self.window.until).await?;
+            self.read(pacer.wake_at(now)).await?;
         }
     }
 
-    /// Open loop: sends on schedule, regardless of deliveries.
-    async fn run_open_loop(&mut self, period: Duration, delay: Duration) -> Result<(), BenchError> {
-        let mut due = Instant::now() + delay;
-        while due < self.window.until {
-            self.read(due).await?;
-            let now = Instant::now();
-            while due <= now {
-                let late = now - due;
-                if self.window.contains(now) {
-                    self.result.late.record(late);
-                }
-                self.append_message(if late > TIMER_TOLERANCE { due } else { now });
-                due += period;
-            }
-            self.sender.flush().await?;
-        }
-        Ok(())
+    fn in_flight(&self) -> u64 {
+        self.sent
+            .saturating_sub(self.ledger.received() + self.refused)
     }
 
     /// Waits for the messages still in flight.
     async fn wait_for_in_flight(&mut self) -> Result<(), BenchError> {
-        while self.ledger.received() + self.refused < self.sent
-            && Instant::now() < self.window.deadline
-        {
+        while self.in_flight() > 0 && Instant::now() < self.window.deadline {
             self.read(self.window.deadline).await?;
         }
         Ok(())

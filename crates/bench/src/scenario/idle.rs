@@ -63,12 +63,6 @@ async fn become_idle(
     }
     session.output.extend_from_slice(b"<presence/>");
     session.flush().await?;
-    let mut rest = std::pin::pin!(sleep(rest));
-    loop {
-        session.stanzas(|_| Ok(()))?;
-        tokio::select! {
-            () = &mut rest => return Ok(session),
-            filled = session.fill() => filled?,
-        }
-    }
+    session.discard_until(sleep(rest)).await?;
+    Ok(session)
 }

@@ -12,7 +12,9 @@ mod travel;
 
 use crate::error::BenchError;
 use crate::harness::BenchHarness;
+use crate::muc::BenchRooms;
 use crate::options::{BenchCommand, BenchScenario};
+use crate::pacing::Pacing;
 use crate::report::BenchReport;
 
 /// Runs a scenario to its end.
@@ -38,13 +40,16 @@ pub(crate) async fn run(command: &BenchCommand) -> Result<BenchReport, BenchErro
                 size,
                 ref service,
                 unannounced,
+                in_flight,
+                rate,
             } => {
-                let rooms = rooms::RoomScenarioOptions {
+                let rooms = BenchRooms {
                     size,
                     service,
                     unannounced,
                 };
-                Box::pin(rooms::run(&harness, command, rooms)).await
+                let pacing = Pacing::new(in_flight, rate);
+                Box::pin(rooms::run(&harness, command, rooms, pacing)).await
             }
             BenchScenario::Travel {
                 ref elsewhere,

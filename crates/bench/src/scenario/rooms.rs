@@ -1,32 +1,23 @@
-//! Room benchmark (XEP-0045): in each room, one occupant sends a new message as soon as all occupants have received
-//! the previous one.
+//! Room benchmark (XEP-0045): in each room, one occupant sends numbered messages and all check their delivery.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use crate::error::BenchError;
 use crate::harness::{BenchHarness, MeasurementWindow};
 use crate::latency::LatencyHistogram;
 use crate::ledger::{DeliveryCounts, SequenceTracker};
+use crate::muc::BenchRooms;
 use crate::options::BenchCommand;
+use crate::pacing::{Pacer, Pacing};
 use crate::payload::BenchStanzaPayload;
 use crate::report::BenchReport;
 use crate::session::BenchSession;
-
-/// The options of the `rooms` scenario.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RoomScenarioOptions<'a> {
-    pub(super) size: u32,
-    /// The domain of the room service.
-    pub(super) service: &'a str,
-    /// Whether presence broadcast is disabled.
-    pub(super) unannounced: bool,
-}
 
 /// Counts the messages sent and delivered in one room, so that its sender knows when to send the next.
 #[derive(Debug, Default)]
@@ -35,6 +26,8 @@ struct RoomDeliveryCounter {
     count: AtomicU64,
     /// How many messages the sender has sent.
     sent: AtomicU64,
+    /// Whether the sender has sent its last message.
+    is_finished: AtomicBool,
     changed: Notify,
 }
 
@@ -48,7 +41,8 @@ struct BenchOccupant {
     /// The number of occupants in the room.
     size: u64,
     feedback: Arc<RoomDeliveryCounter>,
-    is_sender: bool,
+    /// The schedule, if this occupant is the room's sender.
+    pacer: Option<Pacer>,
     ledger: SequenceTracker,
     latency: LatencyHistogram,
     done: u64,
@@ -60,12 +54,13 @@ struct BenchOccupant {
 pub(super) async fn run(
     harness: &BenchHarness,
     command: &BenchCommand,
-    rooms: RoomScenarioOptions<'_>,
+    rooms: BenchRooms<'_>,
+    pacing: Pacing,
 ) -> Result<BenchReport, BenchError> {
-    let RoomScenarioOptions { size, service, .. } = rooms;
-    let users = command.options.users / size * size;
-    let (mut sessions, _) = harness.log_in(0..users).await?;
-    enter(harness, &mut sessions, rooms).await?;
+    let size = rooms.size;
+    let room_count = command.options.users / size;
+    let (sessions, _) = harness.log_in(0..room_count * size).await?;
+    let sessions = rooms.join_all(harness, sessions).await?;
     let window = harness.window();
     let mut heard = Arc::new(RoomDeliveryCounter::default());
     let mut tasks = JoinSet::new();
@@ -79,10 +74,10 @@ pub(super) async fn run(
             window,
             session,
             index,
-            room: room(harness, index / size, service),
+            room: rooms.jid(harness, index),
             size: size.into(),
             feedback: Arc::clone(&heard),
-            is_sender: speaks,
+            pacer: speaks.then(|| pacing.pacer(window, index / size, room_count)),
             ledger: SequenceTracker::default(),
             latency: LatencyHistogram::new(),
             done: 0,
@@ -95,16 +90,15 @@ pub(super) async fn run(
     let (mut balance, mut latency, mut done) =
         (DeliveryCounts::default(), LatencyHistogram::new(), 0);
     let (mut sessions, mut pauses) = (Vec::new(), LatencyHistogram::new());
+    let mut late = LatencyHistogram::new();
     while let Some(found) = tasks.join_next().await {
         let found = found??;
-        if found.is_sender {
+        if let Some(pacer) = &found.pacer {
+            late.add(&pacer.late);
             pauses.record(found.longest_pause);
         }
-        balance.add(
-            found
-                .ledger
-                .final_counts(found.feedback.sent.load(Ordering::Acquire)),
-        );
+        let sent = found.feedback.sent.load(Ordering::Acquire);
+        balance.add(found.ledger.final_counts(sent));
         latency.add(&found.latency);
         done += found.done;
         sessions.push(found.session);
@@ -116,44 +110,23 @@ pub(super) async fn run(
     }
     harness.close_sessions(sessions).await?;
     let report = BenchReport::new(command, "deliveries", done, used);
-    let report = report.with_latency(&latency).with_delivery_counts(balance);
-    Ok(report.with_pauses(&pauses))
+    let mut report = report.with_latency(&latency).with_delivery_counts(balance);
+    report.generator_late_ms = late.percentiles();
+    // The sender of an open loop does not pause when its room stalls.
+    Ok(match pacing {
+        Pacing::Closed(_) => report.with_pauses(&pauses),
+        Pacing::Open(_) => report,
+    })
 }
 
-/// The JID of the benchmark room with this number.
-fn room(harness: &BenchHarness, number: u32, service: &str) -> String {
-    format!("bench{}-{number}@{service}", harness.run_id)
-}
+// === impl RoomDeliveryCounter ===
 
-/// Joins all sessions to their rooms. The first occupant creates and unlocks each room.
-async fn enter(
-    harness: &BenchHarness,
-    sessions: &mut [BenchSession],
-    rooms: RoomScenarioOptions<'_>,
-) -> Result<(), BenchError> {
-    const ENTERS: &str = "<x xmlns='http://jabber.org/protocol/muc'/></presence>";
-    const OPENS: &str = "<query xmlns='http://jabber.org/protocol/muc#owner'><x xmlns='jabber:x:data' type='submit'>";
-    const UNANNOUNCED: &str = "<field var='muc#roomconfig_presencebroadcast'/>";
-    let RoomScenarioOptions { size, service, .. } = rooms;
-    let field = if rooms.unannounced { UNANNOUNCED } else { "" };
-    for is_first in [true, false] {
-        for (index, session) in (0..).zip(sessions.iter_mut()) {
-            if (index % size == 0) != is_first {
-                continue;
-            }
-            let room = room(harness, index / size, service);
-            let enter = format!("<presence to='{room}/{index}'>{ENTERS}");
-            session.output.extend_from_slice(enter.as_bytes());
-            if is_first {
-                let open =
-                    format!("<iq type='set' id='open' to='{room}'>{OPENS}{field}</x></query></iq>");
-                session.output.extend_from_slice(open.as_bytes());
-            }
-            session.flush().await?;
-        }
-        sleep(Duration::from_secs(harness.options().settle)).await;
+impl RoomDeliveryCounter {
+    /// The outstanding deliveries in a room of `size` occupants, rounded up to whole messages.
+    fn in_flight(&self, size: u64) -> u64 {
+        let delivered = self.count.load(Ordering::Acquire) / size;
+        self.sent.load(Ordering::Acquire).saturating_sub(delivered)
     }
-    Ok(())
 }
 
 // === impl BenchOccupant ===
@@ -163,31 +136,47 @@ impl BenchOccupant {
         let heard = Arc::clone(&self.feedback);
         loop {
             let now = Instant::now();
-            let sent = heard.sent.load(Ordering::Acquire);
-            let is_heard = heard.count.load(Ordering::Acquire) >= sent * self.size;
-            if self.is_sender && is_heard && now < self.window.until {
-                self.append_message(sent, now);
-                self.session.flush().await?;
-            }
-            if now >= self.window.deadline {
+            self.append_due_messages(now);
+            self.session.flush().await?;
+            let is_drained = now >= self.window.until
+                && heard.is_finished.load(Ordering::Acquire)
+                && heard.in_flight(self.size) == 0;
+            if is_drained || now >= self.window.deadline {
                 return Ok(self);
             }
+            let wake_at = match &self.pacer {
+                Some(pacer) => pacer.wake_at(now),
+                None => self.window.wake_at(now),
+            };
             tokio::select! {
                 filled = self.session.fill() => filled?,
-                () = heard.changed.notified(), if self.is_sender => {}
-                () = sleep_until(self.window.deadline) => {}
+                () = heard.changed.notified(), if self.pacer.is_some() => {}
+                () = sleep_until(wake_at) => {}
             }
             self.record_received()?;
         }
     }
 
-    fn append_message(&mut self, number: u64, now: Instant) {
-        if let Some(spoke) = self.last_sent.replace(now)
-            && self.window.contains(now)
-        {
-            self.longest_pause = self.longest_pause.max(now - spoke);
+    fn append_due_messages(&mut self, now: Instant) {
+        while let Some(pacer) = &mut self.pacer {
+            let Some(at) = pacer.take(now, self.feedback.in_flight(self.size)) else {
+                self.feedback
+                    .is_finished
+                    .store(pacer.is_finished(now), Ordering::Release);
+                return;
+            };
+            self.append_message(at);
         }
-        self.feedback.sent.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Appends the next message to the output buffer, with `at` as its send time.
+    fn append_message(&mut self, at: Instant) {
+        if let Some(previous) = self.last_sent.replace(at)
+            && self.window.contains(at)
+        {
+            self.longest_pause = self.longest_pause.max(at - previous);
+        }
+        let number = self.feedback.sent.fetch_add(1, Ordering::AcqRel);
         let out = &mut self.session.output;
         out.extend_from_slice(
             format!("<message type='groupchat' to='{}'><body>", self.room).as_bytes(),
@@ -196,7 +185,7 @@ impl BenchOccupant {
             run_id: self.harness.run_id,
             sender: self.index,
             number,
-            nanoseconds: self.harness.nanoseconds(now),
+            nanoseconds: self.harness.nanoseconds(at),
         };
         stamp.write(out);
         out.extend_from_slice(b"</body></message>");

@@ -16,6 +16,7 @@ use crate::mechanism::{self, ChosenMechanism};
 use crate::options::BenchOptions;
 use crate::sasl::BenchSaslProfile;
 use crate::scram::ClientScramExchange;
+use crate::stanza;
 use crate::stream_management::{self, ClientStreamManagement};
 use crate::transport::BenchTransport;
 use crate::websocket::ClientWebSocket;
@@ -163,7 +164,7 @@ impl BenchSession {
     }
 
     /// The next stanza, as text.
-    async fn stanza(&mut self) -> Result<String, BenchError> {
+    pub(crate) async fn stanza(&mut self) -> Result<String, BenchError> {
         loop {
             if let Some(len) = self.next_stanza_length()? {
                 let bytes = self.input.split_to(len);
@@ -192,6 +193,35 @@ impl BenchSession {
             let stanza = self.stanza().await?;
             if stanza.starts_with("<iq") && quoted.iter().any(|id| stanza.contains(id)) {
                 return Ok(stanza);
+            }
+        }
+    }
+
+    /// Like [`send_iq`](Self::send_iq), but an error response fails with a message that names `feature`.
+    pub(crate) async fn require(
+        &mut self,
+        feature: &'static str,
+        id: &str,
+        request: &str,
+    ) -> Result<String, BenchError> {
+        let response = self.send_iq(id, request).await?;
+        if stanza::is_error(response.as_bytes()) {
+            return Err(BenchError::Refused(
+                feature,
+                quote(stanza::error_element(&response)),
+            ));
+        }
+        Ok(response)
+    }
+
+    /// Acknowledges and discards incoming stanzas until `end` completes.
+    pub(crate) async fn discard_until(&mut self, end: impl Future) -> Result<(), BenchError> {
+        let mut end = std::pin::pin!(end);
+        loop {
+            self.stanzas(|_| Ok(()))?;
+            tokio::select! {
+                _ = &mut end => return Ok(()),
+                filled = self.fill() => filled?,
             }
         }
     }
