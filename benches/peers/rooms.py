@@ -88,7 +88,8 @@ def talk(server: Rookery, local: Local, group: Group, size: int) -> None:
     """People are in a room, somebody else enters it, and one of them speaks."""
     bench = subprocess.Popen(
         [BINARY, "bench", "rooms", "--size", str(size), "--unannounced", *group.arguments(), *server.bench_arguments("starttls"),
-         "--source", SOURCES, "--settle", str(SETTLE), "--seconds", "10", "--json", "-"], stdout=subprocess.PIPE, text=True)
+         "--source", SOURCES, "--settle", str(SETTLE), "--pause", str(SETTLE), "--seconds", "10", "--json", "-"],
+        stdout=subprocess.PIPE, text=True)
     while not (rooms := local.read("list_rooms")["rooms"]):
         time.sleep(0.5)
     room = rooms[0]

@@ -45,7 +45,7 @@ def talk(server: Cluster, group: Group, ending: str) -> None:
         stdout=subprocess.PIPE, text=True)
     while not rooms(server):
         time.sleep(0.2)
-    time.sleep(2 * SETTLE + WARM_UP + 5)
+    time.sleep(WARM_UP + 8)
     if ending == "drained":
         server.ask(1, "node", "drain", f"127.0.0.1:{server.peers[1]}")
     else:

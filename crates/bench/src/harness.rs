@@ -63,6 +63,20 @@ impl BenchHarness {
         })
     }
 
+    /// A harness of the same run whose logins use these options and bind `resource`.
+    pub(crate) fn for_device(
+        &self,
+        resource: &'static str,
+        options: BenchOptions,
+    ) -> Result<Self, BenchError> {
+        let mut login = LoginContext::new(options)?;
+        login.resource = resource;
+        Ok(Self {
+            login: Arc::new(login),
+            ..self.clone()
+        })
+    }
+
     pub(crate) fn options(&self) -> &BenchOptions {
         &self.login.options
     }

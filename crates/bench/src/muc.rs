@@ -1,5 +1,9 @@
 //! Creates and joins the rooms of a benchmark (XEP-0045).
 
+use std::time::Duration;
+
+use tokio::time::sleep;
+
 use crate::error::BenchError;
 use crate::harness::BenchHarness;
 use crate::session::{BenchSession, quote};
@@ -14,6 +18,8 @@ pub(crate) struct BenchRooms<'a> {
     pub(crate) service: &'a str,
     /// Whether presence broadcast is disabled.
     pub(crate) unannounced: bool,
+    /// The wait after the rooms are created, and again after they are joined.
+    pub(crate) pause: Duration,
 }
 
 // === impl BenchRooms ===
@@ -48,7 +54,14 @@ impl BenchRooms<'_> {
                 Ok(session)
             }
         });
-        let joined = harness.prepare(created.await?, |index, mut session| {
+        let sessions = created.await.map_err(|error| match error {
+            BenchError::Timeout => BenchError::MissingPrerequisite(
+                "no room answered in time; check the room domain in --service",
+            ),
+            other => other,
+        })?;
+        sleep(self.pause).await;
+        let joined = harness.prepare(sessions, |index, mut session| {
             let room = self.jid(harness, index);
             async move {
                 if index % size != 0 {
@@ -57,8 +70,10 @@ impl BenchRooms<'_> {
                 Ok(session)
             }
         });
+        let sessions = joined.await?;
+        sleep(self.pause).await;
         // The room's reply follows the presence of all later occupants, so none is left for the measurement.
-        let drained = harness.prepare(joined.await?, |index, mut session| {
+        let drained = harness.prepare(sessions, |index, mut session| {
             let room = self.jid(harness, index);
             async move {
                 let query = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
@@ -101,7 +116,8 @@ async fn unlock(
     unannounced: bool,
 ) -> Result<(), BenchError> {
     const FORM: &str = "<query xmlns='http://jabber.org/protocol/muc#owner'><x xmlns='jabber:x:data' type='submit'>";
-    const UNANNOUNCED: &str = "<field var='muc#roomconfig_presencebroadcast'/>";
+    const UNANNOUNCED: &str = "<field var='FORM_TYPE'><value>http://jabber.org/protocol/muc#roomconfig</value></field>\
+                               <field var='muc#roomconfig_presencebroadcast'/>";
     let field = if unannounced { UNANNOUNCED } else { "" };
     let request = format!("<iq type='set' id='open' to='{room}'>{FORM}{field}</x></query></iq>");
     session

@@ -102,6 +102,11 @@ impl Pacer {
         }
     }
 
+    /// Records that the sender had to wait for the server until `now`.
+    pub(crate) fn unblock(&mut self, now: Instant) {
+        self.blocked_until = Some(now);
+    }
+
     /// Whether the sender has started its last operation.
     pub(crate) fn is_finished(&self, now: Instant) -> bool {
         match self.schedule {

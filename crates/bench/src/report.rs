@@ -46,6 +46,22 @@ pub struct BenchReport {
     /// Delivery counts of the whole benchmark, including the warm-up and the final wait for late stanzas. `None` if the
     /// scenario does not number its stanzas.
     pub balance: Option<DeliveryCounts>,
+    /// The results of the `phones` scenario for each kind of action.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<ActionReport>,
+}
+
+/// The results for one kind of action in the `phones` scenario.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct ActionReport {
+    /// The kind of action, such as `chat`.
+    pub name: &'static str,
+    /// How many actions completed during the measurement.
+    pub done: u64,
+    /// The time until the last recipient received the action, in milliseconds.
+    pub latency_ms: Option<LatencyPercentiles>,
+    /// Delivery counts of the whole benchmark.
+    pub balance: DeliveryCounts,
 }
 
 /// The server's resident memory at each stage of the `idle` scenario.
@@ -104,7 +120,13 @@ impl BenchReport {
                 rate,
                 body,
             } => format!("{}, bodies of {body} bytes", Pacing::new(in_flight, rate)),
-            BenchScenario::Rooms {
+            BenchScenario::Phones {
+                in_flight,
+                rate,
+                size,
+                ..
+            }
+            | BenchScenario::Rooms {
                 in_flight,
                 rate,
                 size,
@@ -133,6 +155,7 @@ impl BenchReport {
             memory: None,
             away: None,
             balance: None,
+            actions: Vec::new(),
         }
     }
 
@@ -201,6 +224,7 @@ impl BenchReport {
             }
         }
         self.add_cost_rows(&mut rows);
+        rows.extend(self.actions.iter().map(|it| (it.name, it.describe())));
         let mut table = String::new();
         for (name, text) in rows {
             // Writing to a `String` cannot fail.
@@ -245,21 +269,10 @@ impl BenchReport {
                 ),
             ));
         }
-        if let Some(DeliveryCounts {
-            sent,
-            received,
-            lost,
-            repeated,
-            reordered,
-            refused,
-        }) = self.balance
-        {
-            rows.push(("sent", sent.to_string()));
-            rows.push(("received", received.to_string()));
-            let faults = format!(
-                "{lost} lost, {repeated} repeated, {reordered} reordered, {refused} refused"
-            );
-            rows.push(("faults", faults));
+        if let Some(balance) = self.balance {
+            rows.push(("sent", balance.sent.to_string()));
+            rows.push(("received", balance.received.to_string()));
+            rows.push(("faults", describe_faults(balance)));
         }
     }
 
@@ -277,6 +290,28 @@ impl BenchReport {
             mechanism.name()
         )
     }
+}
+
+// === impl ActionReport ===
+
+impl ActionReport {
+    fn describe(&self) -> String {
+        let mut parts = vec![format!("{} actions", self.done)];
+        if let Some(LatencyPercentiles { p50, p99, .. }) = self.latency_ms {
+            parts.push(format!("p50 {p50:.3} ms, p99 {p99:.3} ms"));
+        }
+        if !self.balance.is_clean() {
+            parts.push(describe_faults(self.balance));
+        }
+        parts.join(", ")
+    }
+}
+
+fn describe_faults(counts: DeliveryCounts) -> String {
+    format!(
+        "{} lost, {} repeated, {} reordered, {} refused",
+        counts.lost, counts.repeated, counts.reordered, counts.refused
+    )
 }
 
 #[expect(

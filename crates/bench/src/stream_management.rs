@@ -13,6 +13,8 @@ pub(crate) const ENABLE: &str = "<enable xmlns='urn:xmpp:sm:3' resume='true'/>";
 pub(crate) struct ClientStreamManagement {
     /// The number of stanzas received from the server, modulo 2^32 (XEP-0198's `h`).
     handled: u32,
+    /// Stanzas sent to the server, modulo 2^32.
+    pub(crate) sent: u32,
     /// Stanzas that the server has acknowledged, modulo 2^32.
     pub(crate) acknowledged: u32,
     /// The resumption id.
@@ -31,6 +33,15 @@ impl ClientStreamManagement {
             id: id.and_then(end).unwrap_or_default(),
             ..Self::default()
         }
+    }
+
+    pub(crate) fn is_resumable(&self) -> bool {
+        !self.id.is_empty()
+    }
+
+    /// Builds an ack for all stanzas received so far (XEP-0198 §4).
+    pub(crate) fn ack(&self) -> String {
+        format!("<a xmlns='urn:xmpp:sm:3' h='{}'/>", self.handled)
     }
 
     /// Builds the `<resume/>` request for a new connection (XEP-0198 §5).
@@ -52,7 +63,7 @@ impl ClientStreamManagement {
     /// Handles a received element. Returns true if it is an XEP-0198 ack or ack request, which the caller should skip.
     pub(crate) fn consume_ack(&mut self, element: &[u8]) -> bool {
         if has_name(element, b"<r") {
-            let answer = format!("<a xmlns='urn:xmpp:sm:3' h='{}'/>", self.handled);
+            let answer = self.ack();
             self.pending_acks.extend_from_slice(answer.as_bytes());
             return true;
         }

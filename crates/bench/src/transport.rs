@@ -34,8 +34,8 @@ pub(crate) struct BenchTlsConnector {
 pub(crate) enum BenchTransport {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
-    /// A placeholder while the socket is being upgraded to TLS.
-    Upgrading,
+    /// A placeholder while the socket is being upgraded to TLS, or after it was dropped.
+    Disconnected,
 }
 
 /// Accepts any certificate, for `--insecure`. Handshake signatures are still verified.
@@ -158,7 +158,7 @@ impl AsyncRead for BenchTransport {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
             Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Self::Upgrading => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Self::Disconnected => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 }
@@ -172,7 +172,7 @@ impl AsyncWrite for BenchTransport {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
             Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Self::Upgrading => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Self::Disconnected => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 
@@ -180,7 +180,7 @@ impl AsyncWrite for BenchTransport {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_flush(cx),
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Upgrading => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Self::Disconnected => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 
@@ -188,7 +188,7 @@ impl AsyncWrite for BenchTransport {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Upgrading => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Self::Disconnected => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 }

@@ -161,7 +161,8 @@ fn serialize_pids<S: Serializer>(pids: &[u32], serializer: S) -> Result<S::Ok, S
 impl BenchOptions {
     /// Rejects conflicting options.
     pub(crate) fn check(&self, scenario: &BenchScenario) -> Result<(), BenchError> {
-        let ring = matches!(scenario, BenchScenario::Rosters | BenchScenario::Presence);
+        let phones = matches!(scenario, BenchScenario::Phones { .. });
+        let ring = phones || matches!(scenario, BenchScenario::Rosters | BenchScenario::Presence);
         if !self.user.contains("%d") && self.users > 1 {
             return Err(BenchError::Options(
                 "--user needs a %d when there are several accounts",
@@ -182,7 +183,8 @@ impl BenchOptions {
         if memory && self.pids.is_empty() {
             return Err(BenchError::Options("idle and away need the server's --pid"));
         }
-        if matches!(scenario, BenchScenario::Rooms { size, .. } if *size > self.users) {
+        if matches!(scenario, BenchScenario::Rooms { size, .. } | BenchScenario::Phones { size, .. } if *size > self.users)
+        {
             return Err(BenchError::Options("--size must not be more than --users"));
         }
         let managed = matches!(
@@ -194,8 +196,9 @@ impl BenchOptions {
                 "away and travel need --stream-management",
             ));
         }
-        if matches!(scenario, BenchScenario::Travel { .. }) && self.login == LoginProtocol::Sasl2 {
-            return Err(BenchError::Options("travel needs --login sasl"));
+        let resumes = phones || matches!(scenario, BenchScenario::Travel { .. });
+        if resumes && self.login == LoginProtocol::Sasl2 {
+            return Err(BenchError::Options("phones and travel need --login sasl"));
         }
         let needs_server = ring || matches!(scenario, BenchScenario::Churn);
         if self.is_relay()
@@ -240,7 +243,7 @@ impl BenchOptions {
             .copied()
     }
 
-    /// The timeout for a login, a resumption, a logout or a scripted IQ: `--settle`, but at least
+    /// The timeout for a login, a resumption, a setup step, a logout or a scripted IQ: `--settle`, but at least
     /// 20 s.
     pub(crate) fn timeout(&self) -> Duration {
         Duration::from_secs(self.settle.max(20))
@@ -367,6 +370,8 @@ mod tests {
     #[test]
     fn conflicting_options_are_rejected() {
         assert!(parse("bench chat --in-flight 2 --rate 5").is_err());
+        assert!(parse("bench rooms --in-flight 2 --rate 5").is_err());
+        assert!(parse("bench phones --in-flight 2 --rate 5").is_err());
         assert!(parse("bench chat --body 3").is_err());
         assert!(parse("bench login --ca x --insecure").is_err());
         assert!(parse("bench").is_err());

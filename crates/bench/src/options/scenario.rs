@@ -11,7 +11,7 @@ use crate::payload;
 pub enum BenchScenario {
     /// Print the accounts that a run needs, for `rookery user import -`
     Accounts,
-    /// Subscribe each account to its neighbours in a ring, mutually; `idle` and `presence` need this
+    /// Subscribe each account to its neighbours in a ring, mutually; `idle`, `presence` and `phones` need this
     Rosters,
     /// Measure one login of every account
     Login,
@@ -53,10 +53,29 @@ pub enum BenchScenario {
         /// Disable presence broadcast, as in rooms with thousands of occupants
         #[arg(long)]
         unannounced: bool,
+        /// Seconds to wait after creating the rooms, and again after joining them, to observe the server meanwhile
+        #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=3600))]
+        pause: u64,
         /// Closed loop: messages in flight per room
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
         in_flight: u32,
         /// Open loop: messages per second to all rooms together, regardless of latency
+        #[arg(long, conflicts_with = "in_flight", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+        rate: Option<u32>,
+    },
+    /// Mix archived chat, carbons, rooms, presence, resumptions and archive queries, with two devices per account
+    /// and stream management
+    Phones {
+        /// Accounts per room; both devices of each join
+        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+        size: u32,
+        /// The domain of the room service
+        #[arg(long, default_value = "conference.localhost", value_name = "DOMAIN")]
+        service: String,
+        /// Closed loop: actions in flight per account
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
+        in_flight: u32,
+        /// Open loop: total actions per second, regardless of latency
         #[arg(long, conflicts_with = "in_flight", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
         rate: Option<u32>,
     },
@@ -93,6 +112,7 @@ impl BenchScenario {
             Self::Chat { .. } => "chat",
             Self::Presence => "presence",
             Self::Rooms { .. } => "rooms",
+            Self::Phones { .. } => "phones",
             Self::Travel { .. } => "travel",
             Self::Churn => "churn",
         }

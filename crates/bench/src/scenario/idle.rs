@@ -13,8 +13,6 @@ use crate::options::BenchCommand;
 use crate::report::{BenchReport, IdleSessionMemory};
 use crate::session::BenchSession;
 
-const ROSTER: &str = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
-
 pub(super) async fn run(
     harness: &BenchHarness,
     command: &BenchCommand,
@@ -59,7 +57,7 @@ async fn become_idle(
     is_relay: bool,
 ) -> Result<BenchSession, BenchError> {
     if !is_relay {
-        session.send_iq("roster", ROSTER).await?;
+        session.send_iq("roster", super::ROSTER_QUERY).await?;
     }
     session.output.extend_from_slice(b"<presence/>");
     session.flush().await?;

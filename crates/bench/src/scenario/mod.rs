@@ -5,10 +5,13 @@ mod chat;
 mod churn;
 mod idle;
 mod login;
+mod phones;
 mod presence;
 mod rooms;
 mod rosters;
 mod travel;
+
+use std::time::Duration;
 
 use crate::error::BenchError;
 use crate::harness::BenchHarness;
@@ -16,6 +19,8 @@ use crate::muc::BenchRooms;
 use crate::options::{BenchCommand, BenchScenario};
 use crate::pacing::Pacing;
 use crate::report::BenchReport;
+
+const ROSTER_QUERY: &str = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
 
 /// Runs a scenario to its end.
 pub(crate) async fn run(command: &BenchCommand) -> Result<BenchReport, BenchError> {
@@ -40,6 +45,7 @@ pub(crate) async fn run(command: &BenchCommand) -> Result<BenchReport, BenchErro
                 size,
                 ref service,
                 unannounced,
+                pause,
                 in_flight,
                 rate,
             } => {
@@ -47,9 +53,19 @@ pub(crate) async fn run(command: &BenchCommand) -> Result<BenchReport, BenchErro
                     size,
                     service,
                     unannounced,
+                    pause: Duration::from_secs(pause),
                 };
                 let pacing = Pacing::new(in_flight, rate);
                 Box::pin(rooms::run(&harness, command, rooms, pacing)).await
+            }
+            BenchScenario::Phones {
+                size,
+                ref service,
+                in_flight,
+                rate,
+            } => {
+                let pacing = Pacing::new(in_flight, rate);
+                Box::pin(phones::run(&harness, command, size, service, pacing)).await
             }
             BenchScenario::Travel {
                 ref elsewhere,

@@ -16,7 +16,7 @@ use crate::muc::BenchRooms;
 use crate::options::BenchCommand;
 use crate::pacing::{Pacer, Pacing};
 use crate::payload::BenchStanzaPayload;
-use crate::report::BenchReport;
+use crate::report::{BenchReport, WallAndCpuTime};
 use crate::session::BenchSession;
 
 /// Counts the messages sent and delivered in one room, so that its sender knows when to send the next.
@@ -87,6 +87,17 @@ pub(super) async fn run(
         tasks.spawn(occupant.run());
     }
     let used = harness.measure(window).await?;
+    finish(harness, command, tasks, used, pacing).await
+}
+
+/// Waits for the occupants, closes their sessions and sums their results.
+async fn finish(
+    harness: &BenchHarness,
+    command: &BenchCommand,
+    mut tasks: JoinSet<Result<BenchOccupant, BenchError>>,
+    used: WallAndCpuTime,
+    pacing: Pacing,
+) -> Result<BenchReport, BenchError> {
     let (mut balance, mut latency, mut done) =
         (DeliveryCounts::default(), LatencyHistogram::new(), 0);
     let (mut sessions, mut pauses) = (Vec::new(), LatencyHistogram::new());

@@ -17,6 +17,8 @@ use crate::websocket::ClientWebSocket;
 #[derive(Debug)]
 pub(crate) struct LoginContext {
     pub(crate) options: BenchOptions,
+    /// The resource that a login with `--login sasl` binds.
+    pub(crate) resource: &'static str,
     tls: Option<BenchTlsConnector>,
     pub(crate) accounts: ScramKeyCache,
 }
@@ -33,6 +35,7 @@ impl LoginContext {
         };
         Ok(Self {
             options,
+            resource: "bench",
             tls,
             accounts: ScramKeyCache::new(),
         })
@@ -91,9 +94,12 @@ impl LoginContext {
             return Ok(session);
         }
         session.open(&options.domain).await?;
-        let request = "<iq type='set' id='bind'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'>\
-                       <resource>bench</resource></bind></iq>";
-        let answer = session.send_iq("bind", request).await?;
+        let request = format!(
+            "<iq type='set' id='bind'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'>\
+             <resource>{}</resource></bind></iq>",
+            self.resource
+        );
+        let answer = session.send_iq("bind", &request).await?;
         if memmem::find(answer.as_bytes(), b"<jid>").is_none() {
             return Err(BenchError::Unexpected("a bound resource", quote(&answer)));
         }
@@ -131,7 +137,7 @@ impl LoginContext {
                 .send("<starttls xmlns='urn:ietf:params:xml:ns:xmpp-tls'/>")
                 .await?;
             session.expect("proceed").await?;
-            let transport = std::mem::replace(&mut session.transport, BenchTransport::Upgrading);
+            let transport = std::mem::replace(&mut session.transport, BenchTransport::Disconnected);
             session.transport = tls.secure(transport).await?;
             features = session.open(&options.domain).await?;
         }

@@ -86,8 +86,16 @@ impl BenchSession {
         Ok(())
     }
 
+    /// Appends one element to `output`. With stream management, it counts as a stanza that awaits an ack.
+    pub(crate) fn queue(&mut self, element: &str) {
+        self.output.extend_from_slice(element.as_bytes());
+        if let Some(management) = &mut self.management {
+            management.sent = management.sent.wrapping_add(1);
+        }
+    }
+
     pub(crate) async fn send(&mut self, text: &str) -> Result<(), BenchError> {
-        self.output.extend_from_slice(text.as_bytes());
+        self.queue(text);
         self.flush().await
     }
 
@@ -125,6 +133,22 @@ impl BenchSession {
     pub(crate) fn acknowledged(&self) -> u32 {
         let management = self.management.as_ref();
         management.map_or(0, |management| management.acknowledged)
+    }
+
+    /// How many stanzas await the server's ack. Valid only if none was written to `output` directly.
+    pub(crate) fn unacknowledged(&self) -> u32 {
+        let management = self.management.as_ref();
+        management.map_or(0, |it| it.sent.wrapping_sub(it.acknowledged))
+    }
+
+    /// Whether the server allows this stream to be resumed.
+    pub(crate) fn is_resumable(&self) -> bool {
+        self.management.as_ref().is_some_and(|it| it.is_resumable())
+    }
+
+    /// Drops the connection without closing the stream.
+    pub(crate) fn disconnect(&mut self) {
+        self.transport = BenchTransport::Disconnected;
     }
 
     /// Calls `see` with each complete stanza in the input buffer, and removes the stanza from the
@@ -229,7 +253,12 @@ impl BenchSession {
     /// Enables stream management (XEP-0198 §3).
     async fn enable_management(&mut self) -> Result<(), BenchError> {
         self.send(stream_management::ENABLE).await?;
-        let enabled = self.expect("enabled").await?;
+        let enabled = match self.expect("enabled").await {
+            Err(BenchError::Unexpected(_, answer)) => {
+                return Err(BenchError::Refused("stream management (XEP-0198)", answer));
+            }
+            other => other?,
+        };
         self.management = Some(Box::new(ClientStreamManagement::of(&enabled)));
         Ok(())
     }
@@ -257,7 +286,10 @@ impl BenchSession {
             return Ok(());
         }
         // Turn off stream management, so that no ack request (`<r/>`) is sent after the closing stream tag.
-        self.management = None;
+        if let Some(management) = self.management.take() {
+            // Without a last ack, the server would redeliver or bounce the latest stanzas (XEP-0198 §4).
+            self.queue(&management.ack());
+        }
         let goodbye = async {
             self.send("</stream:stream>").await?;
             loop {
