@@ -48,7 +48,7 @@ check: ## everything that must hold besides the tests
 	@# With the examples, cargo enables the same features as for clippy, and checks no dependency again.
 	RUSTDOCFLAGS='--deny warnings' cargo doc --workspace --no-deps --lib --bins --examples
 
-bench: ## the same load on the server, its peers and a relay, and one table: ten minutes
+bench: ## the same load on the server, its peers and a relay, and one table: 15 minutes
 	.ci/setup bench
 	benches/peers/run.py
 

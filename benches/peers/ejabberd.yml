@@ -34,7 +34,9 @@ modules:
   mod_carboncopy: {}
   mod_client_state: {}
   mod_disco: {}
-  mod_muc: {}
+  mod_muc:
+    default_room_options:
+      mam: @ROOM_ARCHIVE@
   mod_offline: {}
   mod_ping: {}
   mod_privacy: {}

@@ -10,7 +10,7 @@ NODES = 3
 
 
 class Cluster(Rookery):
-    """Three nodes under one process, which is what is measured; their store is not."""
+    """Three nodes under one process, which is measured together with their Redis."""
 
     name = "rookery-nodes"
 
@@ -85,7 +85,7 @@ class Cluster(Rookery):
         first, *others = (f"127.0.0.1:{port}" for port in self.clients)
         arguments = super().bench_arguments(mode)
         arguments[1] = first
-        return [*arguments, "--nodes", ",".join(others)]
+        return [*arguments, "--nodes", ",".join(others), "--pid", str(self.redis.pid)]
 
 
 class ArchivingCluster(Cluster):

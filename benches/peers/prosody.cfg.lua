@@ -24,3 +24,4 @@ modules_enabled = {
 modules_disabled = { "s2s" }
 VirtualHost "localhost"
 Component "conference.localhost" "muc"
+  modules_enabled = { @ROOM_ARCHIVE@ }

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Puts the same load on Rookery, ejabberd, Prosody and a bare relay, and prints one table with ratios.
 
-`benches/peers/run.py` takes about ten minutes, `--quick` about two. README.md beside it says what is done.
+`benches/peers/run.py` takes about 15 minutes, `--quick` about five. README.md beside it says what is done.
 """
 
 import argparse
@@ -34,8 +34,10 @@ Reports = dict[str, dict[str, dict]]
 def main() -> int:
     options = parse()
     length = QUICK if options.quick else FULL
-    wanted = [each for each in SCENARIOS
-              if (each.quick or not options.quick) and (not options.only or any(word in each.name for word in options.only))]
+    wanted = [each for each in SCENARIOS if (each.quick or not options.quick)
+              and (any(word in each.name for word in options.only) if options.only else each.default)]
+    prefixes = {each.group for each in wanted} | {each.beside[0] for each in wanted if each.beside}
+    groups = [group for group in length.groups() if group.prefix in prefixes]
     if not options.no_build:
         subprocess.run(["cargo", "build", "--quiet", "--release", "--package", "rookery-server", "--package", "rookery-bench",
                         "--bin", "rookery", "--example", "relay"], cwd=ROOT, check=True)
@@ -47,7 +49,7 @@ def main() -> int:
     notes: list[str] = []
     try:
         for name in options.servers:
-            server = SERVERS[name](folder / name, length.groups())
+            server = SERVERS[name](folder / name, groups)
             print(f"{name}: {server.version()}", flush=True)
             reports[name] = measure(server, wanted, length, notes)
     finally:
@@ -92,11 +94,14 @@ def measure(server: Server, wanted: list[Scenario], length: Length, notes: list[
             keys = " ".join(f"{key}={Path(value).name if '/' in value else value}" for key, value in server.keys(False).items())
             print(f"  {EXAMPLE.relative_to(ROOT)} as shipped, but {keys}")
             print("  and listener.c2s.starttls=off for what is measured without TLS")
-        up: tuple[bool, bool] | None = None
-        for scenario in wanted:
+            print("  and archive.enabled=true for phones and archived chat")
+        up: tuple[bool, bool, bool] | None = None
+        # Archiving scenarios run last, so that the data they leave does not affect the others.
+        for scenario in sorted(wanted, key=lambda each: each.archives):
             if not server.speaks_xmpp and not scenario.for_relay:
                 continue
-            state = (scenario.plain, scenario.fresh)
+            server.archives = type(server).archives or scenario.archives
+            state = (scenario.plain, scenario.fresh, server.archives)
             if up != state or scenario.fresh:
                 server.stop()
                 server.start(scenario.plain)
@@ -137,7 +142,7 @@ def table(wanted: list[Scenario], reports: Reports) -> str:
 
 def ratios(figure: scenarios.Figure, values: dict[str, float | None]) -> list[str]:
     own, relay = values.get("rookery"), values.get("relay")
-    peers = [value for name, value in values.items() if name not in ("rookery", "relay") and value]
+    peers = [value for name, value in values.items() if not name.startswith(("rookery", "relay")) and value]
     best = (max if figure.more_is_better else min)(peers, default=None)
     against = own / best if figure.more_is_better and own and best else best / own if own and best else None
     limit = figure.budget

@@ -3,7 +3,7 @@
 import json
 import subprocess
 import tempfile
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Callable
 
@@ -24,7 +24,8 @@ class Length:
     users: int
 
     def groups(self) -> list[Group]:
-        return [Group("chat", 200, 0), Group("ring", 200, CONTACTS), Group("user", self.users, CONTACTS)]
+        return [Group("chat", 200, 0), Group("ring", 200, CONTACTS), Group("user", self.users, CONTACTS),
+                Group("phone", 200, CONTACTS), Group("acked", 200, 0), Group("occupant", 2000, 0)]
 
     def arguments(self) -> list[str]:
         return ["--seconds", str(self.seconds), "--warm-up", str(self.warm_up), "--settle", str(self.settle)]
@@ -60,6 +61,14 @@ class Scenario:
     fresh: bool = False
     plain: bool = False
     quick: bool = True
+    #: Whether it runs without `--only`.
+    default: bool = True
+    #: Whether every server archives messages for it.
+    archives: bool = False
+    #: Replaces `Length.settle`, for loads whose backlog a slow server needs longer to deliver.
+    settle: int | None = None
+    #: Multiplies the warm-up and the measurement, for operations that take seconds on a saturated server.
+    stretch: int = 1
     #: What else goes on meanwhile, by the accounts of another group.
     beside: tuple[str, list[str]] | None = None
 
@@ -100,6 +109,15 @@ def idle_figures(budget: float) -> list[Figure]:
 
 
 SCENARIOS = [
+    Scenario("phones, 100/s", ["phones", "--contacts", str(CONTACTS), "--rate", "100"], "phone",
+             [Figure("p50, ms", percentile("p50")), Figure("p99, ms", percentile("p99")), Figure("CPU, ms per 1000", cpu)],
+             quick=False, archives=True, settle=30),
+    Scenario("phones, closed loop", ["phones", "--contacts", str(CONTACTS)], "phone",
+             [Figure("CPU, ms per 1000", cpu), Figure("actions/s", rate, more_is_better=True)],
+             archives=True, settle=30, stretch=4),
+    Scenario("archived chat with XEP-0198", ["chat", "--in-flight", "10", "--stream-management"], "acked",
+             [Figure("CPU, ms per 1000", cpu), Figure("messages/s", rate, more_is_better=True)],
+             default=False, archives=True, settle=30),
     Scenario("login over TLS", ["login"], "user",
              [Figure("CPU, ms each", cpu_each, budget=0.3), Figure("logins/s", rate, more_is_better=True)],
              for_relay=True),
@@ -125,6 +143,10 @@ SCENARIOS = [
     Scenario("a room of 200", ["rooms", "--size", "200"], "chat",
              [Figure("CPU, ms per 1000", cpu), Figure("deliveries/s", rate, more_is_better=True),
               Figure("p99, ms", percentile("p99"))]),
+    Scenario("10 rooms of 200, 2 in flight", ["rooms", "--size", "200", "--in-flight", "2"], "occupant",
+             [Figure("CPU, ms per 1000", cpu), Figure("deliveries/s", rate, more_is_better=True),
+              Figure("p99, ms", percentile("p99"))],
+             default=False, settle=60),
     Scenario("idle over TLS", ["idle"], "user", idle_figures(16), for_relay=True, fresh=True),
     Scenario("idle without TLS", ["idle"], "user", idle_figures(6), for_relay=True, fresh=True, plain=True),
 ]
@@ -137,6 +159,8 @@ class Failed(Exception):
 def run(scenario: Scenario, server: Server, length: Length) -> dict:
     """Runs a scenario against a server that is up, and gives the report."""
     mode = "plain" if scenario.plain else "starttls"
+    length = replace(length, seconds=length.seconds * scenario.stretch, warm_up=length.warm_up * scenario.stretch,
+                     settle=scenario.settle or length.settle)
     beside = None
     try:
         if scenario.beside:

@@ -201,7 +201,7 @@ class Ejabberd(Server):
 
     def command(self, plain: bool) -> list[str]:
         archive = "  mod_mam:\n    default: always" if self.archives else ""
-        self.fill("ejabberd.yml", archive=archive)
+        self.fill("ejabberd.yml", archive=archive, room_archive="true" if self.archives else "false")
         command = ["erl", "+K", "true", "+P", "250000", "-noinput", "-mnesia", "dir", f'"{self.directory}/mnesia"',
                    "-ejabberd", "log_rotate_count", "0", "-s", "ejabberd"]
         if self.imports:
@@ -229,7 +229,9 @@ class Prosody(Server):
 
     def command(self, plain: bool) -> list[str]:
         archive = '"mam";' if self.archives else ""
-        return ["prosody", "-F", "--config", str(self.fill("prosody.cfg.lua", tuning=self.tuning, archive=archive))]
+        room_archive = '"muc_mam";' if self.archives else ""
+        config = self.fill("prosody.cfg.lua", tuning=self.tuning, archive=archive, room_archive=room_archive)
+        return ["prosody", "-F", "--config", str(config)]
 
     def seed(self) -> None:
         write_prosody(self.directory / "data", self.groups)
