@@ -21,6 +21,9 @@ use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
 
+/// Maximum rows in one call of the append script, which blocks Redis while it runs.
+const MAX_ROWS_PER_SCRIPT: usize = 32;
+
 impl RedisStore {
     /// Opens an account's message log for the actor with this epoch (fencing token), and locks out earlier actors.
     pub(super) async fn open_log(
@@ -107,16 +110,28 @@ impl RedisStore {
         rows: Vec<(usize, &NewMessageRow)>,
     ) -> Result<Vec<(usize, AppendOutcome)>, StoreError> {
         let keys = self.dispatcher.keys(account);
+        let group = |row: &NewMessageRow| {
+            (
+                row.epoch,
+                row.message.purpose.is_archived(),
+                row.message.purpose.is_owed(),
+            )
+        };
         let commands = rows
-            .iter()
-            .map(|(_, row)| self.append_command(row, &keys))
+            .chunk_by(|(_, a), (_, b)| group(a) == group(b))
+            .flat_map(|alike| alike.chunks(MAX_ROWS_PER_SCRIPT))
+            .filter_map(|alike| self.append_command(alike, &keys))
             .collect();
         let values = self
             .dispatcher
             .write(&keys, commands, FullQueuePolicy::Overfill)
             .await?;
         let (mut results, mut listed) = (Vec::with_capacity(rows.len()), true);
-        for (value, (place, _)) in values.into_iter().zip(rows) {
+        let lists = values
+            .into_iter()
+            .map(reply::list)
+            .collect::<Result<Vec<_>, _>>()?;
+        for (value, (place, _)) in lists.into_iter().flatten().zip(rows) {
             let answer = AppendScriptReply::read(&reply::text(value)?)?;
             listed &= answer.listed;
             results.push((place, answer.appended));
@@ -139,31 +154,42 @@ impl RedisStore {
             .map(drop)
     }
 
-    fn append_command(&self, row: &NewMessageRow, keys: &RedisKeyBuilder) -> Cmd {
-        let (id, message) = (row.id, &row.message);
-        let mut names = vec!["home", "seen:0", "seen:1"];
-        let mut index = String::new();
-        if message.purpose.is_archived() {
-            names.push("rows");
-            index = place::index_entry(&message.with, id.order(), message.origin);
+    /// Builds one script call for rows with the same epoch and purpose. `None` if there are no rows.
+    fn append_command(
+        &self,
+        rows: &[(usize, &NewMessageRow)],
+        keys: &RedisKeyBuilder,
+    ) -> Option<Cmd> {
+        let (_, first) = rows.first()?;
+        let purpose = &first.message.purpose;
+        let target = if purpose.is_archived() {
+            "rows"
         } else {
-            names.push("waiting");
-        }
-        if message.purpose.is_owed() {
-            names.push("owed");
-        }
-        let names: Vec<String> = names.into_iter().map(|name| keys.key(name)).collect();
+            "waiting"
+        };
+        let names = ["home", "seen:0", "seen:1", target]
+            .into_iter()
+            .chain(purpose.is_owed().then_some("owed"));
+        let names: Vec<String> = names.map(|name| keys.key(name)).collect();
         let mut command = self.dispatcher.scripts.append.call(&names);
-        let StanzaDedupId { session, count } = message.ingress;
-        command
-            .arg(hex_digits(row.epoch))
-            .arg(hex_digits(session) + &hex_digits(count))
-            .arg(id.to_string())
-            .arg(place::stream_id(id.order()))
-            .arg(index)
-            .arg(RedisMessageRow::of(row).to_record())
-            .arg(id.time().saturating_sub(message.received));
-        command
+        command.arg(hex_digits(first.epoch));
+        for (_, row) in rows {
+            let StanzaDedupId { session, count } = row.message.ingress;
+            command.arg(hex_digits(session) + &hex_digits(count));
+        }
+        for (_, row) in rows {
+            let (id, message) = (row.id, &row.message);
+            let index = purpose
+                .is_archived()
+                .then(|| place::index_entry(&message.with, id.order(), message.origin));
+            command
+                .arg(id.to_string())
+                .arg(place::stream_id(id.order()))
+                .arg(index.unwrap_or_default())
+                .arg(RedisMessageRow::of(row).to_record())
+                .arg(id.time().saturating_sub(message.received));
+        }
+        Some(command)
     }
 }
 

@@ -36,6 +36,11 @@ impl MessageLog for RedisStore {
         self.append_all(&rows).await
     }
 
+    /// In a Redis Cluster, one failed server would fail the messages of the other servers' accounts too.
+    fn commits_across_entities(&self) -> bool {
+        !self.dispatcher.dialer.is_cluster()
+    }
+
     async fn confirm(
         &self,
         account: &BareJid,

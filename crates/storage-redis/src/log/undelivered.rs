@@ -15,6 +15,9 @@ use crate::store::RedisStore;
 /// Maximum undelivered messages that one script call reads.
 const MAX_SCAN: usize = 4096;
 
+/// Maximum ids in one call of the confirm script. Lua's `unpack` fails at about 8000 values.
+const MAX_CONFIRMED_PER_SCRIPT: usize = 1000;
+
 impl RedisStore {
     /// Marks stored messages as delivered.
     pub(super) async fn confirm_rows(
@@ -26,16 +29,16 @@ impl RedisStore {
             return Ok(());
         }
         let keys = self.dispatcher.keys(account);
-        let mut command = self
-            .dispatcher
-            .scripts
-            .confirm
-            .call(&["owed", "waiting", "replaced"].map(|name| keys.key(name)));
-        for row in rows {
-            command.arg(row.to_string());
-        }
+        let names = ["owed", "waiting", "replaced"].map(|name| keys.key(name));
+        let commands = rows.chunks(MAX_CONFIRMED_PER_SCRIPT).map(|rows| {
+            let mut command = self.dispatcher.scripts.confirm.call(&names);
+            for row in rows {
+                command.arg(row.to_string());
+            }
+            command
+        });
         self.dispatcher
-            .write(&keys, vec![command], FullQueuePolicy::Overfill)
+            .write(&keys, commands.collect(), FullQueuePolicy::Overfill)
             .await
             .map(drop)
     }

@@ -1,20 +1,18 @@
--- Appends a row to the log of an account, once for each ingress id.
--- KEYS: home, seen:0, seen:1; rows, or waiting if it is in no archive; owed if it is.
--- ARGV: epoch; ingress id; row id; its place in the stream; its entry in the index ('' in no archive); record; by how many
--- milliseconds the id is ahead of its message.
--- Answers f<epoch> (fenced), r<listed><id> (duplicate), o<listed><last id> (out of order) or a<listed><id> (appended).
+-- Appends rows to the log of an account, once for each ingress id.
+-- KEYS: home, seen:0, seen:1; rows if they are archived, else waiting; owed if they are undelivered.
+-- ARGV: epoch; the ingress id of each row; then for each row: its id, its stream id, its index entry ('' if it is not
+-- archived), its record, and by how many milliseconds its id is ahead of its message.
+-- Answers for each row f<epoch> (fenced), r<listed><id> (duplicate), o<listed><last id> (out of order) or a<listed><id>
+-- (appended).
 
--- The time of an id is its first 44 bits. Times are compared and never texts: how Lua sorts these is up to the locale.
-local function time(id)
-  return tonumber(string.sub(id, 1, 11), 16) or -1
+-- Returns the time and the sequence number of an id. Ids are not compared as text, whose order depends on the locale.
+local function split(id)
+  return tonumber(string.sub(id, 1, 11), 16) or -1, tonumber(string.sub(id, 12, 16), 16)
 end
-local function sequence(id)
-  return tonumber(string.sub(id, 12, 16), 16)
-end
+local count = (#ARGV - 1) / 6
 local home = redis.call('HMGET', KEYS[1], 'epoch', 'last', 'listed', 'indexed', 'ahead')
-local last, listed = home[2] or '', home[3] or '0'
-local id, at, index = ARGV[3], ARGV[4], ARGV[5]
-local ms, ahead = time(id), tonumber(ARGV[7])
+local epoch, last, listed, ahead = home[1] or '0000000000000000', home[2] or '', home[3] or '0', home[5] or '0'
+local last_ms, last_sequence = split(last)
 -- Ingress ids are written into one of two hashes for an hour and then into the other; each expires after two hours.
 local seen, before, left = KEYS[2], KEYS[3], redis.call('TTL', KEYS[2])
 if left <= 3600 then
@@ -23,37 +21,57 @@ if left <= 3600 then
     seen, before, left = before, seen, other
   end
 end
-local again = redis.call('HGET', seen, ARGV[2]) or redis.call('HGET', before, ARGV[2])
-if again and time(again) >= math.max(ms, time(last)) - 3600000 then
-  return 'r' .. listed .. again
-end
--- What is there already is so for whoever asks again, though another home has come since.
-if (home[1] or '0000000000000000') ~= ARGV[1] then
-  return 'f' .. (home[1] or '0000000000000000')
-end
-if ms < time(last) or (ms == time(last) and sequence(id) <= sequence(last)) then
-  return 'o' .. listed .. last
-end
-if index ~= '' then
-  if not home[4] then
-    -- What is there already was written by an earlier version, which has entered it into the index.
-    local newest = redis.call('XREVRANGE', KEYS[4], '+', '-', 'COUNT', 1)[1]
-    redis.call('HSET', KEYS[1], 'indexed', newest and newest[1] or '0-0')
+local recent = redis.call('HMGET', seen, unpack(ARGV, 2, count + 1))
+local older = redis.call('HMGET', before, unpack(ARGV, 2, count + 1))
+
+local function write(id, at, index, record)
+  if index == '' then
+    return redis.call('HSET', KEYS[4], id, record)
   end
-  -- The name of the field is the entry in the index; earlier versions have 'r' there, and do not look at it.
-  redis.call('XADD', KEYS[4], at, index, ARGV[6])
-else
-  redis.call('HSET', KEYS[4], id, ARGV[6])
+  if not home[4] then
+    -- Existing rows were written by an earlier version, which has indexed them.
+    local newest = redis.call('XREVRANGE', KEYS[4], '+', '-', 'COUNT', 1)[1]
+    home[4] = redis.call('HSET', KEYS[1], 'indexed', newest and newest[1] or '0-0')
+  end
+  -- The name of the field is the index entry; earlier versions have 'r' there, and ignore it.
+  redis.call('XADD', KEYS[4], at, index, record)
 end
-if KEYS[5] then
-  redis.call('ZADD', KEYS[5], 0, id)
+
+local answers, appended, seen_fields, owed_members = {}, {}, {}, {}
+for row = 1, count do
+  local ingress, first = ARGV[row + 1], count + 5 * row - 3
+  local id, lead = ARGV[first], ARGV[first + 4]
+  local ms, sequence = split(id)
+  local again = appended[ingress] or recent[row] or older[row]
+  -- A duplicate is reported even to a fenced home.
+  if again and split(again) >= math.max(ms, last_ms) - 3600000 then
+    answers[row] = 'r' .. listed .. again
+  elseif epoch ~= ARGV[1] then
+    answers[row] = 'f' .. epoch
+  elseif ms < last_ms or (ms == last_ms and sequence <= last_sequence) then
+    answers[row] = 'o' .. listed .. last
+  else
+    -- Only the first write can fail: ids ascend, and Redis lets a script that has written exceed maxmemory.
+    write(unpack(ARGV, first, first + 3))
+    last, last_ms, last_sequence, appended[ingress] = id, ms, sequence, id
+    if lead ~= '0' and tonumber(lead) > tonumber(ahead) then
+      ahead = lead
+      redis.call('HSET', KEYS[1], 'ahead', ahead)
+    end
+    local size = #seen_fields
+    seen_fields[size + 1], seen_fields[size + 2] = ingress, id
+    owed_members[size + 1], owed_members[size + 2] = '0', id
+    answers[row] = 'a' .. listed .. id
+  end
 end
-redis.call('HSET', KEYS[1], 'last', id)
-if ahead > tonumber(home[5] or 0) then
-  redis.call('HSET', KEYS[1], 'ahead', string.format('%.0f', ahead))
+if #seen_fields > 0 then
+  if KEYS[5] then
+    redis.call('ZADD', KEYS[5], unpack(owed_members))
+  end
+  redis.call('HSET', KEYS[1], 'last', last)
+  redis.call('HSET', seen, unpack(seen_fields))
+  if left < 0 then
+    redis.call('EXPIRE', seen, 7200)
+  end
 end
-redis.call('HSET', seen, ARGV[2], id)
-if left < 0 then
-  redis.call('EXPIRE', seen, 7200)
-end
-return 'a' .. listed .. id
+return answers

@@ -175,6 +175,29 @@ pub async fn append_results_are_in_row_order(log: &impl MessageLog) -> Result<()
     Ok(())
 }
 
+/// A request may hold more messages than a backend writes at once, and duplicates of its own messages.
+pub async fn duplicates_within_a_large_request_are_stored_once(
+    log: &impl MessageLog,
+) -> Result<(), StoreError> {
+    let thrice = (1..=50)
+        .flat_map(|number| [number; 3])
+        .map(|number| with_purpose(message(number), owed()));
+    let answers = log.append_drafts(thrice.collect()).await?;
+    let rows = log.read_owed(&romeo(), None, 150).await?;
+    let expected = rows.iter().flat_map(|row| {
+        [
+            AppendOutcome::Stored(row.id),
+            AppendOutcome::Duplicate(row.id),
+            AppendOutcome::Duplicate(row.id),
+        ]
+    });
+    assert_eq!(answers, expected.collect::<Vec<_>>());
+    log.confirm(&romeo(), rows.iter().skip(1).map(|row| row.id).collect())
+        .await?;
+    assert_eq!(log.tail(&romeo()).await?.owed, 1);
+    Ok(())
+}
+
 /// An append is rejected unless it carries the epoch (fencing token) with which the message log was
 /// last opened.
 pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Result<(), StoreError> {

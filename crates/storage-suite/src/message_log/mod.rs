@@ -37,6 +37,7 @@ macro_rules! message_log_suite {
             deduplication_is_per_log
             rows_of_one_request_go_to_several_logs
             append_results_are_in_row_order
+            duplicates_within_a_large_request_are_stored_once
             appends_of_another_epoch_are_refused
             an_older_home_cannot_open_a_log
             opening_a_log_returns_its_tail
