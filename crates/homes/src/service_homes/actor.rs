@@ -56,6 +56,8 @@ pub(super) struct ServiceActor<E: ServiceStateMachine> {
     is_backing_off: bool,
     /// The actor stops once its output is sent.
     is_done: bool,
+    /// The queue will be processed once the mailbox is empty.
+    is_processing_scheduled: bool,
     timer: Option<SpawnHandle>,
 }
 
@@ -78,6 +80,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
             received_at_check: 0,
             is_backing_off: false,
             is_done: false,
+            is_processing_scheduled: false,
             timer: None,
         }
     }
@@ -382,7 +385,9 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
     fn check_idle(&mut self, context: &mut Context<Self>) {
         let is_quiet =
             std::mem::replace(&mut self.received_at_check, self.received) == self.received;
-        let is_needed = self.scheduler.is_busy() || self.usage() == ServiceUsageState::InUse;
+        let is_needed = self.is_processing_scheduled
+            || self.scheduler.is_busy()
+            || self.usage() == ServiceUsageState::InUse;
         if is_quiet && !is_needed && self.deferred.is_empty() {
             self.end(context);
         }
@@ -435,7 +440,13 @@ impl<E: ServiceStateMachine> Handler<DeliverStanza> for ServiceActor<E> {
             return;
         }
         self.queue.push_back(ServiceActorInput::Stanza(stanza));
-        self.process_queue(Vec::new(), context);
+        // actix polls futures after the mailbox, so a burst shares one store write and one write to each recipient.
+        if !std::mem::replace(&mut self.is_processing_scheduled, true) {
+            context.spawn(wrap_future(async {}).map(|(), actor: &mut Self, context| {
+                actor.is_processing_scheduled = false;
+                actor.process_queue(Vec::new(), context);
+            }));
+        }
     }
 }
 
