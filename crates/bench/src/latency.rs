@@ -11,6 +11,7 @@ const MAX_NANOSECONDS: u64 = 60_000_000_000;
 /// A distribution of durations, exact to 1 %.
 #[derive(Clone, Debug)]
 pub(crate) struct LatencyHistogram {
+    /// Allocated on first use, because it takes 30 KiB and each simulated user has one.
     histogram: Option<Histogram<u64>>,
 }
 
@@ -31,11 +32,13 @@ pub struct LatencyPercentiles {
 
 impl LatencyHistogram {
     pub(crate) fn new() -> Self {
-        let histogram = Histogram::new_with_bounds(1, MAX_NANOSECONDS, 2).ok();
-        Self { histogram }
+        Self { histogram: None }
     }
 
     pub(crate) fn record(&mut self, duration: Duration) {
+        if self.histogram.is_none() {
+            self.histogram = Histogram::new_with_bounds(1, MAX_NANOSECONDS, 2).ok();
+        }
         if let Some(histogram) = &mut self.histogram {
             histogram.saturating_record(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
         }
@@ -46,6 +49,8 @@ impl LatencyHistogram {
         if let (Some(histogram), Some(other)) = (&mut self.histogram, &other.histogram) {
             // Both histograms have the same bounds, so merging cannot fail.
             histogram.add(other).unwrap_or_default();
+        } else if self.histogram.is_none() {
+            self.clone_from(other);
         }
     }
 
