@@ -38,6 +38,11 @@ impl FailedLogins {
         logins.push_front(login);
     }
 
+    /// Forgets the failed logins of an account.
+    pub fn remove(&self, account: &BareJid) {
+        self.0.lock().retain(|it| it.account != *account);
+    }
+
     /// Lists up to `limit` logins that pass `filter`, newest first.
     pub fn list(&self, limit: usize, filter: impl Fn(&FailedLogin) -> bool) -> Vec<FailedLogin> {
         let logins = self.0.lock();

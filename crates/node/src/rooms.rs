@@ -44,6 +44,7 @@ fn to_room_error(error: RoomAdminError) -> AdminError {
         RoomAdminError::NoRoom(_)
         | RoomAdminError::Exists(_)
         | RoomAdminError::NoDomain(_)
+        | RoomAdminError::LastOwner(_)
         | RoomAdminError::Refused(_) => AdminError::refused(text),
         RoomAdminError::Closed | RoomAdminError::Store(_) | RoomAdminError::TimedOut => {
             AdminError::failed(text)

@@ -86,3 +86,17 @@ impl NodeQuery for ListFailedLogins {
         rows.collect()
     }
 }
+
+/// Forgets the failed logins of a deleted account, which include its user's addresses.
+#[derive(Serialize, Deserialize)]
+pub(super) struct DiscardFailedLogins(pub(super) BareAddress);
+
+impl NodeQuery for DiscardFailedLogins {
+    type Row = ();
+    const NAME: &'static str = "discard_failed_logins";
+
+    fn answer(&self, node: &LocalNode, _: u64) -> Vec<()> {
+        node.failed_logins.remove(&self.0.0);
+        Vec::new()
+    }
+}

@@ -126,6 +126,7 @@ pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
     AnyNodeQuery::of::<host_removal::CloseHostSessions>(),
     AnyNodeQuery::of::<host_removal::HasHostSessions>(),
     AnyNodeQuery::of::<failed_logins::ListFailedLogins>(),
+    AnyNodeQuery::of::<failed_logins::DiscardFailedLogins>(),
     AnyNodeQuery::of::<motd::ReloadMessages>(),
     AnyNodeQuery::of::<ListStreams>(),
     AnyNodeQuery::of::<CloseStreams>(),

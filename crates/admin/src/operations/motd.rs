@@ -31,7 +31,7 @@ impl Operation for SetMotd {
     const SPEC: OperationSpec = OperationSpec::write("set_motd", "done", ADMINS)
         .host_field("host")
         .command("motd", "set")
-        .message("message of {host} set");
+        .message("login message of {host} set");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         let records = cx.accounts.host_records(cx.host(&self.host)?.domain());
@@ -123,7 +123,7 @@ impl Operation for DeleteMotd {
     const SPEC: OperationSpec = OperationSpec::write("delete_motd", "done", ADMINS)
         .host_field("host")
         .command("motd", "delete")
-        .message("message of {host} deleted");
+        .message("login message of {host} deleted");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         let records = cx.accounts.host_records(cx.host(&self.host)?.domain());

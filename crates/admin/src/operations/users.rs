@@ -3,6 +3,7 @@
 use rookery_auth::{AccountError, NewAccount};
 use rookery_stanza::BareJid;
 
+use super::failed_logins::DiscardFailedLogins;
 use super::prelude::*;
 use super::trace::DiscardTrace;
 use crate::values::{DomainName, Secret};
@@ -75,8 +76,12 @@ impl Operation for DeleteUser {
         // was already gone: an earlier deletion may have been interrupted before that update.
         cx.end_sessions(&account).await;
         deleted?;
-        // A trace is only in memory, so there is none without a running server.
-        drop(cx.on_all_nodes(DiscardTrace(BareAddress(account))).await);
+        // Traces and failed logins are only in memory, so there are none without a running server.
+        let account = BareAddress(account);
+        drop(tokio::join!(
+            cx.on_all_nodes(DiscardTrace(account.clone())),
+            cx.on_all_nodes(DiscardFailedLogins(account))
+        ));
         Ok(Done {})
     }
 }

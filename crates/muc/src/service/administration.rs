@@ -47,6 +47,9 @@ pub enum RoomAdminError {
     /// The domain does not serve rooms.
     #[error("{0} is not a MUC domain; see muc.domains for the domains that serve rooms")]
     NoDomain(String),
+    /// The change would leave the room without an owner (XEP-0045 §10.4).
+    #[error("{0} is the room's only owner: name another owner first, or destroy the room")]
+    LastOwner(BareJid),
     /// The room answers the request with an error.
     #[error("the room refuses the request: {0}")]
     Refused(Box<StanzaError>),
@@ -210,11 +213,18 @@ impl MucService {
         user: &BareJid,
         affiliation: Affiliation,
     ) -> Result<(), RoomAdminError> {
-        self.read(room).await?;
+        let mut copy = self.read(room).await?;
         let item = Element::new("item", ns::ADMIN)
             .with_attribute("jid", user.to_string())
             .with_attribute("affiliation", affiliation.as_str());
-        self.send_request(room, Element::new("query", ns::ADMIN).with_child(item))?;
+        let query = Element::new("query", ns::ADMIN).with_child(item);
+        match self.ask_copy(&mut copy, IqType::Set, query.clone()) {
+            Err(RoomAdminError::Refused(error)) if error.condition == Condition::Conflict => {
+                return Err(RoomAdminError::LastOwner(user.clone()));
+            }
+            other => other?,
+        };
+        self.send_request(room, query)?;
         let is_set = async {
             while self.read(room).await?.affiliation_of(user) != affiliation {
                 sleep(POLL_INTERVAL).await;

@@ -244,3 +244,27 @@ fn change_offline_account(admin: &Server, first: &Server, second: &Server) {
     );
     assert!(run(second, "user show carol@localhost")["last_login"].is_null());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn demoting_the_only_owner_of_a_room_is_refused_with_the_reason() {
+    let server = Server::start(options()).await.unwrap();
+    run(
+        &server,
+        &format!("room create {ROOM} --owner alice@localhost"),
+    );
+    for affiliation in ["admin", "member", "none", "outcast"] {
+        let (code, _, error) = try_run(
+            &server,
+            &format!("room affiliations {ROOM} alice@localhost {affiliation}"),
+        );
+        assert!(code == 3 && error.contains("only owner"), "{error}");
+    }
+    run(
+        &server,
+        &format!("room affiliations {ROOM} bob@localhost owner"),
+    );
+    run(
+        &server,
+        &format!("room affiliations {ROOM} alice@localhost outcast"),
+    );
+}

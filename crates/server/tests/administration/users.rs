@@ -203,3 +203,17 @@ async fn only_accounts_without_any_sign_of_use_are_removed_and_only_if_confirmed
         json!(["alice@localhost", "bob@localhost", "fresh@localhost"])
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_an_account_erases_its_failed_logins() {
+    let server = Server::start(options()).await.unwrap();
+    let trust = server.trust(&[]).unwrap();
+    for user in ["alice", "bob"] {
+        let login =
+            rookery_testkit::Client::log_in(server.c2s, &trust, user, "localhost", "wrong", "pc");
+        login.await.unwrap_err();
+    }
+    run(&server, "user delete alice@localhost");
+    let failed = run(&server, "session failed-logins");
+    assert_eq!(column(&failed["logins"], "jid"), ["bob@localhost"]);
+}
