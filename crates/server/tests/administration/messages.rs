@@ -247,6 +247,7 @@ fn change_offline_account(admin: &Server, first: &Server, second: &Server) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn demoting_the_only_owner_of_a_room_is_refused_with_the_reason() {
+    const ROOM: &str = "den@conference.localhost";
     let server = Server::start(options()).await.unwrap();
     run(
         &server,

@@ -181,7 +181,7 @@ pub async fn duplicates_within_a_large_request_are_stored_once(
 ) -> Result<(), StoreError> {
     let thrice = (1..=50)
         .flat_map(|number| [number; 3])
-        .map(|number| with_purpose(message(number), owed()));
+        .map(|number| with_purpose(message(number), &owed()));
     let answers = log.append_drafts(thrice.collect()).await?;
     let rows = log.read_owed(&romeo(), None, 150).await?;
     let expected = rows.iter().flat_map(|row| {

@@ -461,7 +461,7 @@ fn traces(lines: &mut GoldenBytesChecker) {
 }
 
 fn failure_timeout(lines: &mut GoldenBytesChecker) {
-    lines.add(crate::leases::RenewRequest {
+    lines.add(RenewRequest {
         unreachable: Vec::new(),
         failure_timeout_seconds: 5,
     });
