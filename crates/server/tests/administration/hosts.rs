@@ -150,12 +150,6 @@ async fn a_host_is_added_changed_and_removed_on_all_nodes() {
         assert_eq!(node.metric("rookery_hosts").await.unwrap(), Some(2.0));
     }
 
-    assert_eq!(
-        run(second, "user list shop.example")["users"],
-        json!(["eve@shop.example"])
-    );
-    assert_ne!(try_run(second, "user list conference.shop.example").0, 0);
-
     // The data returns with the host, which now has the development certificate.
     assert!(
         run(second, "host add shop.example")
@@ -303,4 +297,21 @@ async fn removing_a_host_with_anonymous_users_needs_confirmation() {
     assert!(code != 0 && error.contains("anonymous users"), "{error}");
     run(&server, "host remove shop.example --yes");
     expect(&mut guest, "host-gone").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_accounts_of_a_removed_host_are_listed_but_not_its_rooms() {
+    let server = Server::start(options()).await.unwrap();
+    run(&server, "host add shop.example");
+    add_eve(&server);
+    run(
+        &server,
+        "room create den@conference.shop.example --owner eve@shop.example",
+    );
+    run(&server, "host remove shop.example --yes");
+    assert_eq!(
+        run(&server, "user list shop.example")["users"],
+        json!(["eve@shop.example"])
+    );
+    assert_ne!(try_run(&server, "user list conference.shop.example").0, 0);
 }

@@ -1,17 +1,19 @@
 //! The actor of one room or pubsub service: it runs a [`ServiceStateMachine`] on the [`StoreJobScheduler`], and does the I/O.
 
+mod handlers;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::wrap_future;
-use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle};
+use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, SpawnHandle};
 use futures_util::FutureExt;
-use rookery_delivery::{ServiceStanza, StanzaSourceNode, UnreachableReason};
+use rookery_delivery::{ServiceStanza, StanzaSourceNode};
 use rookery_stanza::BareJid;
 use rookery_storage::{FencedStoreWriter, StoreError, WriteFencingToken};
 
-use super::input::{DeliverEvent, DeliverStanza, NodesChanged, ServiceActorInput};
+use super::input::ServiceActorInput;
 use super::{
     ServiceActors, ServiceCloseProgress, ServiceOutput, ServiceStateMachine, ServiceUsageState,
     StoredServiceState,
@@ -424,53 +426,5 @@ impl<E: ServiceStateMachine> Actor for ServiceActor<E> {
 
     fn started(&mut self, context: &mut Self::Context) {
         context.run_interval(IDLE_INTERVAL, Self::check_idle);
-    }
-}
-
-impl<E: ServiceStateMachine> Handler<DeliverStanza> for ServiceActor<E> {
-    type Result = ();
-
-    fn handle(&mut self, DeliverStanza(stanza): DeliverStanza, context: &mut Self::Context) {
-        self.received += 1;
-        if self.queue.len() >= E::MAX_QUEUED {
-            let inlet = &self.homes.environment.inlet;
-            context.wait(wrap_future(
-                inlet.returned(vec![stanza], UnreachableReason::NotReading),
-            ));
-            return;
-        }
-        self.queue.push_back(ServiceActorInput::Stanza(stanza));
-        // actix polls futures after the mailbox, so a burst shares one store write and one write to each recipient.
-        if !std::mem::replace(&mut self.is_processing_scheduled, true) {
-            context.spawn(wrap_future(async {}).map(|(), actor: &mut Self, context| {
-                actor.is_processing_scheduled = false;
-                actor.process_queue(Vec::new(), context);
-            }));
-        }
-    }
-}
-
-impl<E: ServiceStateMachine> Handler<DeliverEvent<E::Event>> for ServiceActor<E> {
-    type Result = ();
-
-    fn handle(&mut self, DeliverEvent(event): DeliverEvent<E::Event>, context: &mut Self::Context) {
-        self.received += 1;
-        if self.queue.len() < E::MAX_QUEUED {
-            self.queue
-                .push_back(ServiceActorInput::ExternalEvent(event));
-            self.process_queue(Vec::new(), context);
-        }
-    }
-}
-
-impl<E: ServiceStateMachine> Handler<NodesChanged> for ServiceActor<E> {
-    type Result = ();
-
-    fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
-        self.received += 1;
-        if !matches!(self.queue.back(), Some(ServiceActorInput::NodesChanged)) {
-            self.queue.push_back(ServiceActorInput::NodesChanged);
-        }
-        self.process_queue(Vec::new(), context);
     }
 }
