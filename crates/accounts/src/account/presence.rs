@@ -452,16 +452,9 @@ impl Account {
 
 /// Parses the priority of a presence stanza (RFC 6121 §4.7.2.3); 0 if it has none.
 fn priority(stanza: &Stanza) -> Result<i8, ()> {
-    const NAME: &str = "priority";
-    if !stanza.has(NAME, ns::CLIENT) {
-        return Ok(0);
-    }
-    match stanza.child(NAME, ns::CLIENT) {
-        Ok(Some(element)) => match element.text().trim() {
-            "" => Ok(0),
-            text => text.parse().map_err(drop),
-        },
-        Ok(None) => Ok(0),
-        Err(_) => Err(()),
+    let text = stanza.child_text("priority", ns::CLIENT).map_err(drop)?;
+    match text.unwrap_or_default().trim() {
+        "" => Ok(0),
+        text => text.parse().map_err(drop),
     }
 }

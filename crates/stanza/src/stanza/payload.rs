@@ -1,5 +1,7 @@
 //! Access to a stanza's payload: parsing, adding and removing children.
 
+use std::borrow::Cow;
+
 use super::content::PayloadNames;
 use super::{PayloadName, Stanza};
 use crate::ns;
@@ -21,6 +23,9 @@ impl Stanza {
     /// # Errors
     /// Never fails for a parsed stanza, whose payload has already been checked.
     pub fn children(&self) -> Result<Vec<Element>, XmlError> {
+        if self.content.attributes().is_empty() {
+            return self.names().iter().map(|it| self.read(it)).collect();
+        }
         Ok(self.to_element()?.into_children().collect())
     }
 
@@ -43,6 +48,25 @@ impl Stanza {
         // stanza.
         let mut children = self.to_element()?.into_children();
         Ok(children.find(|child| child.is(name, namespace)))
+    }
+
+    /// The text of the first child of this name.
+    ///
+    /// # Errors
+    /// As for [`children`](Self::children).
+    pub fn child_text(
+        &self,
+        name: &str,
+        namespace: &str,
+    ) -> Result<Option<Cow<'_, str>>, XmlError> {
+        let child = self.names().iter().find(|it| it.is(name, namespace));
+        let xml = child.and_then(|it| self.payload().get(it.range()));
+        if let Some(text) = xml.and_then(|xml| literal_text(xml, name)) {
+            return Ok(Some(text.into()));
+        }
+        Ok(self
+            .child(name, namespace)?
+            .map(|it| it.text().to_string().into()))
     }
 
     /// Parses the children that have this name. Returns one entry per child of the stanza, in
@@ -136,8 +160,51 @@ impl Stanza {
     }
 }
 
+/// The text of `<name>text</name>`, if it needs no parsing.
+fn literal_text<'a>(xml: &'a [u8], name: &str) -> Option<&'a str> {
+    let rest = xml
+        .strip_prefix(b"<")?
+        .strip_prefix(name.as_bytes())?
+        .strip_prefix(b">")?;
+    let (text, end) = rest.split_at(rest.iter().position(|it| b"<&\r".contains(it))?);
+    str::from_utf8(text).ok().filter(|_| end.starts_with(b"</"))
+}
+
 /// The namespaces for parsing a payload if the stanza's start tag declares none: only the default,
 /// `jabber:client`.
 fn content_namespaces() -> StreamNamespaces {
     StreamNamespaces::with_default(ns::CLIENT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn children_and_their_text_equal_those_of_the_whole_tree() {
+        for declaration in ["", " xmlns:c='jabber:client'"] {
+            for start in ["<status>", "<status >", "<status a='>'>"] {
+                for text in [
+                    "",
+                    " ü ",
+                    "a&amp;b",
+                    "a\r\nb",
+                    "a<![CDATA[<]]>",
+                    "a<b>c</b>d",
+                ] {
+                    let xml = format!(
+                        "<presence{declaration}> <x xmlns='x'/>{start}{text}</status></presence>"
+                    );
+                    let stanza = Stanza::parse_trusted(xml.into()).unwrap();
+                    let expected: Vec<_> = stanza.to_element().unwrap().into_children().collect();
+                    assert_eq!(stanza.children().unwrap(), expected);
+                    assert_eq!(
+                        stanza.child_text("status", ns::CLIENT).unwrap().unwrap(),
+                        expected[1].text()
+                    );
+                    assert_eq!(stanza.child_text("x", ns::CLIENT).unwrap(), None);
+                }
+            }
+        }
+    }
 }

@@ -87,6 +87,8 @@ impl ShardSessions {
                 }
                 if port.outgoing.is_empty() {
                     self.unflushed.push(session);
+                    // Most batches have one stanza, and `push` would allocate for four.
+                    port.outgoing.reserve_exact(1);
                 }
                 port.outgoing.push(delivery);
             }
