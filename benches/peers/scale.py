@@ -5,6 +5,7 @@ import argparse
 import json
 import subprocess
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -25,12 +26,11 @@ def sessions(group: NodeGroup, nodes: range) -> float:
     return sum(group.metric(it, "rookery_sessions") for it in nodes)
 
 
-def connect(group: NodeGroup, nodes: range, users: range) -> None:
-    """Logs the users in, from a source address of their own, and leaves them connected."""
-    expected = sessions(group, nodes) + len(users)
+def connect(group: NodeGroup, nodes: range, users: range, expected: Callable[[], int]) -> None:
+    """Logs the users in, from a source address of their own, and waits until the nodes have the expected sessions."""
     options = f"--rate 1 --seconds 3600 --parallel 128 --source 127.0.1.{len(group.children)}"
     generator = group.chat(nodes, users, options)
-    until("logins", lambda: generator.poll() is not None or sessions(group, nodes) >= expected, 300)
+    until("logins", lambda: generator.poll() is not None or sessions(group, nodes) >= expected(), 300)
     if generator.returncode is not None:
         raise SystemExit("some users could not log in")
 
@@ -57,7 +57,7 @@ def measure(group: NodeGroup, per_node: int) -> None:
     group.add_accounts(len(CHATTERS) + total)
     empty = resident_kib(group)
     for node in nodes:
-        connect(group, range(node, node + 1), users_of(node, per_node))
+        connect(group, range(node, node + 1), users_of(node, per_node), lambda: per_node)
     time.sleep(5)
     print(f"{len(nodes)} nodes, {total} sessions: {(resident_kib(group) - empty) / total:.1f} KiB per session")
     pids = " ".join(f"--pid {it.pid}" for it in group.nodes)
@@ -73,7 +73,11 @@ def kill_last(group: NodeGroup, per_node: int) -> None:
     time.sleep(4)
     start = time.monotonic()
     group.nodes[-1].kill()
-    connect(group, survivors, users_of(len(survivors), per_node))
+
+    def expected() -> int:
+        return len(group.nodes) * per_node + (len(CHATTERS) if others.poll() is None else 0)
+
+    connect(group, survivors, users_of(len(survivors), per_node), expected)
     print(f"  a node is killed: its users are back after {time.monotonic() - start:.1f} s")
     print(f"  chat of other users meanwhile: {latency(report(others))}")
 
