@@ -206,7 +206,7 @@ mod tests {
     fn a_bounce_after_the_late_departure_of_a_session_does_not_remove_its_successor() {
         let late = [(JOIN, 2), (LEAVE, 1), (BOUNCE, 0)];
         assert_eq!(play(&late, 1), (Some(SessionId(2)), true));
-        assert_eq!(play(&late, RESENT_JOIN_WINDOW_MS).0, None);
+        assert_eq!(play(&late, RESENT_JOIN_WINDOW_MS), (None, true));
         assert_eq!(play(&[(JOIN, 2), (BOUNCE, 0)], 1), (None, false));
     }
 
