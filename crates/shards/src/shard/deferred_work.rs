@@ -20,6 +20,8 @@ pub(super) enum DeferredShardWork {
     Receive(RoutedStanzas),
     /// Pass an input to an account.
     Input(BareJid, AccountInput, Option<FlowControlPermit>),
+    /// Handle an account's queued inputs.
+    Resume(BareJid),
     /// Reroute the unsent deliveries of a session that has moved to another node.
     Resend(BareJid, SessionId, Vec<SessionDelivery>),
     /// Handle a failed account load, whose background task could not be started.

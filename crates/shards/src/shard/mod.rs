@@ -201,6 +201,7 @@ impl AccountWorkerActor {
                     DeferredShardWork::Resend(account, session, batch) => {
                         self.protocol().reroute_deliveries(&account, session, batch);
                     }
+                    DeferredShardWork::Resume(account) => self.local.resume_account(&account),
                     DeferredShardWork::Loaded(loaded) => self.local.loaded(*loaded),
                     DeferredShardWork::Written(written) => self.local.written(written),
                     DeferredShardWork::ConfirmationFailed(noted) => {

@@ -10,10 +10,10 @@ use rookery_accounts::{
 use rookery_delivery::{ExceededLimit, FlowControlPermit, StanzaSourceNode};
 use rookery_stanza::{BareJid, Condition, StanzaType};
 
-use super::WorkerLocalAccounts;
 use super::message::{AccountStoreJobResult, StoreJobsFinished};
 use super::slot::LoadedAccount;
 use super::slots::AccountSlotIndex;
+use super::{DeferredShardWork, WorkerLocalAccounts};
 use crate::metrics::{FullQueueLabel, RoutingOutcome};
 
 /// How long a stanza may be queued before it bounces. Together with the store's timeout, this means
@@ -80,8 +80,12 @@ impl WorkerLocalAccounts {
             slot.home.account.expect_end(session.id);
         }
         slot.home.queue.push_back((input, cause));
-        if !slot.home.scheduler.is_busy() || slot.admits_concurrent_inputs() {
+        if !slot.home.scheduler.is_busy() {
             self.process_queue(place, None, EffectsAwaitingStoreWrite::new());
+        } else if slot.home.queue.len() == 1 && slot.admits_concurrent_inputs() {
+            // Collect the account's other inputs of this actor message first, so that they share one store job.
+            let resume = DeferredShardWork::Resume(account.clone());
+            self.dispatcher.follow_ups.push_back(resume);
         }
     }
 
@@ -224,13 +228,12 @@ impl WorkerLocalAccounts {
         }
     }
 
-    /// Continues with an account's queue, unless it waits for the store.
+    /// Continues with an account's queue, unless it must wait for the store.
     pub(super) fn resume_account(&mut self, account: &BareJid) {
         if let Some(place) = self.slots.find(account)
-            && self
-                .slots
-                .get(place)
-                .is_some_and(|slot| !slot.home.scheduler.is_busy())
+            && self.slots.get(place).is_some_and(|slot| {
+                !slot.home.scheduler.is_busy() || slot.admits_concurrent_inputs()
+            })
         {
             self.process_queue(place, None, EffectsAwaitingStoreWrite::new());
         }

@@ -398,6 +398,11 @@ impl Client {
         self.read.pop_front().unwrap()
     }
 
+    /// The number of unread deliveries in the current batch.
+    pub(super) fn left_in_batch(&self) -> usize {
+        self.read.len()
+    }
+
     /// Discards all deliveries and returns their number.
     pub(super) fn drain(&mut self) -> usize {
         self.take_all().len()

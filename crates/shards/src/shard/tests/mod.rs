@@ -6,6 +6,7 @@ mod removal;
 mod results;
 mod sessions;
 mod store;
+mod store_batching;
 mod tombstones;
 
 use std::collections::HashMap;
