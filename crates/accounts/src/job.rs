@@ -81,7 +81,9 @@ impl AccountStoreJob {
         writer: &mut MessageIdAssigner,
     ) {
         match change {
-            AccountStoreOperation::Roster(update) => self.roster = Some(update.clone()),
+            AccountStoreOperation::Roster(update) => {
+                self.roster = Some(RosterUpdate::clone(update))
+            }
             AccountStoreOperation::Append(append) => {
                 self.append
                     .push(writer.next_row(self.account.clone(), append.to_message()));
@@ -95,7 +97,9 @@ impl AccountStoreJob {
             AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
                 self.summarizes_log = true;
             }
-            AccountStoreOperation::Data(update) => self.data.push(update.clone()),
+            AccountStoreOperation::Data(update) => {
+                self.data.push(AccountRecordUpdate::clone(update))
+            }
             AccountStoreOperation::FeatureRequest(asking) => {
                 self.feature_request = asking.outcome.take();
             }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER;
+
 /// A message id's sort key is a timestamp in milliseconds followed by a counter of this many bits.
 /// If the counter overflows, it carries into the timestamp, so ids stay ordered.
 const SEQUENCE_BITS: u32 = 20;
@@ -67,7 +69,8 @@ impl StoredMessageId {
 
 impl fmt::Display for StoredMessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}{:016x}", self.order, self.salt)
+        let halves = [self.order, self.salt].map(u64::to_be_bytes);
+        f.write_str(HEXLOWER.encode_mut_str(halves.as_flattened(), &mut [0; HEX_LEN]))
     }
 }
 
@@ -81,16 +84,16 @@ impl FromStr for StoredMessageId {
     type Err = InvalidStoredMessageId;
 
     fn from_str(text: &str) -> Result<Self, InvalidStoredMessageId> {
-        let digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        if text.len() != HEX_LEN || !text.bytes().all(digit) {
+        let mut halves = [[0; 8]; 2];
+        if text.len() != HEX_LEN
+            || HEXLOWER
+                .decode_mut(text.as_bytes(), halves.as_flattened_mut())
+                .is_err()
+        {
             return Err(InvalidStoredMessageId);
         }
-        let both = u128::from_str_radix(text, 16).map_err(|_| InvalidStoredMessageId)?;
-        let half = |bits: u128| u64::try_from(bits & u128::from(u64::MAX)).unwrap_or(u64::MAX);
-        Ok(Self {
-            order: half(both >> 64),
-            salt: half(both),
-        })
+        let [order, salt] = halves.map(u64::from_be_bytes);
+        Ok(Self { order, salt })
     }
 }
 

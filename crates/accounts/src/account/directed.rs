@@ -122,13 +122,13 @@ impl Account {
 
     fn write_directed(&self, writes: Vec<AccountRecordWrite>, step: &mut AccountInputOutcome) {
         step.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
-            AccountRecordUpdate {
+            Box::new(AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes,
                 // Exempt these records from the storage quota. Their number is already bounded by
                 // the limit on each session's directed presence recipients.
                 limit: u64::MAX,
-            },
+            }),
         )));
     }
 }

@@ -69,7 +69,7 @@ impl Account {
             }
             (AccountStoreOperation::Roster(update), StoreOperationResult::Done) => {
                 self.push_to_components(&update, cx, step.next_effects());
-                self.roster.apply(update);
+                self.roster.apply(*update);
                 step.append(then);
             }
             (

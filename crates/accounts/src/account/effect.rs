@@ -114,9 +114,9 @@ pub struct StoreOperationWithEffects {
 #[derive(Debug)]
 pub(crate) enum AccountStoreOperation {
     /// Change the roster.
-    Roster(RosterUpdate),
+    Roster(Box<RosterUpdate>),
     /// Update the records that features keep for the account.
-    Data(AccountRecordUpdate),
+    Data(Box<AccountRecordUpdate>),
     /// Run the handler of an IQ request that needs the store.
     FeatureRequest(PendingFeatureIq),
     /// Append a message to the account's message log.
@@ -297,6 +297,10 @@ impl AccountInputOutcome {
 
     /// Adds a store write. Actions that are added afterwards wait for it.
     pub fn write(&mut self, write: StoreOperationWithEffects) {
+        if self.writes.is_empty() {
+            // Most inputs cause one write, and `push` would allocate for four.
+            self.writes.reserve_exact(1);
+        }
         self.writes.push((write, AccountEffects::default()));
     }
 }

@@ -104,7 +104,7 @@ impl Account {
                     self.with_requester(asker, |session| session.features().update_state(keep));
                 }
                 FeatureAction::Store(update) => {
-                    let operation = AccountStoreOperation::Data(update);
+                    let operation = AccountStoreOperation::Data(Box::new(update));
                     step.write(StoreOperationWithEffects::new(operation));
                 }
                 FeatureAction::SubscribeToPushes(topic) => {

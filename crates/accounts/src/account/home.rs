@@ -235,8 +235,7 @@ impl AccountActorState {
     ) {
         let (mut effects, redo) = (AccountEffects::default(), step.redo.take());
         if turn.is_waiting() {
-            let now = take_unordered(step, turn.sends() || redo.is_some());
-            effects.0 = std::mem::replace(&mut step.effects.0, now);
+            effects.0 = take_ordered(step, turn.sends() || redo.is_some());
         } else if step.effects.0.iter().any(AccountEffect::is_redo) {
             for again in step.effects.0.extract_if(.., |effect| effect.is_redo()) {
                 if let AccountEffect::Redo(input) = again {
@@ -292,9 +291,11 @@ impl AccountActorState {
         let (mut next, mut is_broken) =
             (EffectsAwaitingStoreWrite::with_capacity(steps.len()), false);
         for (step, cause) in steps {
-            let mut then = AccountInputOutcome::default();
-            then.append(step.effects);
-            then.redo = step.redo;
+            let mut then = AccountInputOutcome {
+                effects: step.effects,
+                writes: Vec::new(),
+                redo: step.redo,
+            };
             for (write, after) in step.writes {
                 let answer = answers.next(&write.change);
                 is_broken |= !catch_panic(|| self.account.stored(write, answer, cx, &mut then));
@@ -324,21 +325,21 @@ impl AccountActorState {
     }
 }
 
-/// Removes and returns the actions that need not wait for earlier store writes.
+/// Removes and returns the actions that must wait for earlier store writes.
 ///
 /// Delivery confirmations never wait, because later reads of the message log must see them.
 /// An outgoing message waits only behind an earlier stanza that has yet to be sent. `sends` is true
 /// if such a stanza is already waiting.
-fn take_unordered(step: &mut AccountInputOutcome, mut sends: bool) -> Vec<AccountEffect> {
-    let passes = |effect: &mut AccountEffect| match effect {
-        AccountEffect::Confirm(_) => true,
-        AccountEffect::Accepted | AccountEffect::Forward(..) => !sends,
+fn take_ordered(step: &mut AccountInputOutcome, mut sends: bool) -> Vec<AccountEffect> {
+    let waits = |effect: &mut AccountEffect| match effect {
+        AccountEffect::Confirm(_) => false,
+        AccountEffect::Accepted | AccountEffect::Forward(..) => sends,
         other => {
             sends = sends || other.sends();
-            false
+            true
         }
     };
-    step.effects.0.extract_if(.., passes).collect()
+    step.effects.0.extract_if(.., waits).collect()
 }
 
 /// Runs a state machine, and returns `false` if it panicked. The panic hook has logged the location.
@@ -360,8 +361,8 @@ mod tests {
             .push(AccountEffect::Forget(SessionId(1)));
         let rows = vec![StoredMessageId::from_halves(1, 1)];
         step.next_effects().push(AccountEffect::Confirm(rows));
-        let passed = take_unordered(&mut step, true);
-        assert!(matches!(passed[..], [AccountEffect::Confirm(_)]));
-        assert!(matches!(step.effects.0[..], [AccountEffect::Forget(_)]));
+        let held = take_ordered(&mut step, true);
+        assert!(matches!(step.effects.0[..], [AccountEffect::Confirm(_)]));
+        assert!(matches!(held[..], [AccountEffect::Forget(_)]));
     }
 }

@@ -15,7 +15,8 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::str::FromStr;
-use std::sync::Arc;
+
+use arcstr::ArcStr;
 
 pub use bare::BareJid;
 pub use prepare::{enforce_localpart, enforce_resourcepart};
@@ -89,7 +90,7 @@ impl JidPart {
 pub struct Jid {
     /// The JID is `text[..end]`. The string may be longer, because a bare JID can share it with a
     /// full JID.
-    text: Arc<str>,
+    text: ArcStr,
     /// Byte offset in `text` at which the domainpart begins; 0 if there is no localpart.
     domain: u16,
     /// Byte offset in `text` at which the domainpart, and so the bare JID, ends.
@@ -153,7 +154,7 @@ impl Jid {
 
     /// Creates a JID from normalised text, given the offsets at which its domainpart begins and
     /// ends.
-    fn of(text: Arc<str>, domain: usize, bare: usize) -> Result<Self, JidError> {
+    fn of(text: ArcStr, domain: usize, bare: usize) -> Result<Self, JidError> {
         // The offsets always fit in a `u16`, because a JID has three parts of at most 1023 octets.
         let at = |offset: usize| {
             u16::try_from(offset).map_err(|_| JidPart::Domain.fault(JidPartProblem::TooLong))
@@ -257,7 +258,7 @@ fn split_at(text: &str, separator: u8) -> Option<(&str, &str)> {
 }
 
 /// Writes the parts of an address with their separators.
-fn join(local: Option<&str>, domain: &str, resource: Option<&str>, len: usize) -> Arc<str> {
+fn join(local: Option<&str>, domain: &str, resource: Option<&str>, len: usize) -> ArcStr {
     let mut text = String::with_capacity(len);
     if let Some(local) = local {
         text.push_str(local);

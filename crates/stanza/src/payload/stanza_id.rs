@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use crate::{BareJid, Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
+use crate::{BareJid, Jid, MessageType, PayloadName, Stanza, StanzaType, StoredMessageId, ns};
 use rookery_xml::Element;
 
 /// The id that an account or a room has assigned to a stanza (§2.1).
@@ -75,9 +75,7 @@ impl StanzaId {
     /// Returns the id under which a room stored this groupchat message, from its `<stanza-id/>`. `None` unless that
     /// element has exactly the format that [`add`](Self::add) writes.
     pub fn row_of_room(stanza: &Stanza) -> Option<StoredMessageId> {
-        let rest =
-            Self::of_room(stanza)?.strip_prefix(b"<stanza-id xmlns='urn:xmpp:sid:0' id='")?;
-        let id = rest.split(|byte| *byte == b'\'').next()?;
+        let (id, _) = split_own_format(Self::of_room(stanza)?)?;
         std::str::from_utf8(id).ok()?.parse().ok()
     }
 
@@ -94,9 +92,24 @@ impl StanzaId {
 
     /// Removes each `<stanza-id/>` that claims to come from `owner`, because a sender must have
     /// forged it (XEP-0359 §3, rule 2). Ids from other entities are kept (rule 3). The payload is
-    /// parsed only if it has a `<stanza-id/>`.
+    /// parsed only if it has a `<stanza-id/>` other than a room's own.
     pub fn remove_forged(stanza: &mut Stanza, owner: &BareJid) {
-        if !stanza.has(Self::NAME, ns::STANZA_ID) {
+        let is_by_sender = |child: &PayloadName| {
+            let parts = stanza
+                .payload()
+                .get(child.range())
+                .and_then(split_own_format);
+            parts
+                .zip(stanza.from.as_ref().map(Jid::bare_str))
+                .is_some_and(|((_, by), sender)| {
+                    by == sender.as_bytes() && sender != owner.as_str()
+                })
+        };
+        let children = stanza.names().iter();
+        if children
+            .filter(|it| it.is(Self::NAME, ns::STANZA_ID))
+            .all(is_by_sender)
+        {
             return;
         }
         let Ok(ids) = stanza.children_named(Self::NAME, ns::STANZA_ID) else {
@@ -124,6 +137,13 @@ impl OriginId {
     pub fn parse(element: &Element) -> Result<Self, StanzaIdError> {
         id(element, Self::NAME).map(Self)
     }
+}
+
+/// Returns the raw `id` and `by` of a `<stanza-id/>` in the format that [`StanzaId::add`] writes.
+fn split_own_format(xml: &[u8]) -> Option<(&[u8], &[u8])> {
+    let rest = xml.strip_prefix(b"<stanza-id xmlns='urn:xmpp:sid:0' id='")?;
+    let (id, rest) = rest.split_at(rest.iter().position(|byte| *byte == b'\'')?);
+    Some((id, rest.strip_prefix(b"' by='")?.strip_suffix(b"'/>")?))
 }
 
 /// Returns the `id` attribute, after checking that the element has this name and is empty.
@@ -251,6 +271,25 @@ mod tests {
             "<forwarded xmlns='urn:xmpp:forward:0'><stanza-id xmlns='urn:xmpp:sid:0' id='1' by='juliet@capulet.lit'/></forwarded>",
         ] {
             assert_eq!(without_forged(payload), payload);
+        }
+    }
+
+    #[test]
+    fn an_id_of_the_sender_does_not_hide_a_forged_one_s3() {
+        let start = "<stanza-id xmlns='urn:xmpp:sid:0' id='1' by=";
+        for from in ["room@muc.example.com/nick", "juliet@capulet.lit/balcony"] {
+            for by in [
+                "'juliet@capulet.lit'",
+                "'&#106;uliet@capulet.lit'",
+                "'juliet@capulet.lit' x='room@muc.example.com'",
+            ] {
+                for kept in ["", ROOM_ID] {
+                    let xml = format!("<message from='{from}'>{start}{by}/>{kept}</message>");
+                    let mut stanza = Stanza::parse_trusted(xml.into()).unwrap();
+                    StanzaId::remove_forged(&mut stanza, &juliet());
+                    assert_eq!(stanza.payload(), kept.as_bytes(), "{from} {by}");
+                }
+            }
         }
     }
 

@@ -69,6 +69,6 @@ mod tests {
     #[test]
     fn stanza_fits_in_two_cache_lines() {
         let size = size_of::<Stanza>();
-        assert!(size <= 96, "{size}");
+        assert!(size <= 80, "{size}");
     }
 }

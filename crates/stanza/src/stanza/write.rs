@@ -24,7 +24,9 @@ impl Stanza {
             attribute(" id='", id, out);
         }
         if let Some(type_name) = self.kind.type_name() {
-            attribute(" type='", type_name, out);
+            out.extend_from_slice(b" type='");
+            out.extend_from_slice(type_name.as_bytes());
+            out.push(b'\'');
         }
         if let Some(lang) = &self.lang {
             attribute(" xml:lang='", lang, out);

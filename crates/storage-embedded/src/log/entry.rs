@@ -147,26 +147,20 @@ impl MessageLogEntry {
 
 impl MessageLogEvent {
     /// Encodes the record into the buffer, replacing its contents.
-    pub(crate) fn write(self, into: &mut Vec<u8>) -> Self {
+    pub(crate) fn write(&self, into: &mut Vec<u8>) {
         into.clear();
-        let entry = MessageLogEntry { event: Some(self) };
-        into.reserve(entry.encoded_len());
-        entry.encode_raw(into);
-        // The fallback is never used, because `event` was set to `Some` above.
-        entry
-            .event
-            .unwrap_or(Self::Erased(AccountLogErasedEvent::default()))
+        self.encode(into);
     }
 
-    /// Drops the message's payload (the stanza), which the index does not need.
-    pub(crate) fn without_payload(self) -> Self {
-        match self {
-            Self::Message(message) => Self::Message(MessageStoredEvent {
-                payload: Bytes::new(),
-                ..message
-            }),
-            other => other,
+    /// Drops the message's payload (the stanza) and resources, which the index does not need.
+    pub(crate) fn without_payload(mut self) -> Self {
+        if let Self::Message(message) = &mut self {
+            message.payload = Bytes::new();
+            for row in &mut message.rows {
+                row.routed = Vec::new();
+            }
         }
+        self
     }
 
     /// The accounts whose message logs this event changes.

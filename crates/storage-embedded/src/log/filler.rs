@@ -74,7 +74,7 @@ fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
                 length_adjustment: more,
                 patch,
             };
-            drop(MessageLogEvent::Filler(lost).write(&mut body));
+            MessageLogEvent::Filler(lost).write(&mut body);
             if body.len() == length {
                 return Some(body);
             }

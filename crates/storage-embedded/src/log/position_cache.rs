@@ -1,8 +1,8 @@
 //! The message log writer's per-account cache: epoch (fencing token), last message id and recent deduplication ids.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
@@ -48,7 +48,7 @@ impl AccountAppendStateCache {
         Self {
             tail,
             connection,
-            entries: HashMap::new(),
+            entries: HashMap::default(),
             stale: Vec::new(),
         }
     }

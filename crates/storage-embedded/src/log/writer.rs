@@ -372,7 +372,7 @@ impl MessageLogWriter {
     }
 
     fn stage(&mut self, group: &mut CommitGroup, event: MessageLogEvent) -> Result<(), StoreError> {
-        let event = event.write(&mut self.buffer);
+        event.write(&mut self.buffer);
         let staged = self.journal.stage(&self.buffer);
         if let Some(error) = staged.as_ref().err().and_then(LogWriteError::of_journal) {
             self.health.record_result(Err(&error));

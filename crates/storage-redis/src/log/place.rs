@@ -6,6 +6,8 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{MessageIdDigest, StoredMessageId};
 use sha2::{Digest, Sha256};
 
+use crate::fence::hex_digits;
+
 /// Number of low bits in a message id's sort key that count the messages within one millisecond.
 const SEQUENCE_BITS: u32 = 20;
 /// Mask for the bits of a message id's sort key that count the messages within one millisecond.
@@ -41,16 +43,17 @@ pub(crate) fn full_jid_digest(with: &Jid) -> String {
 /// digest of the message's `id` attribute.
 pub(crate) fn index_entry_suffix(with: &Jid, origin: Option<MessageIdDigest>) -> String {
     let origin = origin.map_or_else(|| "-".to_owned(), |origin| format!("{:08x}", origin.bits()));
-    format!("{}{origin}", full_jid_digest(with))
+    full_jid_digest(with) + &origin
 }
 
 /// Encodes a message's entry in the correspondent index.
 pub(crate) fn index_entry(with: &Jid, order: u64, origin: Option<MessageIdDigest>) -> String {
-    format!(
-        "{}{order:016x}{}",
+    [
         bare_jid_digest(&with.bare()),
-        index_entry_suffix(with, origin)
-    )
+        hex_digits(order),
+        index_entry_suffix(with, origin),
+    ]
+    .concat()
 }
 
 /// A parsed entry of the correspondent index.

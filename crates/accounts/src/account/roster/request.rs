@@ -129,8 +129,9 @@ impl Account {
         let mut then = AccountEffects::default();
         self.push(item::to_element(&item), &update, &mut then);
         self.respond(&request, None, &mut then);
-        let mut write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
-            .or_bounce(request, Condition::NotAllowed);
+        let mut write =
+            StoreOperationWithEffects::new(AccountStoreOperation::Roster(Box::new(update)))
+                .or_bounce(request, Condition::NotAllowed);
         write.on_success = then;
         step.write(write);
     }
@@ -155,8 +156,9 @@ impl Account {
         {
             self.end_subscriptions(&item, &mut then);
         }
-        let mut write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
-            .or_bounce(request, Condition::NotAllowed);
+        let mut write =
+            StoreOperationWithEffects::new(AccountStoreOperation::Roster(Box::new(update)))
+                .or_bounce(request, Condition::NotAllowed);
         write.on_success = then;
         step.write(write);
         self.record_pre_approval(Some(&item), &blank(item.jid.clone()), step);

@@ -183,7 +183,7 @@ impl Account {
         then.route(self.reply(PresenceType::Subscribed, stanza, &item.jid));
         self.push_item(&item, &update, &mut then);
         self.greet_subscriber(item.jid.as_jid(), cx, &mut then);
-        let write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
+        let write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(Box::new(update)))
             .or_bounce(stanza.clone(), Condition::NotAllowed);
         StoreOperationWithEffects {
             on_success: then,
@@ -225,7 +225,7 @@ impl Account {
                 then.route(self.reply(PresenceType::Unsubscribed, stanza, &after.jid));
             }
         }
-        let write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
+        let write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(Box::new(update)))
             .or_bounce(stanza.clone(), Condition::NotAllowed);
         StoreOperationWithEffects {
             on_success: then,

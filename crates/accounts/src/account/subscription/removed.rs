@@ -119,7 +119,8 @@ impl Account {
         then.push(AccountEffect::Redo(Box::new(AccountInput::Received(
             notice, None,
         ))));
-        let mut write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update));
+        let mut write =
+            StoreOperationWithEffects::new(AccountStoreOperation::Roster(Box::new(update)));
         write.on_success = then;
         step.write(write);
     }
@@ -132,7 +133,7 @@ impl Account {
             name: name.clone(),
         };
         step.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
-            AccountRecordUpdate {
+            Box::new(AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes: [
                     removal::REMOVED_CONTACT_KIND,
@@ -141,7 +142,7 @@ impl Account {
                 .map(remove)
                 .to_vec(),
                 limit: u64::MAX,
-            },
+            }),
         )));
     }
 
@@ -165,11 +166,11 @@ impl Account {
             }
         };
         step.write(StoreOperationWithEffects::new(AccountStoreOperation::Data(
-            AccountRecordUpdate {
+            Box::new(AccountRecordUpdate {
                 account: self.jid.clone(),
                 writes: vec![write],
                 limit: u64::MAX,
-            },
+            }),
         )));
     }
 }

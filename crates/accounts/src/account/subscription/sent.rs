@@ -61,8 +61,9 @@ impl Account {
         if row.state.has_from() && !state.has_from() {
             self.greet_subscriber(after.jid.as_jid(), cx, &mut then);
         }
-        let mut write = StoreOperationWithEffects::new(AccountStoreOperation::Roster(update))
-            .or_bounce(stanza, Condition::NotAllowed);
+        let mut write =
+            StoreOperationWithEffects::new(AccountStoreOperation::Roster(Box::new(update)))
+                .or_bounce(stanza, Condition::NotAllowed);
         write.on_success = then;
         step.write(write);
         self.record_pre_approval(before.as_ref(), &after, step);

@@ -3,9 +3,9 @@
 //! Every index key starts with the account. Changes are therefore sorted by account and applied in transactions that
 //! each touch few pages, with a checkpoint after each. This keeps syncs of the message log, on the same disk, fast.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use rookery_storage::message_log::StoredMessageId;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
@@ -104,6 +104,8 @@ impl IndexUpdater {
     ) -> rusqlite::Result<IndexRowChangeBatch> {
         let transaction = begin(connection)?;
         let mut batch = IndexRowChangeBatch::default();
+        batch.steps.reserve(changes.len());
+        batch.fresh.reserve(changes.len());
         for change in changes {
             self.pace();
             let LogEventWithPosition { place, event } = &**change;
@@ -149,11 +151,13 @@ impl IndexUpdater {
     fn write(
         &mut self,
         connection: &mut Connection,
-        IndexRowChangeBatch { mut steps, .. }: IndexRowChangeBatch,
+        IndexRowChangeBatch { steps, .. }: IndexRowChangeBatch,
         position: JournalPosition,
     ) -> rusqlite::Result<()> {
-        steps.sort_by_key(IndexRowChange::row);
-        let mut steps = steps.into_iter().peekable();
+        // Sort references, because the changes are large.
+        let mut steps: Vec<_> = steps.iter().map(|step| (step.row(), step)).collect();
+        steps.sort_by_key(|(row, _)| *row);
+        let mut steps = steps.into_iter().map(|(_, step)| step).peekable();
         loop {
             let most = self
                 .throttle
@@ -165,10 +169,10 @@ impl IndexUpdater {
             {
                 self.pace();
                 (done, last) = (done + 1, Some(step.account()));
-                rows.change(&step, self.rebuilding)?;
+                rows.change(step, self.rebuilding)?;
             }
             rows.finish()?;
-            let next = steps.peek().map(IndexRowChange::account);
+            let next = steps.peek().map(|step| step.account());
             match next {
                 _ if self.rebuilding => {}
                 Some(next) => save_partial_position(&transaction, position.place, next)?,

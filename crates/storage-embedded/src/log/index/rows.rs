@@ -1,7 +1,6 @@
 //! Changes to rows of the message log's index: insert a message, mark it as delivered, or point to its moved record.
 
-use std::collections::HashMap;
-
+use foldhash::HashMap;
 use rookery_storage::message_log::StoredMessageId;
 use rusqlite::{CachedStatement, Connection, params};
 
@@ -74,7 +73,7 @@ impl<'a> IndexRowWriter<'a> {
         Ok(Self {
             connection,
             insert: connection.prepare_cached(insert)?,
-            segments: HashMap::new(),
+            segments: HashMap::default(),
         })
     }
 
