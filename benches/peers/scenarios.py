@@ -146,7 +146,7 @@ SCENARIOS = [
     Scenario("10 rooms of 200, 2 in flight", ["rooms", "--size", "200", "--in-flight", "2"], "occupant",
              [Figure("CPU, ms per 1000", cpu), Figure("deliveries/s", rate, more_is_better=True),
               Figure("p99, ms", percentile("p99"))],
-             default=False, settle=60),
+             for_relay=True, default=False, settle=60),
     Scenario("idle over TLS", ["idle"], "user", idle_figures(16), for_relay=True, fresh=True),
     Scenario("idle without TLS", ["idle"], "user", idle_figures(6), for_relay=True, fresh=True, plain=True),
 ]

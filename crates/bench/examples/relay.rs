@@ -2,7 +2,8 @@
 //!
 //! `relay ADDRESS [CERTIFICATE KEY]` listens on the address, with direct TLS if it has a
 //! certificate. The first eight bytes of a connection are its number, and what it sends from then
-//! on goes to the other connection of its pair: 0 and 1, 2 and 3, and so on.
+//! on goes to the other connection of its pair: 0 and 1, 2 and 3, and so on. If it begins with `#`, a
+//! count and a newline, it goes to that many connections instead, starting with the sender, as in a room.
 //! `rookery bench --mechanism none` uses this protocol.
 #![expect(
     clippy::print_stdout,
@@ -42,7 +43,7 @@ type Connection = Box<dyn AsyncByteStream>;
 /// State shared by all connections. They all run on one thread, to minimise the CPU cost.
 struct Relay {
     tls: Option<TlsAcceptor>,
-    /// Write halves of the connections whose partner has not taken them yet, keyed by the partner's connection number.
+    /// Write halves of the connections that no sender has taken yet, by connection number.
     waiting: RefCell<HashMap<u32, WriteHalf<Connection>>>,
     arrived: Notify,
     /// One shared read buffer, so that an idle connection needs none.
@@ -93,7 +94,7 @@ async fn listen(relay: Rc<Relay>, address: String) -> io::Result<()> {
     }
 }
 
-/// Forwards a connection's bytes to the other connection of its pair.
+/// Forwards a connection's bytes to the other connection of its pair, or to its room.
 async fn carry(relay: Rc<Relay>, socket: TcpStream) -> io::Result<()> {
     let mut connection: Connection = match &relay.tls {
         Some(tls) => Box::new(tls.accept(socket).await?),
@@ -101,19 +102,42 @@ async fn carry(relay: Rc<Relay>, socket: TcpStream) -> io::Result<()> {
     };
     let mut number = [0; NUMBER];
     connection.read_exact(&mut number).await?;
-    let number = String::from_utf8_lossy(&number).trim().parse();
-    let number: u32 = number.map_err(io::Error::other)?;
+    let number = parse(&number)?;
     let (mut reader, writer) = split(connection);
-    relay.waiting.borrow_mut().insert(number ^ 1, writer);
+    relay.waiting.borrow_mut().insert(number, writer);
     relay.arrived.notify_waiters();
     let mut bytes = relay.read(&mut reader).await?;
-    let mut partner = relay.partner(number).await;
-    while !bytes.is_empty() {
-        partner.write_all(&bytes).await?;
-        partner.flush().await?;
-        bytes = relay.read(&mut reader).await?;
+    let (first, count) = match bytes.strip_prefix(b"#").and_then(|it| it.get(..NUMBER)) {
+        Some(count) => {
+            let count = parse(count)?;
+            bytes.drain(..=NUMBER);
+            (number, count)
+        }
+        None if bytes.is_empty() => {
+            relay.waiting.borrow_mut().remove(&number);
+            return Ok(());
+        }
+        None => (number ^ 1, 1),
+    };
+    let mut recipients = Vec::new();
+    for number in first..first + count {
+        recipients.push(relay.take_writer(number).await);
     }
-    partner.shutdown().await
+    loop {
+        for recipient in &mut recipients {
+            recipient.write_all(&bytes).await?;
+            recipient.flush().await?;
+        }
+        bytes = relay.read(&mut reader).await?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
+    }
+}
+
+fn parse(number: &[u8]) -> io::Result<u32> {
+    let number = String::from_utf8_lossy(number).trim().parse();
+    number.map_err(io::Error::other)
 }
 
 // === impl Relay ===
@@ -130,8 +154,8 @@ impl Relay {
         .await
     }
 
-    /// Waits for the other connection of a pair, and returns that connection's write half.
-    async fn partner(&self, number: u32) -> WriteHalf<Connection> {
+    /// Waits for the connection with this number, and returns its write half.
+    async fn take_writer(&self, number: u32) -> WriteHalf<Connection> {
         loop {
             let arrived = self.arrived.notified();
             if let Some(partner) = self.waiting.borrow_mut().remove(&number) {

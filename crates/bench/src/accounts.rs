@@ -23,8 +23,10 @@ impl ScramKeyCache {
         }
     }
 
+    /// The keys of an account, or else those of the first one, which fit if both were imported with the same salt.
     pub(crate) fn keys(&self, index: u32) -> Option<ClientScramKeys> {
-        self.keys.lock().get(&index).cloned()
+        let keys = self.keys.lock();
+        keys.get(&index).or_else(|| keys.get(&0)).cloned()
     }
 
     pub(crate) fn insert(&self, index: u32, keys: Option<ClientScramKeys>) {

@@ -39,11 +39,17 @@ impl BenchRooms<'_> {
     pub(crate) async fn join_all(
         self,
         harness: &BenchHarness,
-        sessions: Vec<BenchSession>,
+        mut sessions: Vec<BenchSession>,
     ) -> Result<Vec<BenchSession>, BenchError> {
         let Self {
             size, unannounced, ..
         } = self;
+        if harness.options().is_relay() {
+            for sender in sessions.iter_mut().step_by(size as usize) {
+                sender.send(&format!("#{size:07}\n")).await?;
+            }
+            return Ok(sessions);
+        }
         let created = harness.prepare(sessions, |index, mut session| {
             let room = self.jid(harness, index);
             async move {

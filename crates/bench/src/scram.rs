@@ -22,6 +22,7 @@ pub(crate) enum ClientScramHash {
 /// RFC 5802 §5.1 allows.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientScramKeys {
+    hash: ClientScramHash,
     salt: Vec<u8>,
     iterations: u32,
     client_key: Vec<u8>,
@@ -105,7 +106,9 @@ impl ClientScramExchange {
                 "the server's iteration count is too high",
             ));
         }
-        let fits = |keys: &ClientScramKeys| keys.salt == salt && keys.iterations == iterations;
+        let fits = |keys: &ClientScramKeys| {
+            keys.hash == self.hash && keys.salt == salt && keys.iterations == iterations
+        };
         let known = keys.take().filter(fits);
         let known =
             known.unwrap_or_else(|| ClientScramKeys::derive(self.hash, password, salt, iterations));
@@ -143,6 +146,7 @@ impl ClientScramKeys {
     fn derive(hash: ClientScramHash, password: &str, salt: Vec<u8>, iterations: u32) -> Self {
         let salted = hash.hi(password.as_bytes(), &salt, iterations);
         Self {
+            hash,
             client_key: hash.mac(&salted, b"Client Key"),
             server_key: hash.mac(&salted, b"Server Key"),
             salt,

@@ -209,7 +209,7 @@ impl BenchOptions {
                 ))
         {
             return Err(BenchError::Options(
-                "--mechanism none is for login, idle and chat, with --mode tls or plain",
+                "--mechanism none is for login, idle, chat and rooms, with --mode tls or plain",
             ));
         }
         if self.is_relay() && self.stream_management {
