@@ -10,7 +10,7 @@ use rookery_delivery::{
 use rookery_routing::{ClusterRoutingTable, NodeProcessId, RoutingEvent, SessionRef};
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use super::{ClusterRouter, node_id};
 use crate::raft::machine::AppliedRaftEntry;
@@ -38,16 +38,17 @@ impl ClusterRouter {
             (0..ClusterRoutingTable::PARTS).for_each(|part| drop(self.table.sweep(part)));
         }
         // After a node dies, its sessions are removed one routing table partition at a time.
-        // `unswept` is the next partition, and `pause` is the delay before clearing it.
-        let (mut unswept, mut pause) = (ClusterRoutingTable::PARTS, Duration::ZERO);
+        // `unswept` is the next partition, and `due` is when to clear it. Other events must not postpone that.
+        let (mut unswept, mut due) = (ClusterRoutingTable::PARTS, Instant::now());
         loop {
             let applied = tokio::select! {
                 biased;
                 applied = events.recv() => applied,
-                () = sleep(pause), if unswept < ClusterRoutingTable::PARTS => {
+                () = sleep_until(due), if unswept < ClusterRoutingTable::PARTS => {
                     let departed = self.sweep(unswept);
-                    pause = if departed.is_empty() { Duration::ZERO } else { SWEEP_PAUSE };
+                    let pause = if departed.is_empty() { Duration::ZERO } else { SWEEP_PAUSE };
                     homes.sessions_lost(departed).await;
+                    due = Instant::now() + pause;
                     unswept += 1;
                     continue;
                 }
