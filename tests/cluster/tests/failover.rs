@@ -147,13 +147,13 @@ async fn the_cluster_fails_over_when_the_leader_crashes() {
 }
 
 /// Freezes the node of user 1 until the others have taken over, then lets it continue.
-async fn freeze_and_check(mut cluster: Cluster, frozen: usize) {
+async fn freeze_and_check(mut cluster: Cluster, frozen: usize, within: Duration) {
     let mut alice = online(&cluster, frozen, 1, "here").await;
     let mut bob = online(&cluster, (frozen + 1) % 3, 2, "there").await;
     subscribe((&mut bob, 2), (&mut alice, 1)).await;
     enable_acks(&mut bob).await;
     cluster.nodes[frozen].signal("STOP").unwrap();
-    assert_failover(&cluster, frozen, &mut bob, FREEZE_FAILOVER_TIMEOUT).await;
+    assert_failover(&cluster, frozen, &mut bob, within).await;
     // The frozen node reads this message when it resumes, and must not deliver it.
     alice.tell(&account(2), "what did I miss?").await.unwrap();
     cluster.nodes[frozen].signal("CONT").unwrap();
@@ -174,12 +174,12 @@ async fn freeze_and_check(mut cluster: Cluster, frozen: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_follower_that_was_declared_dead_exits_without_serving() {
-    freeze_and_check(three_voters().await, 2).await;
+    freeze_and_check(three_voters().await, 2, FREEZE_FAILOVER_TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_leader_that_was_declared_dead_exits_without_serving() {
-    freeze_and_check(three_voters().await, 0).await;
+    freeze_and_check(three_voters().await, 0, FREEZE_FAILOVER_TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -189,7 +189,9 @@ async fn a_short_failure_timeout_also_shortens_the_lease() {
         "ROOKERY_CLUSTER_FAILURE_TIMEOUT_SECONDS".to_owned(),
         "5".to_owned(),
     ));
-    freeze_and_check(three_voters_with(options).await, 2).await;
+    // The default timeout cannot meet this limit.
+    let within = Duration::from_millis(14_400);
+    freeze_and_check(three_voters_with(options).await, 2, within).await;
 }
 
 /// The account is hosted on the node that has its oldest session. This test crashes that node.
