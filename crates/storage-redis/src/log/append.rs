@@ -118,7 +118,7 @@ impl RedisStore {
             )
         };
         let commands = rows
-            .chunk_by(|(_, a), (_, b)| group(a) == group(b))
+            .chunk_by(|(_, a), (_, b)| group(a) == group(b) && a.id.order() < b.id.order())
             .flat_map(|alike| alike.chunks(MAX_ROWS_PER_SCRIPT))
             .filter_map(|alike| self.append_command(alike, &keys))
             .collect();
@@ -129,10 +129,10 @@ impl RedisStore {
         let (mut results, mut listed) = (Vec::with_capacity(rows.len()), true);
         let lists = values
             .into_iter()
-            .map(reply::list)
+            .map(reply::text)
             .collect::<Result<Vec<_>, _>>()?;
-        for (value, (place, _)) in lists.into_iter().flatten().zip(rows) {
-            let answer = AppendScriptReply::read(&reply::text(value)?)?;
+        for (text, (place, row)) in lists.iter().flat_map(|it| it.split(' ')).zip(rows) {
+            let answer = AppendScriptReply::read(text, row.id)?;
             listed &= answer.listed;
             results.push((place, answer.appended));
         }
@@ -154,7 +154,7 @@ impl RedisStore {
             .map(drop)
     }
 
-    /// Builds one script call for rows with the same epoch and purpose. `None` if there are no rows.
+    /// Builds one script call for ascending rows with the same epoch and purpose. `None` if there are no rows.
     fn append_command(
         &self,
         rows: &[(usize, &NewMessageRow)],
@@ -177,6 +177,7 @@ impl RedisStore {
             let StanzaDedupId { session, count } = row.message.ingress;
             command.arg(hex_digits(session) + &hex_digits(count));
         }
+        let mut lead = 0;
         for (_, row) in rows {
             let (id, message) = (row.id, &row.message);
             let index = purpose
@@ -186,9 +187,10 @@ impl RedisStore {
                 .arg(id.to_string())
                 .arg(place::stream_id(id.order()))
                 .arg(index.unwrap_or_default())
-                .arg(RedisMessageRow::of(row).to_record())
-                .arg(id.time().saturating_sub(message.received));
+                .arg(RedisMessageRow::of(row).to_record());
+            lead = lead.max(id.time().saturating_sub(message.received));
         }
+        command.arg(lead);
         Some(command)
     }
 }
@@ -202,7 +204,7 @@ struct AppendScriptReply {
 // === impl AppendScriptReply ===
 
 impl AppendScriptReply {
-    fn read(text: &str) -> Result<Self, StoreError> {
+    fn read(text: &str, row: StoredMessageId) -> Result<Self, StoreError> {
         if let Some(epoch) = text.strip_prefix('f') {
             let appended = AppendOutcome::Fenced {
                 epoch: number(epoch)?,
@@ -213,11 +215,11 @@ impl AppendScriptReply {
             });
         }
         let odd = || StoreError::Corrupt(format!("unexpected reply to an append: {text:?}"));
-        let id = place::id(text.get(2..).ok_or_else(odd)?)?;
+        let id = || place::id(text.get(2..).ok_or_else(odd)?);
         let appended = match text.get(..1) {
-            Some("a") => AppendOutcome::Stored(id),
-            Some("r") => AppendOutcome::Duplicate(id),
-            Some("o") => AppendOutcome::OutOfOrder { last: id },
+            Some("a") => AppendOutcome::Stored(row),
+            Some("r") => AppendOutcome::Duplicate(id()?),
+            Some("o") => AppendOutcome::OutOfOrder { last: id()? },
             _ => return Err(odd()),
         };
         Ok(Self {

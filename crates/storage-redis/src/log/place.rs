@@ -42,8 +42,12 @@ pub(crate) fn full_jid_digest(with: &Jid) -> String {
 /// Suffix of an entry in the archive's per-correspondent index: the digest of the correspondent's full JID, then the
 /// digest of the message's `id` attribute.
 pub(crate) fn index_entry_suffix(with: &Jid, origin: Option<MessageIdDigest>) -> String {
-    let origin = origin.map_or_else(|| "-".to_owned(), |origin| format!("{:08x}", origin.bits()));
-    full_jid_digest(with) + &origin
+    let mut suffix = full_jid_digest(with);
+    match origin {
+        Some(origin) => HEXLOWER.encode_append(&origin.bits().to_be_bytes(), &mut suffix),
+        None => suffix.push('-'),
+    }
+    suffix
 }
 
 /// Encodes a message's entry in the correspondent index.

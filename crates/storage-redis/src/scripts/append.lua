@@ -1,15 +1,15 @@
 -- Appends rows to the log of an account, once for each ingress id.
 -- KEYS: home, seen:0, seen:1; rows if they are archived, else waiting; owed if they are undelivered.
--- ARGV: epoch; the ingress id of each row; then for each row: its id, its stream id, its index entry ('' if it is not
--- archived), its record, and by how many milliseconds its id is ahead of its message.
--- Answers for each row f<epoch> (fenced), r<listed><id> (duplicate), o<listed><last id> (out of order) or a<listed><id>
--- (appended).
+-- ARGV: epoch; the ingress id of each row; then for each row, in ascending order: its id, its stream id, its index entry
+-- ('' if it is not archived) and its record; last, by how many milliseconds at most an id is ahead of its message.
+-- Answers for each row f<epoch> (fenced), r<listed><id> (duplicate), o<listed><last id> (out of order) or a<listed>
+-- (appended). Spaces separate the answers.
 
 -- Returns the time and the sequence number of an id. Ids are not compared as text, whose order depends on the locale.
 local function split(id)
   return tonumber(string.sub(id, 1, 11), 16) or -1, tonumber(string.sub(id, 12, 16), 16)
 end
-local count = (#ARGV - 1) / 6
+local count = (#ARGV - 2) / 5
 local home = redis.call('HMGET', KEYS[1], 'epoch', 'last', 'listed', 'indexed', 'ahead')
 local epoch, last, listed, ahead = home[1] or '0000000000000000', home[2] or '', home[3] or '0', home[5] or '0'
 local last_ms, last_sequence = split(last)
@@ -37,34 +37,39 @@ local function write(id, at, index, record)
   redis.call('XADD', KEYS[4], at, index, record)
 end
 
-local answers, appended, seen_fields, owed_members = {}, {}, {}, {}
-for row = 1, count do
-  local ingress, first = ARGV[row + 1], count + 5 * row - 3
-  local id, lead = ARGV[first], ARGV[first + 4]
+local function is_in_order(id)
   local ms, sequence = split(id)
+  return ms > last_ms or (ms == last_ms and sequence > last_sequence)
+end
+
+local answers, appended, seen_fields, owed_members = {}, {}, {}, {}
+local size, success = 0, 'a' .. listed
+for row = 1, count do
+  local ingress, first = ARGV[row + 1], count + 4 * row - 2
+  local id = ARGV[first]
   local again = appended[ingress] or recent[row] or older[row]
   -- A duplicate is reported even to a fenced home.
-  if again and split(again) >= math.max(ms, last_ms) - 3600000 then
+  if again and split(again) >= math.max(split(id), last_ms) - 3600000 then
     answers[row] = 'r' .. listed .. again
   elseif epoch ~= ARGV[1] then
     answers[row] = 'f' .. epoch
-  elseif ms < last_ms or (ms == last_ms and sequence <= last_sequence) then
+  elseif size == 0 and not is_in_order(id) then
     answers[row] = 'o' .. listed .. last
   else
     -- Only the first write can fail: ids ascend, and Redis lets a script that has written exceed maxmemory.
-    write(unpack(ARGV, first, first + 3))
-    last, last_ms, last_sequence, appended[ingress] = id, ms, sequence, id
-    if lead ~= '0' and tonumber(lead) > tonumber(ahead) then
-      ahead = lead
-      redis.call('HSET', KEYS[1], 'ahead', ahead)
-    end
-    local size = #seen_fields
+    write(id, ARGV[first + 1], ARGV[first + 2], ARGV[first + 3])
+    last, appended[ingress], answers[row] = id, id, success
     seen_fields[size + 1], seen_fields[size + 2] = ingress, id
-    owed_members[size + 1], owed_members[size + 2] = '0', id
-    answers[row] = 'a' .. listed .. id
+    if KEYS[5] then
+      owed_members[size + 1], owed_members[size + 2] = '0', id
+    end
+    size = size + 2
   end
 end
-if #seen_fields > 0 then
+if size > 0 then
+  if tonumber(ARGV[#ARGV]) > tonumber(ahead) then
+    redis.call('HSET', KEYS[1], 'ahead', ARGV[#ARGV])
+  end
   if KEYS[5] then
     redis.call('ZADD', KEYS[5], unpack(owed_members))
   end
@@ -74,4 +79,4 @@ if #seen_fields > 0 then
     redis.call('EXPIRE', seen, 7200)
   end
 end
-return answers
+return table.concat(answers, ' ')
