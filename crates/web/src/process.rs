@@ -113,8 +113,13 @@ fn boot_time() -> Option<f64> {
 }
 
 fn open_files() -> Option<f64> {
-    let count = u32::try_from(fs::read_dir("/proc/self/fd").ok()?.count()).ok()?;
-    Some(f64::from(count))
+    const DIRECTORY: &str = "/proc/self/fd";
+    // Since Linux 6.2 the directory's size is the count. Listing it takes a microsecond per connection.
+    let count = match fs::metadata(DIRECTORY).ok()?.len() {
+        0 => fs::read_dir(DIRECTORY).ok()?.count() as u64,
+        size => size,
+    };
+    u32::try_from(count).ok().map(f64::from)
 }
 
 fn max_files() -> Option<f64> {
