@@ -321,6 +321,10 @@ impl RaftMember {
 }
 
 impl ReplicatedLog for RaftMember {
+    fn node_count(&self) -> usize {
+        self.table.members().len()
+    }
+
     fn propose<'a>(
         &'a self,
         command: &'a RoutingCommand,

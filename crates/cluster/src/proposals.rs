@@ -1,10 +1,11 @@
 //! Batches this node's changes to the routing table, in order.
 //!
 //! One batch is in flight at a time, which keeps a session's changes in order. Changes that arrive meanwhile form the
-//! next batch. An idle node does not wait for a batch to fill.
+//! next batch. An idle node does not wait for a batch to fill; a busy one waits longer in a larger cluster.
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -15,6 +16,7 @@ use rookery_routing::{
 };
 use rookery_telemetry::{TraceSpan, span};
 use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
 
 use crate::member::ProposeError;
 
@@ -24,8 +26,14 @@ const MAX_BATCH_CHANGES: usize = 512;
 /// Maximum number of queued changes. Further callers wait for room.
 const MAX_QUEUED_CHANGES: usize = 8192;
 
+/// Upper limit of [`batch_interval`].
+const MAX_BATCH_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Write access to the replicated log.
 pub trait ReplicatedLog: Send + Sync + fmt::Debug {
+    /// The number of nodes that get each log entry.
+    fn node_count(&self) -> usize;
+
     /// Commits a command through the leader, and returns once this node has applied it.
     fn propose<'a>(
         &'a self,
@@ -170,6 +178,7 @@ async fn run(
             .drain(..)
             .map(|proposal| (proposal.change, proposal.answer))
             .unzip();
+        let (began, size) = (Instant::now(), changes.len());
         let command = RoutingCommand::Batch { by, changes };
         let proposed = span::instrument(span.as_ref(), log.propose(&command));
         let outcomes = match proposed.await {
@@ -191,7 +200,20 @@ async fn run(
                 drop(answer.send(outcome));
             }
         }
+        let due = began + batch_interval(log.node_count());
+        if (2..MAX_BATCH_CHANGES).contains(&(size + waiting.len())) && due > Instant::now() {
+            sleep_until(due).await;
+        }
     }
+}
+
+/// The time between two batches of a node that has concurrent changes, but too few to fill a batch.
+///
+/// Every node proposes entries, and the leader sends each entry to every follower. An interval that grows with the
+/// square of the cluster's size therefore keeps the leader's work constant.
+fn batch_interval(nodes: usize) -> Duration {
+    let followers = nodes.saturating_sub(1) as u64;
+    Duration::from_micros(500 * followers * followers).min(MAX_BATCH_INTERVAL)
 }
 
 /// Extracts from a batch the routing table changes that no caller waits for.
@@ -202,4 +224,74 @@ fn background_changes<T>(command: RoutingCommand, answers: &[Option<T>]) -> Vec<
     let with_answers = changes.into_iter().zip(answers);
     let unanswered = with_answers.filter(|(_, answer)| answer.is_none());
     unanswered.map(|(change, _)| change).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use rookery_stanza::BareJid;
+    use tokio::runtime::Handle;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const COMMIT_TIME: Duration = Duration::from_millis(2);
+
+    /// The log of nine nodes. Counts its entries.
+    #[derive(Debug, Default)]
+    struct CountingLog(Mutex<u32>);
+
+    impl ReplicatedLog for CountingLog {
+        fn node_count(&self) -> usize {
+            9
+        }
+
+        fn propose<'a>(
+            &'a self,
+            _: &'a RoutingCommand,
+        ) -> BoxFuture<'a, Result<RoutingCommandResult, ProposeError>> {
+            *self.0.lock() += 1;
+            Box::pin(async {
+                sleep(COMMIT_TIME).await;
+                Ok(RoutingCommandResult::Refused(RoutingCommandRefusal::NoRun))
+            })
+        }
+    }
+
+    /// Proposes changes at a fixed interval. Returns the number of log entries and the longest wait.
+    async fn propose(count: u32, interval: Duration) -> (u32, Duration) {
+        let (log, scope) = (
+            Arc::<CountingLog>::default(),
+            TaskScope::new("test", Handle::current(), 1),
+        );
+        let queue = ProposalQueue::start(log.clone(), NodeProcessId(1), &scope).unwrap();
+        let change = async |number| {
+            sleep(interval * number).await;
+            let (began, room) = (Instant::now(), BareJid::parse("room@example.com").unwrap());
+            let answer = queue.change(RouteChange::ClaimRoom { room }).await;
+            assert!(matches!(answer, Err(RouteChangeError::Refused(_))));
+            began.elapsed()
+        };
+        let waits = join_all((0..count).map(change)).await;
+        let entries = *log.0.lock();
+        (entries, waits.into_iter().max().unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_that_do_not_overlap_are_not_delayed() {
+        assert_eq!(propose(100, COMMIT_TIME * 2).await, (100, COMMIT_TIME));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_login_storm_makes_few_log_entries() {
+        let (entries, wait) = propose(1000, Duration::from_millis(1)).await;
+        assert!(entries < 40, "{entries}");
+        assert!(wait <= batch_interval(9) + COMMIT_TIME, "{wait:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn full_batches_are_not_delayed() {
+        let (entries, wait) = propose(5000, Duration::ZERO).await;
+        assert!(wait <= COMMIT_TIME * entries, "{wait:?}");
+    }
 }

@@ -105,6 +105,10 @@ impl Member {
 }
 
 impl ReplicatedLog for Member {
+    fn node_count(&self) -> usize {
+        self.table.members().len()
+    }
+
     fn propose<'a>(
         &'a self,
         command: &'a RoutingCommand,
