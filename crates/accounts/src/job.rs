@@ -67,6 +67,7 @@ impl AccountStoreJob {
     /// Collects the store writes that the account's handled inputs (`steps`) have requested into one job.
     pub fn of(account: &mut Account, steps: &mut EffectsAwaitingStoreWrite) -> Self {
         let mut job = Self::new(account.jid().clone(), account.epoch());
+        job.append.reserve_exact(steps.len());
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
             job.add(&mut write.change, &mut account.writer);
         }
@@ -82,7 +83,7 @@ impl AccountStoreJob {
     ) {
         match change {
             AccountStoreOperation::Roster(update) => {
-                self.roster = Some(RosterUpdate::clone(update))
+                self.roster = Some(RosterUpdate::clone(update));
             }
             AccountStoreOperation::Append(append) => {
                 self.append
@@ -98,7 +99,7 @@ impl AccountStoreJob {
                 self.summarizes_log = true;
             }
             AccountStoreOperation::Data(update) => {
-                self.data.push(AccountRecordUpdate::clone(update))
+                self.data.push(AccountRecordUpdate::clone(update));
             }
             AccountStoreOperation::FeatureRequest(asking) => {
                 self.feature_request = asking.outcome.take();

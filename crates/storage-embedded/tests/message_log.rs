@@ -759,3 +759,22 @@ async fn a_log_without_its_last_segments_opens_after_repair() {
     let left: Vec<StoredMessageId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
     assert_eq!(self::ids(&archive(&log).await), left);
 }
+
+/// The indexer inserts rows in bulk, and merges only recent confirmations into the inserts.
+#[tokio::test]
+async fn early_and_late_confirmations_are_indexed_with_their_rows() {
+    for count in [1, 15, 16, 17, 32, 500] {
+        let mut log = TempLog::open(&MessageLogConfig::default());
+        let rows = (0..count).map(|mark| message(mark, MessageStoragePurpose::Both(Vec::new())));
+        log.append_drafts(rows.collect()).await.unwrap();
+        let rows = log.read_owed(&romeo(), None, 500).await.unwrap();
+        let (confirmed, left): (Vec<_>, Vec<_>) =
+            rows.into_iter().partition(|it| it.ingress.count % 2 == 1);
+        assert_eq!(confirmed.len() as u64, count / 2);
+        log.confirm(&romeo(), confirmed.iter().rev().map(|it| it.id).collect())
+            .await
+            .unwrap();
+        log.reopen(|_| ()).await;
+        assert_eq!(log.read_owed(&romeo(), None, 500).await.unwrap(), left);
+    }
+}

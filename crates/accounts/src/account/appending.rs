@@ -479,7 +479,7 @@ impl Account {
 
     /// Whether a delivered message may still need a push notification.
     fn may_need_push(&self, message: &Stanza, cx: &AccountInputContext<'_>) -> bool {
-        is_call(message) || self.sessions.iter().any(|it| !it.is_attended(cx))
+        self.sessions.iter().any(|it| !it.is_attended(cx)) || is_call(message)
     }
 }
 

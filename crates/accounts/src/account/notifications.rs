@@ -42,7 +42,7 @@ impl Account {
         let unkept = readable.iter().filter(|(_, row)| row.is_none()).count();
         let count = LazyCell::new(|| self.unread_count().saturating_add(unkept as u64).max(1));
         let is_new = |(stanza, row): &&(Stanza, Option<StoredMessageId>)| {
-            let waits = |row| is_call(stanza) || !self.reaches_attended_client(row, cx);
+            let waits = |row| !self.reaches_attended_client(row, cx) || is_call(stanza);
             row.is_none_or(|row| !self.owed.is_notified(row) && waits(row))
         };
         // Avoid allocating in the usual case: a single message that needs no push notification.

@@ -180,8 +180,11 @@ impl MessageLogEvent {
 
 impl MessageStoredEvent {
     /// Builds the log record for a message that is being appended.
-    pub(crate) fn of(row: NewMessageRow) -> Self {
-        let (rows, message) = (vec![AccountMessageCopyProto::of(&row)], row.message);
+    pub(crate) fn of(mut row: NewMessageRow) -> Self {
+        let (rows, message) = (
+            vec![AccountMessageCopyProto::take_from(&mut row)],
+            row.message,
+        );
         Self {
             session: message.ingress.session,
             count: message.ingress.count,
@@ -248,8 +251,8 @@ impl MessageStoredEvent {
 // === impl AccountMessageCopyProto ===
 
 impl AccountMessageCopyProto {
-    fn of(row: &NewMessageRow) -> Self {
-        let MessageToStore { with, purpose, .. } = &row.message;
+    fn take_from(row: &mut NewMessageRow) -> Self {
+        let MessageToStore { with, purpose, .. } = &mut row.message;
         Self {
             account: row.account.as_str().to_owned(),
             order: row.id.order(),
@@ -257,7 +260,12 @@ impl AccountMessageCopyProto {
             with: with.as_str().to_owned(),
             archived: purpose.is_archived(),
             owed: purpose.is_owed(),
-            routed: purpose.routed().unwrap_or_default().to_vec(),
+            routed: match purpose {
+                MessageStoragePurpose::Archive => Vec::new(),
+                MessageStoragePurpose::Delivery(routed) | MessageStoragePurpose::Both(routed) => {
+                    std::mem::take(routed)
+                }
+            },
             foreign_id: None,
         }
     }

@@ -49,9 +49,8 @@ impl RecordHeader {
     pub(crate) fn of(body: &[u8], place: RecordPosition, chain: u32, synced: u32) -> Self {
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let mut hasher = crc32fast::Hasher::new();
-        for number in [place.segment, place.offset, length, chain, synced] {
-            hasher.update(&number.to_le_bytes());
-        }
+        let numbers = [place.segment, place.offset, length, chain, synced];
+        hasher.update(numbers.map(u32::to_le_bytes).as_flattened());
         hasher.update(body);
         Self {
             length: body.len(),

@@ -207,6 +207,7 @@ impl MessageLogWriter {
     ) -> Result<Vec<AppendOutcome>, StoreError> {
         // A duplicate is not written, but its reply must also wait for a sync: the original may not be on disk yet.
         group.needs_sync = true;
+        group.changes.reserve(rows.len());
         let mut appended = Vec::with_capacity(rows.len());
         for row in rows {
             group.urgent |= row.message.purpose.is_owed();
@@ -230,7 +231,7 @@ impl MessageLogWriter {
         let (id, message) = (row.id, &row.message);
         let now = message.received;
         let StanzaDedupId { session, count } = message.ingress;
-        let home = self.append_states.get(&row.account, now)?;
+        let mut home = self.append_states.get(&row.account, now)?;
         if home.epoch != row.epoch {
             return Ok(AppendOutcome::Fenced { epoch: home.epoch });
         }
@@ -249,8 +250,8 @@ impl MessageLogWriter {
             if let Some(id) = repeat {
                 return Ok(AppendOutcome::Duplicate(id));
             }
+            home = self.append_states.get(&row.account, now)?;
         }
-        let home = self.append_states.get(&row.account, now)?;
         if let Some(last) = home.last.filter(|last| last.order() >= id.order()) {
             return Ok(AppendOutcome::OutOfOrder { last });
         }

@@ -145,7 +145,7 @@ fn bare_jid_shares_the_buffer_of_its_full_jid() {
     assert_eq!(bare.to_jid().resource(), None);
     assert_eq!(bare.with_resource("balcony"), Ok(full.clone()));
     assert_eq!(bare.to_jid().with_resource("chamber").unwrap().bare(), bare);
-    assert!(Arc::ptr_eq(&full.text, &bare.as_jid().text));
+    assert!(ArcStr::ptr_eq(&full.text, &bare.as_jid().text));
     let refused = BareJid::parse("juliet@example.com/balcony").unwrap_err();
     assert_eq!(
         refused.to_string(),

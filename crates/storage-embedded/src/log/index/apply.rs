@@ -3,6 +3,7 @@
 //! Every index key starts with the account. Changes are therefore sorted by account and applied in transactions that
 //! each touch few pages, with a checkpoint after each. This keeps syncs of the message log, on the same disk, fast.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -20,6 +21,9 @@ use crate::log::pace::IndexerPacer;
 const MAX_CACHED_ACCOUNTS: usize = 100_000;
 /// Maximum changes per transaction while indexing is throttled.
 const MAX_CHANGES_PER_TRANSACTION: usize = 1 << 14;
+
+/// How many of an account's latest changes are searched for an insert to merge a change into.
+const MERGE_WINDOW: usize = 128;
 
 /// One record of the message log with its position, but without its payload.
 #[derive(Debug)]
@@ -59,14 +63,12 @@ struct CachedAccountRow {
     lead: i64,
 }
 
-/// A batch of pending changes to index rows. If the batch inserts a row and then changes it, the
+/// A batch of pending changes to index rows. If the batch inserts a row and soon changes it, the
 /// change is merged into the insert.
 #[derive(Debug, Default)]
 struct IndexRowChangeBatch {
-    steps: Vec<IndexRowChange>,
-    /// Position in `steps` of each index row that this batch inserts, so that later changes can be merged into the
-    /// insert. The key is (account's SQL id, message id's sort key).
-    fresh: HashMap<(i64, u64), usize>,
+    /// The changes in log order, by the account's SQL id.
+    by_account: BTreeMap<i64, Vec<IndexRowChange>>,
 }
 
 fn begin(connection: &mut Connection) -> rusqlite::Result<Transaction<'_>> {
@@ -86,7 +88,7 @@ impl IndexUpdater {
     ) -> rusqlite::Result<()> {
         let done = self
             .collect_changes(connection, changes)
-            .and_then(|batch| self.write(connection, batch, position));
+            .and_then(|batch| self.write(connection, &batch, position));
         if done.is_err() || self.accounts.len() > MAX_CACHED_ACCOUNTS {
             // After a failure the cache may hold accounts that were rolled back.
             self.accounts.clear();
@@ -104,8 +106,7 @@ impl IndexUpdater {
     ) -> rusqlite::Result<IndexRowChangeBatch> {
         let transaction = begin(connection)?;
         let mut batch = IndexRowChangeBatch::default();
-        batch.steps.reserve(changes.len());
-        batch.fresh.reserve(changes.len());
+
         for change in changes {
             self.pace();
             let LogEventWithPosition { place, event } = &**change;
@@ -151,28 +152,26 @@ impl IndexUpdater {
     fn write(
         &mut self,
         connection: &mut Connection,
-        IndexRowChangeBatch { steps, .. }: IndexRowChangeBatch,
+        batch: &IndexRowChangeBatch,
         position: JournalPosition,
     ) -> rusqlite::Result<()> {
-        // Sort references, because the changes are large.
-        let mut steps: Vec<_> = steps.iter().map(|step| (step.row(), step)).collect();
-        steps.sort_by_key(|(row, _)| *row);
-        let mut steps = steps.into_iter().map(|(_, step)| step).peekable();
+        let mut accounts = batch.by_account.iter().peekable();
         loop {
             let most = self
                 .throttle
                 .as_ref()
                 .map_or(usize::MAX, IndexThrottle::changes);
             let transaction = begin(connection)?;
-            let (mut rows, mut done, mut last) = (IndexRowWriter::new(&transaction)?, 0, None);
-            while let Some(step) = steps.next_if(|step| done < most || last == Some(step.account()))
-            {
-                self.pace();
-                (done, last) = (done + 1, Some(step.account()));
-                rows.change(step, self.rebuilding)?;
+            let (mut rows, mut done) = (IndexRowWriter::new(&transaction)?, 0);
+            while let Some((_, steps)) = accounts.next_if(|_| done < most) {
+                for step in steps {
+                    self.pace();
+                    rows.change(step, self.rebuilding)?;
+                }
+                done += steps.len();
             }
             rows.finish()?;
-            let next = steps.peek().map(|step| step.account());
+            let next = accounts.peek().map(|(account, _)| **account);
             match next {
                 _ if self.rebuilding => {}
                 Some(next) => save_partial_position(&transaction, position.place, next)?,
@@ -210,7 +209,7 @@ impl IndexUpdater {
             }
             let new = NewIndexRow::of(account.number, place, message, row);
             match message.supersedes {
-                None => batch.add(new),
+                None => batch.push(account.number, IndexRowChange::Add(new)),
                 Some(from) => batch.relocate(from.into(), new),
             }
         }
@@ -231,7 +230,7 @@ impl IndexUpdater {
         for id in confirmed.ids() {
             match batch.fresh(number, id) {
                 Some(row) => row.owed = false,
-                None => batch.steps.push(IndexRowChange::Confirm(number, id)),
+                None => batch.push(number, IndexRowChange::Confirm(number, id)),
             }
         }
         Ok(())
@@ -366,25 +365,23 @@ impl IndexThrottle {
 // === impl IndexRowChangeBatch ===
 
 impl IndexRowChangeBatch {
-    fn add(&mut self, row: NewIndexRow) {
-        let number = self.steps.len();
-        self.fresh.insert((row.account, row.id.order()), number);
-        self.steps.push(IndexRowChange::Add(row));
+    fn push(&mut self, account: i64, change: IndexRowChange) {
+        self.by_account.entry(account).or_default().push(change);
     }
 
     fn fresh(&mut self, account: i64, id: StoredMessageId) -> Option<&mut NewIndexRow> {
-        let number = self.fresh.get(&(account, id.order()))?;
-        match self.steps.get_mut(*number) {
-            Some(IndexRowChange::Add(row)) if row.id == id => Some(row),
+        let latest = self.by_account.get_mut(&account)?.iter_mut().rev();
+        latest.take(MERGE_WINDOW).find_map(|change| match change {
+            IndexRowChange::Add(row) if row.id == id => Some(row),
             _ => None,
-        }
+        })
     }
 
     fn relocate(&mut self, from: RecordPosition, moved: NewIndexRow) {
         match self.fresh(moved.account, moved.id) {
             Some(row) if row.place == from => row.place = moved.place,
             Some(_) => {}
-            None => self.steps.push(IndexRowChange::Move(from, moved)),
+            None => self.push(moved.account, IndexRowChange::Move(from, moved)),
         }
     }
 
@@ -396,9 +393,8 @@ impl IndexRowChangeBatch {
         account: i64,
         before: RecordPosition,
     ) -> rusqlite::Result<()> {
-        for step in &mut self.steps {
+        for step in self.by_account.get_mut(&account).into_iter().flatten() {
             if let IndexRowChange::Add(row) | IndexRowChange::Move(_, row) = step
-                && row.account == account
                 && row.place < before
             {
                 (row.archived, row.owed) = (false, false);

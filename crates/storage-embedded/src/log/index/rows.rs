@@ -2,11 +2,14 @@
 
 use foldhash::HashMap;
 use rookery_storage::message_log::StoredMessageId;
-use rusqlite::{CachedStatement, Connection, params};
+use rusqlite::{CachedStatement, Connection, params, params_from_iter};
 
 use super::{hash, signed};
 use crate::log::entry::{AccountMessageCopyProto, MessageStoredEvent};
 use crate::log::frame::RecordPosition;
+
+/// Rows in a bulk insert, which opens the table and its indexes only once.
+const BULK_ROWS: usize = 16;
 
 /// A change to one index row.
 #[derive(Debug)]
@@ -40,39 +43,31 @@ pub(super) struct NewIndexRow {
 /// Applies changes to index rows within one transaction.
 pub(super) struct IndexRowWriter<'a> {
     connection: &'a Connection,
-    insert: CachedStatement<'a>,
+    insert_one: CachedStatement<'a>,
+    insert_bulk: CachedStatement<'a>,
+    /// New rows of one segment that wait for a bulk insert.
+    pending: Vec<&'a NewIndexRow>,
     /// Amounts that this transaction will add to each segment's message counts, by segment number: (total messages,
     /// messages that the index still refers to).
     segments: HashMap<u32, (i64, i64)>,
-}
-
-// === impl IndexRowChange ===
-
-impl IndexRowChange {
-    pub(super) fn account(&self) -> i64 {
-        self.row().0
-    }
-
-    /// The index row that this change affects, as (account, message id sort key). Changes are
-    /// sorted by this key; the sort must be stable to keep the changes to one row in order.
-    pub(super) fn row(&self) -> (i64, u64) {
-        match self {
-            Self::Add(row) | Self::Move(_, row) => (row.account, row.id.order()),
-            Self::Confirm(account, id) => (*account, id.order()),
-        }
-    }
 }
 
 // === impl IndexRowWriter ===
 
 impl<'a> IndexRowWriter<'a> {
     pub(super) fn new(connection: &'a Connection) -> rusqlite::Result<Self> {
-        let insert = "INSERT OR IGNORE INTO rows (account, ord, salt, session, count, segment,
-                offset, bare, \"full\", origin, archived, owed, received)
-            VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13)";
+        let insert = |rows| {
+            let values = vec!["(?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"; rows].join(",");
+            connection.prepare_cached(&format!(
+                "INSERT OR IGNORE INTO rows (account, ord, salt, session, count, segment,
+                    offset, bare, \"full\", origin, archived, owed, received) VALUES {values}"
+            ))
+        };
         Ok(Self {
             connection,
-            insert: connection.prepare_cached(insert)?,
+            insert_one: insert(1)?,
+            insert_bulk: insert(BULK_ROWS)?,
+            pending: Vec::new(),
             segments: HashMap::default(),
         })
     }
@@ -84,9 +79,12 @@ impl<'a> IndexRowWriter<'a> {
     /// inserted instead, because compaction may have removed its original record.
     pub(super) fn change(
         &mut self,
-        step: &IndexRowChange,
+        step: &'a IndexRowChange,
         rebuilding: bool,
     ) -> rusqlite::Result<()> {
+        if !matches!(step, IndexRowChange::Add(_)) {
+            self.insert_pending()?;
+        }
         match step {
             IndexRowChange::Add(row) => self.add(row),
             IndexRowChange::Confirm(account, id) => self.confirm(*account, *id),
@@ -99,35 +97,42 @@ impl<'a> IndexRowWriter<'a> {
         }
     }
 
-    /// Writes the accumulated changes to the per-segment message counters into the index.
-    pub(super) fn finish(self) -> rusqlite::Result<()> {
+    /// Writes the pending rows and the changes to the per-segment message counters into the index.
+    pub(super) fn finish(mut self) -> rusqlite::Result<()> {
+        self.insert_pending()?;
         count(self.connection, self.segments)
     }
 
-    fn add(&mut self, row: &NewIndexRow) -> rusqlite::Result<()> {
-        let received = (row.received != row.id.time()).then(|| signed(row.received));
-        let new = self.insert.execute(params![
-            row.account,
-            signed(row.id.order()),
-            row.id.salt().cast_signed(),
-            row.session.cast_signed(),
-            row.count.cast_signed(),
-            row.place.segment,
-            row.place.offset,
-            row.bare,
-            row.full,
-            row.origin,
-            row.archived,
-            row.owed,
-            received,
-        ])?;
-        if new == 1 {
-            self.adjust_segment_counts(row.place.segment, 1, 1);
+    fn add(&mut self, row: &'a NewIndexRow) -> rusqlite::Result<()> {
+        let segment = self.pending.first().map(|it| it.place.segment);
+        if self.pending.len() == BULK_ROWS || segment != Some(row.place.segment) {
+            self.insert_pending()?;
         }
+        self.pending.push(row);
         if let Some(id) = &row.foreign_id {
             let sql = "INSERT OR IGNORE INTO foreign_ids (account, ord, id) VALUES (?1, ?2, ?3)";
             let mut statement = self.connection.prepare_cached(sql)?;
             statement.execute((row.account, signed(row.id.order()), id))?;
+        }
+        Ok(())
+    }
+
+    fn insert_pending(&mut self) -> rusqlite::Result<()> {
+        let Some(segment) = self.pending.first().map(|it| it.place.segment) else {
+            return Ok(());
+        };
+        let (statement, size) = match self.pending.len() {
+            BULK_ROWS => (&mut self.insert_bulk, BULK_ROWS),
+            _ => (&mut self.insert_one, 1),
+        };
+        let mut new = 0;
+        for rows in self.pending.chunks(size) {
+            statement.execute(params_from_iter(rows.iter().flat_map(|it| it.columns())))?;
+            new += signed(self.connection.changes());
+        }
+        self.pending.clear();
+        if new > 0 {
+            self.adjust_segment_counts(segment, new, new);
         }
         Ok(())
     }
@@ -185,6 +190,25 @@ pub(super) fn count(
 // === impl NewIndexRow ===
 
 impl NewIndexRow {
+    /// The values of the insert statement.
+    fn columns(&self) -> [Option<i64>; 13] {
+        [
+            Some(self.account),
+            Some(signed(self.id.order())),
+            Some(self.id.salt().cast_signed()),
+            Some(self.session.cast_signed()),
+            Some(self.count.cast_signed()),
+            Some(self.place.segment.into()),
+            Some(self.place.offset.into()),
+            Some(self.bare),
+            self.full,
+            self.origin.map(i64::from),
+            Some(self.archived.into()),
+            Some(self.owed.into()),
+            (self.received != self.id.time()).then(|| signed(self.received)),
+        ]
+    }
+
     pub(super) fn of(
         account: i64,
         place: RecordPosition,
