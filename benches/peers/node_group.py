@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -67,7 +67,7 @@ class NodeGroup(ArchivingCluster):
         self.children.append(subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE))
         return self.children[-1]
 
-    def chat(self, nodes: range, users: range, options: str) -> subprocess.Popen[bytes]:
+    def chat(self, nodes: Iterable[int], users: range, options: str) -> subprocess.Popen[bytes]:
         """Starts the generator with stream management. The users connect to the nodes in turn."""
         first, *others = (f"127.0.0.1:{self.clients[it]}" for it in nodes)
         options += f" --server {first} --first {users.start} --users {len(users)}"

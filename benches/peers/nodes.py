@@ -13,6 +13,7 @@ class Cluster(Rookery):
     """Three nodes under one process, which is measured together with their Redis."""
 
     name = "rookery-nodes"
+    counts_redis = True
 
     def __init__(self, directory, groups):
         super().__init__(directory, groups)
@@ -85,7 +86,7 @@ class Cluster(Rookery):
         first, *others = (f"127.0.0.1:{port}" for port in self.clients)
         arguments = super().bench_arguments(mode)
         arguments[1] = first
-        return [*arguments, "--nodes", ",".join(others), "--pid", str(self.redis.pid)]
+        return [*arguments, "--nodes", ",".join(others), *(["--pid", str(self.redis.pid)] if self.counts_redis else [])]
 
 
 class ArchivingCluster(Cluster):
@@ -93,3 +94,10 @@ class ArchivingCluster(Cluster):
 
     name = "rookery-nodes-mam"
     archives = True
+
+
+class ArchivingNodes(ArchivingCluster):
+    """The same, measured without Redis."""
+
+    name = "rookery-nodes-only"
+    counts_redis = False

@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 
 import scenarios
-from nodes import ArchivingCluster, Cluster
+from nodes import ArchivingCluster, ArchivingNodes, Cluster
 from scenarios import FULL, QUICK, SCENARIOS, Failed, Length, Scenario
 from servers import (EXAMPLE, ROOT, ArchivingEjabberd, ArchivingProsody, ArchivingRookery, CannotStart, Ejabberd, Prosody, Relay,
                      Rookery, Server, TunedProsody, output)
@@ -25,7 +25,7 @@ from servers import (EXAMPLE, ROOT, ArchivingEjabberd, ArchivingProsody, Archivi
 #: What is measured by default, and against what its cost is held.
 DEFAULT = [Rookery, Ejabberd, Prosody, TunedProsody, Relay]
 SERVERS = {each.name: each for each in
-           [*DEFAULT, ArchivingRookery, ArchivingEjabberd, ArchivingProsody, Cluster, ArchivingCluster]}
+           [*DEFAULT, ArchivingRookery, ArchivingEjabberd, ArchivingProsody, Cluster, ArchivingCluster, ArchivingNodes]}
 
 #: Reports by server and scenario.
 Reports = dict[str, dict[str, dict]]
@@ -58,7 +58,7 @@ def main() -> int:
     print("\n" + text)
     if options.json:
         Path(options.json).write_text(json.dumps(reports, indent=1) + "\n")
-    return 1 if notes else 0
+    return 1 if any(note.startswith("!") for note in notes) else 0
 
 
 def parse() -> argparse.Namespace:
@@ -114,7 +114,9 @@ def measure(server: Server, wanted: list[Scenario], length: Length, notes: list[
             figures = ", ".join(f"{figure.label} {show(figure.read(found[scenario.name]))}" for figure in scenario.figures)
             print(f"  {scenario.name}: {figures}", flush=True)
             if faults := scenarios.faults(found[scenario.name]):
-                notes.append(f"! {server.name}, {scenario.name}: {faults}")
+                # A peer's delivery faults are a result, not a failure of the benchmark.
+                mark = "! " if isinstance(server, (Rookery, Relay)) else ""
+                notes.append(f"{mark}{server.name}, {scenario.name}: {faults}")
     except (CannotStart, subprocess.SubprocessError) as error:
         notes.append(f"! {server.name} could not be measured: {error}")
     finally:

@@ -1,25 +1,46 @@
 #!/usr/bin/env python3
-"""Compares clusters of different sizes with the same number of sessions per node, then kills a node of the last one."""
+"""Compares clusters of different sizes with the same number of sessions per node, then kills a node of the last one.
+
+Nodes that share CPUs slow each other down. So the baseline for one cluster of nine is three clusters of three."""
 
 import argparse
+import itertools
 import json
+import os
 import subprocess
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 from node_group import NodeGroup, running_nodes, until
 
-#: The first accounts chat; the others stay almost idle.
-CHATTERS = range(360)
+#: Accounts per node that chat; the others stay almost idle.
+CHATTERS = 288
 #: The HTTP listener would reserve a quarter of the open-file limit.
 SETTINGS = {"listener.http.address": ""}
+#: One address has too few ports for all clients.
+SOURCES = (f"127.0.2.{it}" for it in itertools.count(1))
 
 
 def resident_kib(group: NodeGroup) -> int:
     statuses = (Path(f"/proc/{it.pid}/status").read_text() for it in group.nodes)
     return sum(int(it.partition("VmRSS:")[2].split()[0]) for it in statuses)
+
+
+def cpu_seconds(group: NodeGroup) -> float:
+    stats = (Path(f"/proc/{it.pid}/stat").read_text().split() for it in group.nodes)
+    return sum(int(it[13]) + int(it[14]) for it in stats) / os.sysconf("SC_CLK_TCK")
+
+
+def chat(group: NodeGroup, nodes: range, users: range, options: str) -> subprocess.Popen[bytes]:
+    """Chats between every two nodes."""
+    return group.chat(itertools.chain.from_iterable(itertools.permutations(nodes, 2)), users, options)
+
+
+def chatters(group: NodeGroup, per_node: int) -> range:
+    return range(len(group.nodes) * per_node, len(group.nodes) * (per_node + CHATTERS))
 
 
 def sessions(group: NodeGroup, nodes: range) -> float:
@@ -28,7 +49,7 @@ def sessions(group: NodeGroup, nodes: range) -> float:
 
 def connect(group: NodeGroup, nodes: range, users: range, expected: Callable[[], int]) -> None:
     """Logs the users in, from a source address of their own, and waits until the nodes have the expected sessions."""
-    options = f"--rate 1 --seconds 3600 --parallel 128 --source 127.0.1.{len(group.children)}"
+    options = f"--rate 1 --seconds 3600 --parallel 128 --source {next(SOURCES)}"
     generator = group.chat(nodes, users, options)
     until("logins", lambda: generator.poll() is not None or sessions(group, nodes) >= expected(), 300)
     if generator.returncode is not None:
@@ -47,35 +68,53 @@ def latency(result: dict[str, Any]) -> str:
 
 
 def users_of(node: int, per_node: int) -> range:
-    first = len(CHATTERS) + node * per_node
-    return range(first, first + per_node)
+    return range(node * per_node, (node + 1) * per_node)
 
 
-def measure(group: NodeGroup, per_node: int) -> None:
-    nodes = range(len(group.nodes))
-    total = per_node * len(nodes)
-    group.add_accounts(len(CHATTERS) + total)
-    empty = resident_kib(group)
-    for node in nodes:
+def fill(group: NodeGroup, per_node: int) -> None:
+    count = len(group.nodes)
+    total = per_node * count
+    group.add_accounts(total + count * CHATTERS)
+    empty, before = resident_kib(group), cpu_seconds(group)
+    for node in range(count):
         connect(group, range(node, node + 1), users_of(node, per_node), lambda: per_node)
+    login = (cpu_seconds(group) - before) * 1000 / total
     time.sleep(5)
-    print(f"{len(nodes)} nodes, {total} sessions: {(resident_kib(group) - empty) / total:.1f} KiB per session")
-    pids = " ".join(f"--pid {it.pid}" for it in group.nodes)
-    for load in ["--in-flight 10", "--rate 500"]:
-        result = report(group.chat(nodes, CHATTERS, f"{load} --seconds 10 {pids}"))
-        cpu = result["server_cpu_ms_per_1000"]
-        print(f"  {load}: {result['per_second']:.0f} messages/s, {cpu:.0f} ms of CPU per 1000, {latency(result)}")
+    memory = (resident_kib(group) - empty) / total
+    print(f"  {total} sessions: {memory:.1f} KiB and {login:.2f} ms of CPU each")
+
+
+def measure(groups: list[NodeGroup], per_node: int) -> None:
+    """Puts the same load on all clusters at once, with one generator for every three nodes."""
+    nodes = range(len(groups[0].nodes))
+    before = cpu_seconds(groups[0])
+    time.sleep(10)
+    print(f"  idle: {(cpu_seconds(groups[0]) - before) * 10 / len(nodes):.1f} % of a CPU per node")
+    for load in ["--in-flight 10", "--in-flight 1", "--rate 180"]:
+        generators = []
+        for group in groups:
+            pids = " ".join(f"--pid {it.pid}" for it in group.nodes)
+            users, size = chatters(group, per_node), 3 * CHATTERS
+            for first in range(0, len(users), size):
+                options = f"{load} --warm-up 4 --seconds 15 {pids}"
+                generators.append(chat(group, nodes, users[first : first + size], options))
+        results = [report(it) for it in generators]
+        rate = sum(it["per_second"] for it in results)
+        cpu = sum(it["server_cpu_ms_per_1000"] * it["per_second"] for it in results) / rate
+        cpu *= len(groups) / len(generators)  # Each generator has counted its whole cluster.
+        print(f"  {load}: {rate:.0f} messages/s, {cpu:.0f} ms of CPU per 1000, {latency(results[0])}")
 
 
 def kill_last(group: NodeGroup, per_node: int) -> None:
     survivors = range(len(group.nodes) - 1)
-    others = group.chat(survivors, CHATTERS, "--rate 500 --seconds 30")
-    time.sleep(4)
+    others = chat(group, survivors, chatters(group, per_node)[CHATTERS:], "--rate 500 --seconds 60")
+    until("chat", lambda: sessions(group, survivors) >= len(survivors) * (per_node + CHATTERS))
+    time.sleep(3)
     start = time.monotonic()
     group.nodes[-1].kill()
 
     def expected() -> int:
-        return len(group.nodes) * per_node + (len(CHATTERS) if others.poll() is None else 0)
+        return len(group.nodes) * per_node + (len(survivors) * CHATTERS if others.poll() is None else 0)
 
     connect(group, survivors, users_of(len(survivors), per_node), expected)
     print(f"  a node is killed: its users are back after {time.monotonic() - start:.1f} s")
@@ -88,10 +127,15 @@ def main() -> None:
     parser.add_argument("--sessions", type=int, default=16_668, help="per node; an even number")
     arguments = parser.parse_args()
     for count in arguments.nodes:
-        with running_nodes(count, SETTINGS) as group:
-            measure(group, arguments.sessions)
+        with ExitStack() as stack:
+            copies = max(arguments.nodes) // count
+            print(f"{copies} x {count} nodes")
+            groups = [stack.enter_context(running_nodes(count, SETTINGS)) for _ in range(copies)]
+            for group in groups:
+                fill(group, arguments.sessions)
+            measure(groups, arguments.sessions)
             if count == arguments.nodes[-1]:
-                kill_last(group, arguments.sessions)
+                kill_last(groups[0], arguments.sessions)
 
 
 if __name__ == "__main__":
