@@ -218,3 +218,20 @@ fn a_session_and_its_room_crash_during_the_join() {
         sim.run_for(500).await;
     });
 }
+
+/// Regression (seed 1215662888294): a session's former node crashed before it had acknowledged a delivery. The account
+/// took the delivery for refused, and expired the session on its new node.
+#[test]
+fn a_node_crashes_with_unacknowledged_deliveries_to_a_session_that_has_left() {
+    run_scenario_from(1960, CHAT, async |sim| {
+        let romeo = sim.log_in("romeo/one", 0).await;
+        sim.log_in("juliet/one", 0).await;
+        let moving = sim.log_in("juliet/two", 1).await;
+        sim.resume_on(moving, 2);
+        for _ in 0..sim.random_below(30) {
+            sim.send_to(romeo, &sim.jid(moving), false);
+            sim.run_for(4).await;
+        }
+        sim.crash(1);
+    });
+}

@@ -298,13 +298,21 @@ impl AccountToNodeRouter<'_> {
 
     /// Handles a node going down: registers local sessions with their accounts' new nodes, and
     /// resends the messages that the dead node has not acknowledged.
-    pub(in crate::shard) fn node_down(&mut self, node: NodeId, unsettled: Vec<PeerEnvelope>) {
+    pub(in crate::shard) fn node_down(&mut self, node: NodeId, mut unsettled: Vec<PeerEnvelope>) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
         remote.down_nodes.insert(node);
         remote.last_failover = Some(self.local.clock.now().into_std());
         remote.returns.forget(node);
+        // A session that outlives the node has moved away, and it moves only after it has received all deliveries.
+        unsettled.retain(|envelope| match &envelope.message {
+            PeerMessage::ToSession(session, _) => {
+                let listed = remote.nodes.sessions(&session.jid.bare());
+                listed.iter().all(|(key, _)| key.id != session.id)
+            }
+            _ => true,
+        });
         for envelope in unsettled {
             if let Some(mut envelope) = self.bounce_requests(envelope) {
                 self.stamp_resent_messages(&mut envelope);
