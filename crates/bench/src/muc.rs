@@ -14,8 +14,8 @@ use crate::stanza;
 pub(crate) struct BenchRooms<'a> {
     /// Occupants per room.
     pub(crate) size: u32,
-    /// The domain of the room service.
-    pub(crate) service: &'a str,
+    /// The domain of the room service, unless it is `conference.` and the server's domain.
+    pub(crate) service: Option<&'a str>,
     /// Whether presence broadcast is disabled.
     pub(crate) unannounced: bool,
     /// The wait after the rooms are created, and again after they are joined.
@@ -27,11 +27,12 @@ pub(crate) struct BenchRooms<'a> {
 impl BenchRooms<'_> {
     /// The JID of the room that the session with this index joins.
     pub(crate) fn jid(self, harness: &BenchHarness, index: u32) -> String {
+        let default = format!("conference.{}", harness.options().domain);
         format!(
             "bench{}-{}@{}",
             harness.run_id,
             index / self.size,
-            self.service
+            self.service.unwrap_or(&default)
         )
     }
 

@@ -33,6 +33,7 @@ pub(crate) fn error_element(stanza: &str) -> &str {
     let error = descendant(stanza.as_bytes(), "<error");
     error
         .and_then(|error| str::from_utf8(error).ok())
+        .and_then(|error| error.split_inclusive("</error>").next())
         .unwrap_or(stanza)
 }
 

@@ -47,9 +47,9 @@ pub enum BenchScenario {
         /// Occupants per room
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100_000))]
         size: u32,
-        /// The domain of the room service
-        #[arg(long, default_value = "conference.localhost", value_name = "DOMAIN")]
-        service: String,
+        /// The domain of the room service. The default is the subdomain `conference` of --domain
+        #[arg(long, value_name = "DOMAIN")]
+        service: Option<String>,
         /// Disable presence broadcast, as in rooms with thousands of occupants
         #[arg(long)]
         unannounced: bool,
@@ -69,9 +69,9 @@ pub enum BenchScenario {
         /// Accounts per room; both devices of each join
         #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100_000))]
         size: u32,
-        /// The domain of the room service
-        #[arg(long, default_value = "conference.localhost", value_name = "DOMAIN")]
-        service: String,
+        /// The domain of the room service. The default is the subdomain `conference` of --domain
+        #[arg(long, value_name = "DOMAIN")]
+        service: Option<String>,
         /// Closed loop: actions in flight per account
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
         in_flight: u32,

@@ -51,7 +51,7 @@ pub(crate) async fn run(command: &BenchCommand) -> Result<BenchReport, BenchErro
             } => {
                 let rooms = BenchRooms {
                     size,
-                    service,
+                    service: service.as_deref(),
                     unannounced,
                     pause: Duration::from_secs(pause),
                 };
@@ -65,7 +65,14 @@ pub(crate) async fn run(command: &BenchCommand) -> Result<BenchReport, BenchErro
                 rate,
             } => {
                 let pacing = Pacing::new(in_flight, rate);
-                Box::pin(phones::run(&harness, command, size, service, pacing)).await
+                Box::pin(phones::run(
+                    &harness,
+                    command,
+                    size,
+                    service.as_deref(),
+                    pacing,
+                ))
+                .await
             }
             BenchScenario::Travel {
                 ref elsewhere,

@@ -48,7 +48,7 @@ pub(super) async fn run(
     harness: &BenchHarness,
     command: &BenchCommand,
     room_size: u32,
-    service: &str,
+    service: Option<&str>,
     pacing: Pacing,
 ) -> Result<BenchReport, BenchError> {
     let mut options = command.options.clone();
