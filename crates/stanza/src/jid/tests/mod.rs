@@ -162,7 +162,7 @@ fn jid_keyed_maps_can_be_looked_up_by_str() {
 }
 
 #[test]
-fn jid_takes_24_bytes() {
-    assert_eq!(size_of::<Jid>(), 24);
-    assert_eq!(size_of::<Option<BareJid>>(), 24);
+fn jid_takes_16_bytes() {
+    assert_eq!(size_of::<Jid>(), 16);
+    assert_eq!(size_of::<Option<BareJid>>(), 16);
 }
