@@ -6,6 +6,7 @@
     reason = "a test may panic"
 )]
 
+mod events;
 mod founding;
 mod leaving;
 mod metrics;

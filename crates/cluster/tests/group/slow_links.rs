@@ -3,21 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use rookery_cluster::{PeerForwarder, PeerQueueLimits};
-use rookery_delivery::{
-    AccountToSessionMessage, ClusterEventHandler, NodeId, PeerEnvelope, PeerMessage, SessionId,
-    SessionKey,
-};
+use rookery_delivery::{AccountToSessionMessage, NodeId, PeerMessage, SessionId, SessionKey};
 use rookery_routing::{
     BindConflictAction, ClusterRoutingTable, RouteChange, RouteChangeOutcome, RoutedSessionKey,
     RoutingCommand, RoutingCommandResult,
 };
-use rookery_stanza::{BareJid, Jid};
 use tokio::time::Instant;
 
+use crate::events::DiscardingHandler;
 use crate::running::{ClusterTestNode, NodeBuilder, new, wait_for_voters};
 
 /// Bandwidth of each connection, in bytes per second.
@@ -26,45 +20,11 @@ const BYTES_PER_SECOND: u32 = 10_000;
 /// Time after which a voter without heartbeats has started an election: 20 heartbeats.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A cluster handler that discards everything.
-#[derive(Debug)]
-struct DiscardingHandler;
-
-impl ClusterEventHandler for DiscardingHandler {
-    fn receive(&self, _: NodeId, _: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
-        async {}.boxed()
-    }
-
-    fn session_arrived(&self, _: SessionKey, _: Bytes) -> BoxFuture<'_, ()> {
-        async {}.boxed()
-    }
-
-    fn session_left(&self, _: SessionKey) -> BoxFuture<'_, ()> {
-        async {}.boxed()
-    }
-
-    fn home_moved(&self, _: BareJid) -> BoxFuture<'_, ()> {
-        async {}.boxed()
-    }
-
-    fn nodes_changed(&self) -> BoxFuture<'_, ()> {
-        async {}.boxed()
-    }
-
-    fn node_down(&self, _: NodeId, _: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
-        async {}.boxed()
-    }
-
-    fn sessions_lost(&self, _: Vec<Jid>) -> BoxFuture<'_, ()> {
-        async {}.boxed()
-    }
-}
-
 fn forwarder(of: &ClusterTestNode) -> PeerForwarder {
     let forwarder = of
         .node
         .forwarder(PeerQueueLimits::default(), &of.registry, &of.scope);
-    forwarder.open(Arc::new(DiscardingHandler));
+    forwarder.open(Arc::new(DiscardingHandler::default()));
     forwarder
 }
 
