@@ -84,25 +84,31 @@ def fill(group: NodeGroup, per_node: int) -> None:
     print(f"  {total} sessions: {memory:.1f} KiB and {login:.2f} ms of CPU each")
 
 
+def run_load(groups: list[NodeGroup], per_node: int, load: str, span: int) -> None:
+    """Loads all clusters at once, with one generator for every three nodes. Each generator uses `span` nodes."""
+    generators = []
+    for group in groups:
+        pids = " ".join(f"--pid {it.pid}" for it in group.nodes)
+        for node in range(0, len(group.nodes), 3):
+            users = chatters(group, per_node)[node * CHATTERS : (node + 3) * CHATTERS]
+            nodes = range(len(group.nodes))[node // span * span :][:span]
+            generators.append(chat(group, nodes, users, f"{load} --warm-up 4 --seconds 15 {pids}"))
+    results = [report(it) for it in generators]
+    rate = sum(it["per_second"] for it in results)
+    cpu = sum(it["server_cpu_ms_per_1000"] * it["per_second"] for it in results) / rate
+    cpu *= len(groups) / len(generators)  # Each generator has counted its whole cluster.
+    print(f"  {load} among {span} nodes: {rate:.0f} messages/s, {cpu:.0f} ms of CPU per 1000, {latency(results[0])}")
+
+
 def measure(groups: list[NodeGroup], per_node: int) -> None:
-    """Puts the same load on all clusters at once, with one generator for every three nodes."""
-    nodes = range(len(groups[0].nodes))
+    count = len(groups[0].nodes)
     before = cpu_seconds(groups[0])
     time.sleep(10)
-    print(f"  idle: {(cpu_seconds(groups[0]) - before) * 10 / len(nodes):.1f} % of a CPU per node")
+    print(f"  idle: {(cpu_seconds(groups[0]) - before) * 10 / count:.1f} % of a CPU per node")
     for load in ["--in-flight 10", "--in-flight 1", "--rate 180"]:
-        generators = []
-        for group in groups:
-            pids = " ".join(f"--pid {it.pid}" for it in group.nodes)
-            users, size = chatters(group, per_node), 3 * CHATTERS
-            for first in range(0, len(users), size):
-                options = f"{load} --warm-up 4 --seconds 15 {pids}"
-                generators.append(chat(group, nodes, users[first : first + size], options))
-        results = [report(it) for it in generators]
-        rate = sum(it["per_second"] for it in results)
-        cpu = sum(it["server_cpu_ms_per_1000"] * it["per_second"] for it in results) / rate
-        cpu *= len(groups) / len(generators)  # Each generator has counted its whole cluster.
-        print(f"  {load}: {rate:.0f} messages/s, {cpu:.0f} ms of CPU per 1000, {latency(results[0])}")
+        # Chat among three nodes separates the cost of a larger cluster from that of more links in use.
+        for span in sorted({3, count}):
+            run_load(groups, per_node, load, span)
 
 
 def kill_last(group: NodeGroup, per_node: int) -> None:
@@ -123,7 +129,7 @@ def kill_last(group: NodeGroup, per_node: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 9])
+    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 9], choices=[3, 6, 9, 12])
     parser.add_argument("--sessions", type=int, default=16_668, help="per node; an even number")
     arguments = parser.parse_args()
     for count in arguments.nodes:
