@@ -11,7 +11,7 @@ use rookery_cluster::AppliedRaftEntry;
 use rookery_delivery::{ClusterEventHandler, DomainServices, NodeId, PeerEnvelope, SessionKey};
 use rookery_routing::{ClusterRoutingTable, NodeProcessId, RoutingEvent};
 use rookery_stanza::{BareJid, Jid};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::running::new;
 
@@ -74,12 +74,15 @@ async fn a_dead_nodes_sessions_are_swept_during_continuous_events() {
     log.send(entry(vec![RoutingEvent::Down(NodeProcessId(99))]))
         .await
         .unwrap();
-    let sweep = tokio::spawn(async move {
+    let (done, swept) = oneshot::channel();
+    let events = async move {
         while handler.swept_parts.load(Ordering::Relaxed) < ClusterRoutingTable::PARTS {
             log.send(entry(Vec::new())).await.unwrap();
         }
-    });
-    let swept = tokio::time::timeout(Duration::from_secs(30), sweep).await;
+        done.send(()).unwrap();
+    };
+    running.scope.spawn("events", events).unwrap();
+    let swept = tokio::time::timeout(Duration::from_secs(30), swept).await;
     swept.expect("the sweep did not finish").unwrap();
     running.stop().await;
 }
