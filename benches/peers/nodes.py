@@ -72,7 +72,7 @@ class Cluster(Rookery):
 
     def has_sessions(self, count: int) -> bool:
         """Whether so many are on one of the nodes."""
-        return f" {count}\n" in self.ask(1, "node", "list")
+        return str(count) in self.ask(1, "node", "list").split()
 
     def close(self) -> None:
         self.stop()
