@@ -136,6 +136,8 @@ impl RedisConnector {
         let password = self.read_password(key).await.map_err(refused)?;
         let client = self.client(address).await.map_err(refused)?;
         let config = AsyncConnectionConfig::new()
+            // With the default of 50, a busy worker thread could send only 50 reads per turn.
+            .set_pipeline_buffer_size(self.config.queue.get())
             .set_connection_timeout(Some(millis(self.config.connect_timeout_ms.get())))
             .set_response_timeout(Some(self.config.response_timeout()));
         let connected = async {

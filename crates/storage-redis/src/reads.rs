@@ -1,10 +1,12 @@
 //! The shared read connection to one server.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use redis::aio::MultiplexedConnection;
-use tokio::sync::Mutex as AsyncMutex;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use crate::connect::{RedisConnectTarget, RedisConnector};
@@ -19,15 +21,17 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 pub(crate) struct ReadConnection {
     /// Number of reconnects requested.
     reconnect_requests: AtomicU64,
-    state: AsyncMutex<ReadConnectionState>,
+    /// The latest attempt to connect. Reads share it without an async lock, which busy worker threads would pass on
+    /// only once per turn.
+    attempt: Mutex<Arc<OnceCell<ConnectAttempt>>>,
 }
 
-#[derive(Debug, Default)]
-struct ReadConnectionState {
-    /// The connection, with the value that `reconnect_requests` had when it was opened. If the counter has risen since,
-    /// the connection must be replaced.
-    connection: Option<(u64, MultiplexedConnection)>,
-    failed: Option<(Instant, RedisFailure)>,
+#[derive(Debug)]
+struct ConnectAttempt {
+    /// The number of reconnects that were requested before the attempt began.
+    reconnect_requests: u64,
+    ended: Instant,
+    result: Result<MultiplexedConnection, RedisFailure>,
 }
 
 // === impl ReadConnection ===
@@ -39,23 +43,34 @@ impl ReadConnection {
         dialer: &RedisConnector,
         target: &RedisConnectTarget,
     ) -> Result<MultiplexedConnection, RedisFailure> {
-        let mut made = self.state.lock().await;
-        let renewed = self.reconnect_requests.load(Ordering::Acquire);
-        if let Some((before, connection)) = &made.connection
-            && *before == renewed
-        {
-            return Ok(connection.clone());
+        let requested = self.reconnect_requests.load(Ordering::Acquire);
+        let connect = || async {
+            ConnectAttempt {
+                reconnect_requests: self.reconnect_requests.load(Ordering::Acquire),
+                result: dialer.dial(target).await,
+                ended: Instant::now(),
+            }
+        };
+        loop {
+            let attempt = self.current_attempt(requested);
+            let attempt = attempt.get_or_init(connect).await;
+            if attempt.result.is_err() || attempt.reconnect_requests >= requested {
+                return attempt.result.clone();
+            }
         }
-        if let Some((at, failure)) = &made.failed
-            && at.elapsed() < RECONNECT_DELAY
-        {
-            return Err(failure.clone());
+    }
+
+    /// The latest attempt to connect, or a new one if its result is outdated.
+    fn current_attempt(&self, reconnect_requests: u64) -> Arc<OnceCell<ConnectAttempt>> {
+        let is_outdated = |attempt: &ConnectAttempt| match attempt.result {
+            Ok(_) => attempt.reconnect_requests < reconnect_requests,
+            Err(_) => attempt.ended.elapsed() >= RECONNECT_DELAY,
+        };
+        let mut attempt = self.attempt.lock();
+        if attempt.get().is_some_and(is_outdated) {
+            *attempt = Arc::default();
         }
-        let dialed = dialer.dial(target).await;
-        let failure = dialed.as_ref().err();
-        made.failed = failure.map(|failure| (Instant::now(), failure.clone()));
-        made.connection = dialed.as_ref().ok().cloned().map(|it| (renewed, it));
-        dialed
+        Arc::clone(&attempt)
     }
 
     /// Makes later reads use a new connection.
