@@ -1,8 +1,11 @@
-//! Handles the routing table's events on this node, in log order.
+//! Handles the routing table's events on this node.
 
+use std::collections::BTreeMap;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use rookery_delivery::{
     AccountToSessionMessage, ClusterEventHandler, ClusterPeerRouting as _, DomainServices,
     PeerMessage, SessionCloseReason, SessionKey,
@@ -20,6 +23,12 @@ use crate::raft::machine::AppliedRaftEntry;
 /// Sending unavailable presence for those sessions loads their accounts from the store, so the
 /// pause keeps the store from being overloaded.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
+
+/// Maximum number of Raft log entries whose events are handled together.
+const MAX_ENTRIES: usize = 1024;
+
+/// Maximum number of accounts whose events are in the worker threads' mailboxes at once.
+const MAX_CONCURRENT_ACCOUNTS: usize = 2048;
 
 impl ClusterRouter {
     /// Processes the events of applied Raft log entries until the node is stopped.
@@ -41,9 +50,10 @@ impl ClusterRouter {
         // `unswept` is the next partition, and `due` is when to clear it. Other events must not postpone that.
         let (mut unswept, mut due) = (ClusterRoutingTable::PARTS, Instant::now());
         loop {
-            let applied = tokio::select! {
+            let mut entries = Vec::new();
+            let received = tokio::select! {
                 biased;
-                applied = events.recv() => applied,
+                received = events.recv_many(&mut entries, MAX_ENTRIES) => received,
                 () = sleep_until(due), if unswept < ClusterRoutingTable::PARTS => {
                     let departed = self.sweep(unswept);
                     let pause = if departed.is_empty() { Duration::ZERO } else { SWEEP_PAUSE };
@@ -53,14 +63,46 @@ impl ClusterRouter {
                     continue;
                 }
             };
-            let Some(applied) = applied else { return };
-            for event in applied.events {
-                if let RoutingEvent::Down(_) = event {
-                    unswept = 0;
-                }
-                self.handle_event(event, &*homes, &services).await;
+            if received == 0 {
+                return;
+            }
+            let batch: Vec<_> = entries.into_iter().flat_map(|it| it.events).collect();
+            if batch.iter().any(|it| matches!(it, RoutingEvent::Down(_))) {
+                unswept = 0;
+            }
+            self.handle_batch(batch, &*homes, &services).await;
+        }
+    }
+
+    /// Handles events in log order, except that those of different accounts run concurrently.
+    ///
+    /// Each event waits for a turn of a worker thread. One at a time, a busy node would handle only a few hundred a
+    /// second, fewer than a drain produces.
+    async fn handle_batch(
+        &self,
+        batch: Vec<RoutingEvent>,
+        homes: &dyn ClusterEventHandler,
+        services: &DomainServices,
+    ) {
+        let in_order = |events: Vec<RoutingEvent>| async move {
+            for event in events {
+                self.handle_event(event, homes, services).await;
+            }
+        };
+        let concurrently = |accounts: BTreeMap<BareJid, Vec<RoutingEvent>>| {
+            stream::iter(accounts.into_values())
+                .for_each_concurrent(MAX_CONCURRENT_ACCOUNTS, in_order)
+        };
+        let mut accounts: BTreeMap<BareJid, Vec<RoutingEvent>> = BTreeMap::new();
+        for event in batch {
+            if let Some(account) = account_of(&event) {
+                accounts.entry(account.clone()).or_default().push(event);
+            } else {
+                concurrently(mem::take(&mut accounts)).await;
+                self.handle_event(event, homes, services).await;
             }
         }
+        concurrently(accounts).await;
     }
 
     /// Removes dead nodes' sessions from one partition of the routing table. Returns the JIDs for
@@ -148,9 +190,8 @@ impl ClusterRouter {
     fn publish_own_state(&self) {
         let members = self.table.members();
         if let Some(member) = members.get(self.own) {
-            self.own_state.send_if_modified(|standing| {
-                std::mem::replace(standing, member.state) != member.state
-            });
+            self.own_state
+                .send_if_modified(|standing| mem::replace(standing, member.state) != member.state);
         }
     }
 
@@ -197,8 +238,8 @@ impl ClusterRouter {
         if to != self.run {
             return homes.session_left(session).await;
         }
-        let id = session.id;
-        if let Some(written) = self.sessions_service.arriving.get(id) {
+        let arriving = &self.sessions_service.arriving;
+        if let Some(written) = arriving.get(&session) {
             homes.session_arrived(session.clone(), written).await;
             // If a new login wants this session's resource, close the session now that it has
             // arrived. An earlier close request may have reached this node too early and been
@@ -208,7 +249,7 @@ impl ClusterRouter {
             }
             // Remove the session from `arriving` only now that the account's actor has it. Shutdown
             // waits until `arriving` is empty, and must not proceed earlier.
-            return self.sessions_service.arriving.remove(id);
+            return arriving.remove(&session);
         }
         // The sending node took too long to commit the move.
         tracing::error!(session = %session.jid, "moving a session here from another node took too long, and its saved state has expired; the session ends");
@@ -234,5 +275,21 @@ impl ClusterRouter {
                 self.pending_binds.complete(waiting.id, true);
             }
         }
+    }
+}
+
+/// The one account or room that an event concerns; `None` if it concerns the whole node.
+fn account_of(event: &RoutingEvent) -> Option<&BareJid> {
+    match event {
+        RoutingEvent::Displaced { account, .. }
+        | RoutingEvent::Promoted { account, .. }
+        | RoutingEvent::BindSuperseded { account, .. }
+        | RoutingEvent::AccountLeftNode(account)
+        | RoutingEvent::SessionMoved { account, .. }
+        | RoutingEvent::RoomTransferred { room: account, .. } => Some(account),
+        RoutingEvent::Up(_)
+        | RoutingEvent::Down(_)
+        | RoutingEvent::MembersChanged
+        | RoutingEvent::Attached { .. } => None,
     }
 }

@@ -41,6 +41,9 @@ const ADMINISTRATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between retries and polls while this node waits for a session transfer or another node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The pause between requests for one session grows to this, so that waiting clients do not overload a slow node.
+const MAX_RETRY_INTERVAL: Duration = Duration::from_millis(800);
+
 /// Session transfer to and from the other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ClusterSessionTransfer {
@@ -119,6 +122,7 @@ impl ClusterSessionTransfer {
     ) -> Result<(), SessionMoveError> {
         let until = Instant::now() + FETCH_TIMEOUT;
         let (mut unknown_since, mut is_sure) = (None, false);
+        let mut pause = RETRY_INTERVAL;
         loop {
             let routes = self.view.table.routes(&account);
             let mut nodes: Vec<NodeProcessId> = routes
@@ -141,7 +145,11 @@ impl ClusterSessionTransfer {
             if let Some(over) = answers.iter().find(is_over) {
                 return *over;
             }
-            let is_moving = answers.contains(&Err(SessionMoveError::NotMoved));
+            // The other nodes no longer know a session that they have sent here, and that is not restored yet.
+            let arriving = self.view.sessions_service.arriving.of_account(&account);
+            let is_arriving = |route: &SessionRoute| arriving.contains(&route.session_ref.session);
+            let is_moving = answers.contains(&Err(SessionMoveError::NotMoved))
+                || routes.iter().any(is_arriving);
             if Instant::now() >= until {
                 return Err(SessionMoveError::NotMoved);
             }
@@ -153,7 +161,8 @@ impl ClusterSessionTransfer {
             {
                 return Err(SessionMoveError::Unknown);
             }
-            sleep(RETRY_INTERVAL).await;
+            sleep(pause).await;
+            pause = MAX_RETRY_INTERVAL.min(pause * 2);
         }
     }
 

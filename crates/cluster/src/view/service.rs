@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    DomainServices, ForwardedRequestHandler, LocalSessions, NodeId, SessionId, SessionMoveError,
-    SessionMoveReason,
+    DomainServices, ForwardedRequestHandler, LocalSessions, NodeId, SessionId, SessionKey,
+    SessionMoveError, SessionMoveReason,
 };
 use rookery_stanza::{BareJid, Jid};
 use rookery_wire::RpcCallerIdentity;
@@ -75,15 +75,15 @@ impl SessionTransferService {
         let GiveRequest { account, stream } = request;
         let account = BareJid::parse(&account)
             .map_err(|_| Status::invalid_argument("invalid account JID"))?;
+        // Check this first: the session is restored before it leaves `arriving`.
+        let is_arriving = !self.arriving.of_account(&account).is_empty();
         let given = local_sessions.hand_over(&account, &stream, to, SessionMoveReason::Resumed);
         let (given, handled) = match given.await {
             Ok(()) => (Given::Sent, 0),
             Err(SessionMoveError::Expired(handled)) => (Given::Over, handled),
             Err(SessionMoveError::NotMoved) => (Given::Stays, 0),
             // The session may still be moving to this node, so do not report it as unknown.
-            Err(SessionMoveError::Unknown) if self.arriving.has_account(&account) => {
-                (Given::Stays, 0)
-            }
+            Err(SessionMoveError::Unknown) if is_arriving => (Given::Stays, 0),
             Err(SessionMoveError::Unknown) => (Given::Unknown, 0),
         };
         let given = given.into();
@@ -98,7 +98,8 @@ impl SessionTransferService {
         self.local_sessions.get().ok_or_else(not_ready_status)?;
         let TakeRequest { jid, id, written } = request;
         let jid = Jid::parse(&jid).map_err(|_| Status::invalid_argument("invalid session JID"))?;
-        if self.arriving.insert(jid.bare(), SessionId(id), written) {
+        let id = SessionId(id);
+        if self.arriving.insert(&SessionKey { jid, id }, written) {
             Ok(())
         } else {
             Err(Status::resource_exhausted(
