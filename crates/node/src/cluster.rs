@@ -212,6 +212,7 @@ impl JoinedCluster {
             node: Arc::clone(&cluster.node),
             peer_sessions: cluster.peer_sessions(),
             router: router.clone(),
+            sessions: context.sessions.clone(),
             services: context.services.clone(),
             listening: listening.clone(),
             health: context.health.clone(),

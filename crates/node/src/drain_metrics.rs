@@ -65,12 +65,13 @@ impl DrainMetrics {
     /// Records the start of a drain, with its session count and deadline.
     pub(crate) fn begin(&self, sessions: usize, within: Duration, clock: &Clock) {
         let sessions = i64::try_from(sessions).unwrap_or(i64::MAX);
+        // If shutdown interrupts a drain, the remaining sessions are already counted.
+        let remaining = self.sessions.of(DrainSessionCountLabel::Remaining);
+        let uncounted = (sessions - remaining.get()).max(0);
         self.sessions
             .of(DrainSessionCountLabel::Initial)
-            .add(sessions);
-        self.sessions
-            .of(DrainSessionCountLabel::Remaining)
-            .set(sessions);
+            .add(uncounted);
+        remaining.set(sessions);
         let now = Duration::from_millis(clock.unix_millis());
         self.deadline.set(now + within);
     }
@@ -88,9 +89,10 @@ impl DrainMetrics {
         self.sessions.of(DrainSessionCountLabel::Remaining).set(0);
     }
 
-    /// Resets the gauge of the drain's initial session count, when the drain is cancelled and the node serves again.
+    /// Resets the gauges when the drain is cancelled and the node serves again.
     pub(crate) fn record_undrained(&self) {
         self.sessions.of(DrainSessionCountLabel::Initial).set(0);
+        self.end(0);
     }
 
     /// Records the end of the drain, with the number of sessions closed.

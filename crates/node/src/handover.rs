@@ -7,14 +7,14 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_c2s::RunningClientListeners;
 use rookery_cluster::{ClusterNode, ClusterSessionTransfer};
-use rookery_delivery::{DomainServices, SessionCloseReason};
+use rookery_delivery::{DomainServices, SessionCloseReason, SessionRegistry};
 use rookery_lifecycle::{Clock, DrainSignal, TaskScope, TaskSpawnError};
 use rookery_routing::RoutingCommand;
 use rookery_shards::AccountRouter;
 use rookery_telemetry::MetricRegistry;
 use rookery_web::{NodeHealth, NodeLifecycleState, ReadinessGate};
 use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::drain_metrics::DrainMetrics;
 use crate::quiet::until_idle;
@@ -23,6 +23,9 @@ use crate::settings::RunningSettings;
 /// Timeout for recording the drain in the Raft log. After a timeout, shutdown continues, and the other nodes find out
 /// by themselves that this node has stopped.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time that an operator's drain gets to move the sessions. Less than `rookery node drain` waits by default.
+const DRAIN_TIME: Duration = Duration::from_secs(240);
 
 /// How often a draining node looks for late sessions, whose resource binding finished after the drain began.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -36,6 +39,7 @@ pub(crate) struct NodeDrainCoordinator {
     pub(crate) node: Arc<ClusterNode>,
     pub(crate) peer_sessions: ClusterSessionTransfer,
     pub(crate) router: AccountRouter,
+    pub(crate) sessions: SessionRegistry,
     pub(crate) services: DomainServices,
     pub(crate) listening: RunningClientListeners,
     pub(crate) health: NodeHealth,
@@ -84,21 +88,31 @@ impl NodeDrainCoordinator {
             self.peer_sessions.until_draining(true).await;
             self.health.enter(NodeLifecycleState::Draining);
             self.listening.set_draining(true);
-            self.drain_sessions().await;
-            // Move rooms and other services only after the sessions, so that a room learns which
-            // sessions have ended before it moves.
-            self.services.set_draining(true);
-            let serves = || self.peer_sessions.until_draining(false);
-            while timeout(RECHECK_INTERVAL, serves()).await.is_err() {
-                if self.router.sessions().await > 0 {
-                    self.drain_sessions().await;
-                }
+            tokio::select! {
+                () = self.peer_sessions.until_draining(false) => {}
+                () = self.drain() => {}
             }
+            self.health.wait_status().end();
             self.drain_metrics.record_undrained();
             self.listening.set_draining(false);
             self.services.set_draining(false);
             self.health.set(ReadinessGate::NotDraining, true);
             self.health.enter(NodeLifecycleState::Serving);
+        }
+    }
+
+    /// Empties this node, and keeps it empty.
+    #[expect(clippy::infinite_loop, reason = "cancelled when the drain ends")]
+    async fn drain(&self) {
+        self.drain_sessions().await;
+        // Move rooms and other services only after the sessions, so that a room learns which
+        // sessions have ended before it moves.
+        self.services.set_draining(true);
+        loop {
+            sleep(RECHECK_INTERVAL).await;
+            if self.router.sessions().await > 0 {
+                self.drain_sessions().await;
+            }
         }
     }
 
@@ -119,11 +133,11 @@ impl NodeDrainCoordinator {
         let can_give = is_noted || self.node.has_leader();
         if can_give && !self.peer_sessions.is_only_serving_node() {
             let _turn = self.lock.lock().await;
-            self.move_sessions().await;
+            self.move_sessions(self.time_at_shutdown()).await;
         }
         let are_elsewhere = can_give && !self.peer_sessions.is_only_serving_node();
         if are_elsewhere {
-            self.drain_metrics.end(self.router.sessions().await);
+            self.drain_metrics.end(self.sessions.count());
         }
         are_elsewhere
     }
@@ -131,17 +145,22 @@ impl NodeDrainCoordinator {
     /// Moves the resumable sessions to other nodes, and closes the remaining sessions.
     async fn drain_sessions(&self) {
         let _turn = self.lock.lock().await;
-        self.move_sessions().await;
-        let closed = self.router.sessions().await;
-        self.drain_metrics.end(closed);
+        self.move_sessions(DRAIN_TIME.max(self.time_at_shutdown()))
+            .await;
+        self.drain_metrics.end(self.sessions.count());
         self.router
             .close_all(SessionCloseReason::SystemShutdown)
             .await;
         self.health.wait_status().end();
     }
 
+    /// Moving sessions gets half of the shutdown timeout; the later shutdown steps need the other half.
+    fn time_at_shutdown(&self) -> Duration {
+        Duration::from_secs(self.settings.get().shutdown.timeout_seconds) / 2
+    }
+
     /// Steps down as leader, and moves the resumable sessions.
-    async fn move_sessions(&self) {
+    async fn move_sessions(&self, within: Duration) {
         self.health
             .wait_status()
             .begin("another node to take over the vote and the leadership");
@@ -150,9 +169,7 @@ impl NodeDrainCoordinator {
             .wait_status()
             .begin("the sessions to move to other nodes");
         let local_sessions = self.listening.local_sessions();
-        let sessions = self.router.sessions().await;
-        // Moving sessions gets half of the shutdown timeout; the later shutdown steps need the other half.
-        let within = Duration::from_secs(self.settings.get().shutdown.timeout_seconds) / 2;
+        let sessions = self.sessions.count();
         self.drain_metrics.begin(sessions, within, &self.clock);
         let moved = || self.drain_metrics.record_moved();
         let transfer = self

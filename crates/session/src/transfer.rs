@@ -362,6 +362,7 @@ impl SessionActor {
         self.budget.close();
         tracing::debug!(session, to = ?leaving.to, "session moved to another node");
         self.attachment = SessionConnectionState::Moved;
+        self.registration = None;
         leaving.answer(Ok(()));
         if let Some(takeover) = takeover {
             metrics.waiting.add(-1);
