@@ -2,10 +2,11 @@
 """Says how long it takes to drain a node of Rookery, and what its clients notice: three nodes with a Redis, on this machine.
 
 `drain.py SESSIONS` (10 000 if nothing is said): so many clients with stream management are on one node, are written to all the
-while, and go on elsewhere when it is drained. It takes about four minutes, most of which is making accounts.
+while, and go on elsewhere when it is drained. `drain.py SESSIONS stop` stops the node with SIGTERM instead.
 """
 
 import json
+import signal
 import subprocess
 import sys
 import tempfile
@@ -14,7 +15,7 @@ from pathlib import Path
 
 from accounts import Group
 from nodes import Cluster
-from servers import BINARY
+from servers import BINARY, listens
 
 SECONDS = "60"
 #: A server takes only so many logins at once from one address.
@@ -32,10 +33,9 @@ def main() -> int:
             server.seed()
             server.start()
             print(f"delays of others before: {delays(chat(server, others, '6'))}", flush=True)
-            drain(server, group, others, sessions)
+            return drain(server, group, others, sessions)
         finally:
             server.close()
-    return 0
 
 
 def chat(server: Cluster, others: Group, seconds: str) -> subprocess.Popen:
@@ -50,7 +50,7 @@ def delays(chat: subprocess.Popen) -> str:
     return f"p50 {latency['p50']:.1f} ms, p99 {latency['p99']:.1f} ms"
 
 
-def drain(server: Cluster, group: Group, others: Group, sessions: int) -> None:
+def drain(server: Cluster, group: Group, others: Group, sessions: int) -> int:
     first, drained, last = (f"127.0.0.1:{port}" for port in server.clients)
     clients = subprocess.Popen(
         [BINARY, "bench", "travel", *group.arguments(), "--server", drained, "--elsewhere", f"{first},{last}", "--insecure",
@@ -61,13 +61,19 @@ def drain(server: Cluster, group: Group, others: Group, sessions: int) -> None:
         time.sleep(1)
     beside = chat(server, others, "15")
     started = time.monotonic()
-    server.ask(1, "node", "drain", f"127.0.0.1:{server.peers[1]}")
+    if sys.argv[2:] == ["stop"]:
+        server.signal(1, signal.SIGTERM)
+        while listens(server.peers[1]):
+            time.sleep(0.1)
+    else:
+        server.ask(1, "node", "drain", f"127.0.0.1:{server.peers[1]}")
     took = time.monotonic() - started
     report = json.loads(clients.communicate()[0])
     latency, balance = report["latency_ms"], report["balance"]
     print(f"{sessions} sessions drained in {took:.1f} s; {report['done']} streams resumed, each after p50 {latency['p50']:.0f} ms, "
           f"p99 {latency['p99']:.0f} ms; {balance['sent']} messages acknowledged, {balance['lost']} lost, {balance['repeated']} repeated")
     print(f"delays of others meanwhile: {delays(beside)}")
+    return int(clients.returncode != 0 or report["done"] < sessions)
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 import os
 import subprocess
 import time
+from pathlib import Path
 
 from servers import BINARY, EXAMPLE, Rookery, free_ports, listens
 
@@ -69,6 +70,11 @@ class Cluster(Rookery):
         done = subprocess.run([BINARY, "--config", EXAMPLE, *command], env=os.environ | self.variables(number), check=True,
                               capture_output=True, text=True)
         return done.stdout
+
+    def signal(self, number: int, signal: int) -> None:
+        """Sends a signal to one node. The nodes are the shell's children, in order."""
+        children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
+        os.kill(int(children[number]), signal)
 
     def has_sessions(self, count: int) -> bool:
         """Whether so many are on one of the nodes."""

@@ -6,7 +6,6 @@ two minutes.
 """
 
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -49,9 +48,7 @@ def talk(server: Cluster, group: Group, ending: str) -> None:
     if ending == "drained":
         server.ask(1, "node", "drain", f"127.0.0.1:{server.peers[1]}")
     else:
-        # The shell that started the nodes has them as children, in this order.
-        children = Path(f"/proc/{server.process.pid}/task/{server.process.pid}/children").read_text().split()
-        os.kill(int(children[1]), signal.SIGKILL)
+        server.signal(1, signal.SIGKILL)
     report = json.loads(bench.communicate()[0])
     pauses, balance = report["pauses_ms"], report["balance"]
     print(f"a node is {ending}: longest pause of each of {ROOMS} rooms p50 {pauses['p50']:.0f} ms, p99 {pauses['p99']:.0f} ms; "
