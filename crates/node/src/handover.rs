@@ -82,7 +82,6 @@ impl NodeDrainCoordinator {
         rebalancing.await;
     }
 
-    #[expect(clippy::infinite_loop, reason = "the task is cancelled at shutdown")]
     async fn run(self) {
         loop {
             self.peer_sessions.until_draining(true).await;

@@ -20,7 +20,7 @@ use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StoredMessageId};
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{AccountDataStore, StoreAndMessageLog};
+use rookery_storage::{AccountDataStore, StoreAndMessageLog, StoreBurstKind, StoreBurstLimit};
 use rookery_telemetry::MetricRegistry;
 use tokio::sync::{OwnedRwLockWriteGuard, oneshot};
 
@@ -97,6 +97,7 @@ impl AccountRouter {
             nodes: parts.nodes.clone(),
             service_router,
             restoring: Arc::default(),
+            loads: StoreBurstLimit::new(StoreBurstKind::AccountLoad, &parts.registry),
             registering: InFlightCounter::default(),
             local_sessions: OnceLock::new(),
         });

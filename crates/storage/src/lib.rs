@@ -5,6 +5,7 @@
 
 mod account;
 pub mod backup;
+mod burst_limit;
 mod claims;
 mod client;
 mod credentials;
@@ -25,6 +26,7 @@ mod roster;
 use std::fmt;
 
 pub use account::{AccountStore, EntityCreateOutcome};
+pub use burst_limit::{StoreBurstKind, StoreBurstLimit};
 pub use claims::ClusterBootstrapStore;
 pub use client::{StoredClient, StoredFastToken};
 pub use credentials::{ScramCredentials, ScramHash, ScramKeys};

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use futures_util::future::try_join;
 use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, IpRateLimiter, ReloadableSettings, TaskScope};
-use rookery_storage::{AccountDataStore, ScramHash, StoreError};
+use rookery_storage::{AccountDataStore, ScramHash, StoreBurstKind, StoreBurstLimit, StoreError};
 use rookery_stream::SaslCondition;
 use rookery_telemetry::{MetricLabel as _, MetricRegistry};
 use zeroize::Zeroizing;
@@ -53,6 +53,7 @@ pub(crate) struct AuthenticatorState {
     pub(crate) store: Arc<dyn AccountDataStore>,
     pub(crate) clients: ClientRegistry,
     hashing: PasswordHashingPool,
+    lookups: StoreBurstLimit,
     clock: Clock,
     decoys: FakeScramKeyGenerator,
     pub(crate) iterations: u32,
@@ -123,6 +124,7 @@ impl Authenticator {
                 config.hasher_queue,
                 queue,
             ),
+            lookups: StoreBurstLimit::new(StoreBurstKind::Login, &services.registry),
             clock: services.clock,
             decoys: FakeScramKeyGenerator::new(services.secret, config.iterations),
             iterations: config.iterations,
@@ -210,7 +212,13 @@ impl Authenticator {
             Ok(SaslStepOutcome::FindTokens(claim)) => {
                 let this = self.clone();
                 LoginStepResult::Pending(Box::pin(async move {
-                    let outcome = this.find_tokens(&mut login, &claim).await;
+                    let outcome = this
+                        .inner
+                        .lookups
+                        .run(this.find_tokens(&mut login, &claim))
+                        .await;
+                    let outcome = outcome
+                        .unwrap_or_else(|_| Err(LoginFailure::temporary(LoginResult::StoreError)));
                     this.outcome_to_reply(login, outcome)
                 }))
             }
@@ -296,8 +304,8 @@ impl Authenticator {
         let read = try_join(
             self.look_up(login.host(), &wanted),
             self.read_status(account),
-        )
-        .await;
+        );
+        let read = self.inner.lookups.run(read).await.flatten();
         let ((found, known), status) =
             read.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
         login.set_claimed(ClaimedAccount {

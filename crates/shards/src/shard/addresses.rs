@@ -11,6 +11,7 @@ use rookery_extension::VirtualHosts;
 use rookery_homes::ServiceRouter;
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::Jid;
+use rookery_storage::StoreBurstLimit;
 use rookery_telemetry::Gauge;
 use tokio::sync::RwLock;
 
@@ -37,6 +38,8 @@ pub(crate) struct AccountWorkerAddresses {
     /// Counts the sessions that have moved to this node, but are not yet registered with the nodes
     /// that own their accounts.
     pub(crate) registering: InFlightCounter,
+    /// Limits the accounts that all shards load at once.
+    pub(crate) loads: StoreBurstLimit,
     /// Restores the sessions that move to this node.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
 }

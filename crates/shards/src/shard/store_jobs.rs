@@ -72,9 +72,12 @@ impl StoreJobBatcher {
         let fence = epoch.map_or(WriteFencingToken::NONE, WriteFencingToken::at);
         let unavailable = |why: &str| Err(StoreError::Unavailable(why.to_owned()));
         let task = async move {
-            let read = open_account(&entities, &asked, fence, features.data_kinds());
-            let state = timeout(STORE_TIMEOUT, read).await;
-            let state = state.unwrap_or_else(|_| unavailable("timed out loading the account"));
+            let load = async {
+                let read = open_account(&entities, &asked, fence, features.data_kinds());
+                let state = timeout(STORE_TIMEOUT, read).await;
+                state.unwrap_or_else(|_| unavailable("timed out loading the account"))
+            };
+            let state = shards.loads.run(load).await.flatten();
             drop(span);
             let account = asked;
             shards
