@@ -46,8 +46,12 @@ def chat(server: Cluster, others: Group, seconds: str) -> subprocess.Popen:
 
 
 def delays(chat: subprocess.Popen) -> str:
-    latency = json.loads(chat.communicate()[0])["latency_ms"]
-    return f"p50 {latency['p50']:.1f} ms, p99 {latency['p99']:.1f} ms"
+    output = chat.communicate()[0]
+    if not output:
+        return "their benchmark failed"
+    report = json.loads(output)
+    latency = report["latency_ms"]
+    return f"p50 {latency['p50']:.1f} ms, p99 {latency['p99']:.1f} ms; {report['balance']}"
 
 
 def drain(server: Cluster, group: Group, others: Group, sessions: int) -> int:
@@ -71,9 +75,10 @@ def drain(server: Cluster, group: Group, others: Group, sessions: int) -> int:
     report = json.loads(clients.communicate()[0])
     latency, balance = report["latency_ms"], report["balance"]
     print(f"{sessions} sessions drained in {took:.1f} s; {report['done']} streams resumed, each after p50 {latency['p50']:.0f} ms, "
-          f"p99 {latency['p99']:.0f} ms; {balance['sent']} messages acknowledged, {balance['lost']} lost, {balance['repeated']} repeated")
+          f"p99 {latency['p99']:.0f} ms; {balance['sent']} messages acknowledged, {balance['lost']} lost, {balance['repeated']} repeated, "
+          f"{balance['reordered']} reordered, {balance['refused']} bounced")
     print(f"delays of others meanwhile: {delays(beside)}")
-    return int(clients.returncode != 0 or report["done"] < sessions)
+    return int(clients.returncode != 0 or beside.returncode != 0 or report["done"] < sessions)
 
 
 if __name__ == "__main__":

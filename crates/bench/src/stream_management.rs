@@ -71,7 +71,9 @@ impl ClientStreamManagement {
             self.acknowledged = handled(element).unwrap_or(self.acknowledged);
             return true;
         }
-        self.handled = self.handled.wrapping_add(1);
+        if !has_name(element, b"<stream:error") {
+            self.handled = self.handled.wrapping_add(1);
+        }
         false
     }
 }
@@ -113,6 +115,7 @@ mod tests {
         let mut management = ClientStreamManagement::default();
         assert!(!management.consume_ack(b"<message/>"));
         assert!(!management.consume_ack(b"<abc/>"));
+        assert!(!management.consume_ack(b"<stream:error/>"));
         assert!(management.consume_ack(b"<a xmlns='urn:xmpp:sm:3' h='7'/>"));
         assert_eq!(management.acknowledged, 7);
         assert!(management.consume_ack(ACK_REQUEST));

@@ -232,7 +232,10 @@ impl ResumingClient {
                     self.send_initial_presence().await;
                     return true;
                 }
-                Err(BenchError::Unexpected(..)) => return false,
+                // Only `<failed/>` means that the session is gone (XEP-0198 §5).
+                Err(BenchError::Unexpected(_, answer)) if answer.starts_with("<failed") => {
+                    return false;
+                }
                 Err(_) => sleep(RETRY_DELAY).await,
             }
         }
