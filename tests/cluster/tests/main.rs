@@ -8,6 +8,7 @@
 
 mod devices;
 mod failover;
+mod large_drain;
 mod quorum;
 mod rebalance;
 mod reform;

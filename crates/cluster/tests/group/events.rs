@@ -8,17 +8,43 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_cluster::AppliedRaftEntry;
-use rookery_delivery::{ClusterEventHandler, DomainServices, NodeId, PeerEnvelope, SessionKey};
+use rookery_delivery::{
+    ClusterEventHandler, DomainServices, NodeId, PeerEnvelope, SessionId, SessionKey,
+};
 use rookery_routing::{ClusterRoutingTable, NodeProcessId, RoutingEvent};
 use rookery_stanza::{BareJid, Jid};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{RwLock, mpsc, oneshot, watch};
+use tokio::time::timeout;
 
-use crate::running::new;
+use crate::running::{ClusterTestNode, new};
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A cluster handler that discards everything.
 #[derive(Debug, Default)]
 pub(crate) struct DiscardingHandler {
     swept_parts: AtomicUsize,
+    /// Write-locked while the worker threads are busy.
+    workers: RwLock<()>,
+    /// The calls so far.
+    calls: watch::Sender<Vec<&'static str>>,
+}
+
+impl DiscardingHandler {
+    fn record(&self, call: &'static str) -> BoxFuture<'_, ()> {
+        self.calls.send_modify(|calls| calls.push(call));
+        self.workers.read().map(drop).boxed()
+    }
+
+    async fn until_calls(&self, count: usize) -> Vec<&'static str> {
+        let mut calls = self.calls.subscribe();
+        let enough = calls.wait_for(|calls| calls.len() >= count);
+        timeout(WAIT_TIMEOUT, enough)
+            .await
+            .unwrap()
+            .unwrap()
+            .clone()
+    }
 }
 
 impl ClusterEventHandler for DiscardingHandler {
@@ -31,15 +57,15 @@ impl ClusterEventHandler for DiscardingHandler {
     }
 
     fn session_left(&self, _: SessionKey) -> BoxFuture<'_, ()> {
-        async {}.boxed()
+        self.record("session_left")
     }
 
     fn home_moved(&self, _: BareJid) -> BoxFuture<'_, ()> {
-        async {}.boxed()
+        self.record("home_moved")
     }
 
     fn nodes_changed(&self) -> BoxFuture<'_, ()> {
-        async {}.boxed()
+        self.record("nodes_changed")
     }
 
     fn node_down(&self, _: NodeId, _: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
@@ -52,9 +78,8 @@ impl ClusterEventHandler for DiscardingHandler {
     }
 }
 
-#[tokio::test]
-async fn a_dead_nodes_sessions_are_swept_during_continuous_events() {
-    let running = new(&[]).await;
+/// Starts a node's event task. Returns its handler, and the sender of its events.
+fn open(running: &ClusterTestNode) -> (Arc<DiscardingHandler>, mpsc::Sender<AppliedRaftEntry>) {
     let router = running
         .node
         .cluster_view(&running.registry, &running.scope)
@@ -69,7 +94,48 @@ async fn a_dead_nodes_sessions_are_swept_during_continuous_events() {
             &running.scope,
         )
         .unwrap();
-    let entry = |events| AppliedRaftEntry { index: 1, events };
+    (handler, log)
+}
+
+fn entry(events: Vec<RoutingEvent>) -> AppliedRaftEntry {
+    AppliedRaftEntry { index: 1, events }
+}
+
+#[tokio::test]
+async fn events_wait_only_for_their_own_account_and_for_membership_changes() {
+    const ACCOUNTS: usize = 1000;
+    let running = new(&[]).await;
+    let (handler, log) = open(&running);
+    let moves = |user| {
+        let account: BareJid = format!("user{user}@example.com").parse().unwrap();
+        let moved = RoutingEvent::SessionMoved {
+            account: account.clone(),
+            resource: "phone".into(),
+            session: SessionId(1),
+            to: NodeProcessId(99),
+        };
+        [moved, RoutingEvent::AccountLeftNode(account)]
+    };
+    let mut events: Vec<_> = (0..ACCOUNTS).flat_map(moves).collect();
+    events.push(RoutingEvent::MembersChanged);
+    events.extend(moves(ACCOUNTS));
+
+    let busy = handler.workers.write().await;
+    log.send(entry(events)).await.unwrap();
+    assert_eq!(
+        handler.until_calls(ACCOUNTS).await,
+        vec!["session_left"; ACCOUNTS]
+    );
+    drop(busy);
+    let calls = handler.until_calls(2 * ACCOUNTS + 3).await;
+    assert!(calls.ends_with(&["home_moved", "nodes_changed", "session_left", "home_moved"]));
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_dead_nodes_sessions_are_swept_during_continuous_events() {
+    let running = new(&[]).await;
+    let (handler, log) = open(&running);
 
     log.send(entry(vec![RoutingEvent::Down(NodeProcessId(99))]))
         .await
@@ -82,7 +148,7 @@ async fn a_dead_nodes_sessions_are_swept_during_continuous_events() {
         done.send(()).unwrap();
     };
     running.scope.spawn("events", events).unwrap();
-    let swept = tokio::time::timeout(Duration::from_secs(30), swept).await;
+    let swept = timeout(WAIT_TIMEOUT, swept).await;
     swept.expect("the sweep did not finish").unwrap();
     running.stop().await;
 }

@@ -4,11 +4,14 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use rookery_storage::message_log::MessageLogPagingExt as _;
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_redis::{RedisConfig, RedisDurability};
 use tokio::runtime::Handle;
+use tokio::task::unconstrained;
+use tokio::time::timeout;
 
 use crate::messages::{account, append, credentials, message, owed};
 use crate::servers::{RedisFixture, RedisProcess};
@@ -151,7 +154,7 @@ async fn a_retry_on_a_new_connection_still_waits_for_replicas() {
         })
         .await;
     fixture.servers[0].ask("CLIENT KILL TYPE normal SKIPME yes");
-    let early = tokio::time::timeout(Duration::from_millis(1500), &mut appending).await;
+    let early = timeout(Duration::from_millis(1500), &mut appending).await;
     assert!(early.is_err(), "the replica does not have it: {early:?}");
     fixture.servers[1].signal("-CONT");
     appending.await.unwrap().unwrap();
@@ -204,12 +207,27 @@ async fn a_reply_may_exceed_the_client_librarys_default_timeout() {
     fixture.servers[0].signal("-STOP");
     let (store, to) = (Arc::clone(&fixture.store), romeo.clone());
     let mut work = Handle::current().spawn(async move { append(&*store, message(&to, 2)).await });
-    let early = tokio::time::timeout(Duration::from_millis(1200), &mut work).await;
+    let early = timeout(Duration::from_millis(1200), &mut work).await;
     assert!(early.is_err());
     fixture.servers[0].signal("-CONT");
     work.await.unwrap().unwrap();
     assert_eq!(metric(&fixture, "store_reconnects_total"), 0);
     assert_eq!(owed(&*fixture.store, &romeo).await, 2);
+}
+
+#[tokio::test]
+async fn reads_of_a_busy_thread_do_not_hold_up_other_reads() {
+    let fixture = RedisFixture::standalone().await;
+    let romeo = account("romeo@montague.example");
+    let read = || unconstrained(fixture.store.account_exists(&romeo));
+    let mut unattended: Vec<_> = (0..1000).map(|_| read()).collect();
+    for read in &mut unattended {
+        assert!(read.now_or_never().is_none());
+    }
+    let exists = timeout(Duration::from_secs(30), read()).await;
+    assert!(!exists.unwrap().unwrap());
+    assert!(join_all(unattended).await.iter().all(Result::is_ok));
+    assert_eq!(metric(&fixture, "store_reconnects_total"), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
