@@ -290,7 +290,9 @@ pub trait ClusterEventHandler: Send + Sync + fmt::Debug {
 
     /// Handles an account moving to another node. Called if this node owned the account, or has
     /// sessions of it.
-    fn home_moved(&self, account: BareJid) -> BoxFuture<'_, ()>;
+    ///
+    /// The account may be back by now. State that was loaded with a fencing token below `epoch` is stale either way.
+    fn home_moved(&self, account: BareJid, epoch: u64) -> BoxFuture<'_, ()>;
 
     /// Handles a change of the cluster's nodes, after which accounts without sessions may belong to
     /// a different node.

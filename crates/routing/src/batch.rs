@@ -179,8 +179,10 @@ impl<'a> RouteBatchApplier<'a> {
             answer
         });
         if concerned {
-            self.events
-                .push(RoutingEvent::AccountLeftNode(account.clone()));
+            self.events.push(RoutingEvent::AccountLeftNode {
+                account: account.clone(),
+                index: self.index,
+            });
         }
         answer
     }

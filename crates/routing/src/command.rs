@@ -241,7 +241,12 @@ pub enum RoutingEvent {
     },
     /// A different node now handles this account. Emitted on the node that handled it before, and
     /// on nodes where the account has sessions.
-    AccountLeftNode(BareJid),
+    AccountLeftNode {
+        /// The account.
+        account: BareJid,
+        /// The Raft log index of the move.
+        index: u64,
+    },
     /// A session has moved to another node.
     SessionMoved {
         /// The session's account.

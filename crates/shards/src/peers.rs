@@ -152,10 +152,10 @@ impl ClusterEventHandler for AccountRouter {
             .boxed()
     }
 
-    fn home_moved(&self, account: BareJid) -> BoxFuture<'_, ()> {
+    fn home_moved(&self, account: BareJid, epoch: u64) -> BoxFuture<'_, ()> {
         let home = self.shards.index_of(account.as_jid());
         self.shards
-            .send_to_shard(home, AccountLeftNode(account))
+            .send_to_shard(home, AccountLeftNode { account, epoch })
             .boxed()
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::checker::Checker;
 use crate::hazard::{Hazard, HazardCounts};
@@ -27,7 +27,9 @@ pub(crate) struct RunContext {
     rngs: Mutex<BTreeMap<(&'static str, BareJid), Random>>,
     node_rngs: Mutex<BTreeMap<(&'static str, usize), Random>>,
     checker: Mutex<Checker>,
-    pub(crate) link_down_until: Mutex<Option<tokio::time::Instant>>,
+    pub(crate) link_down_until: Mutex<Option<Instant>>,
+    /// Until when each node handles no routing events.
+    pub(crate) events_stalled_until: Mutex<BTreeMap<usize, Instant>>,
     hazards: Mutex<HazardCounts>,
 }
 
@@ -44,6 +46,7 @@ impl RunContext {
             node_rngs: Mutex::default(),
             checker: Mutex::default(),
             link_down_until: Mutex::default(),
+            events_stalled_until: Mutex::default(),
             hazards: Mutex::default(),
         })
     }
@@ -101,6 +104,18 @@ impl RunContext {
         });
         if millis > 0 {
             sleep(Duration::from_millis(millis as u64)).await;
+        }
+    }
+
+    /// Simulates a busy node, whose routing events lag far behind its routing table.
+    pub(crate) async fn stall_events(&self, node: usize) {
+        let scripted = self.events_stalled_until.lock().remove(&node);
+        let random = self.with_node_rng("stall", node, |rng| {
+            rng.happens(20)
+                .then(|| Instant::now() + Duration::from_millis(rng.below(800) as u64))
+        });
+        if let Some(until) = scripted.or(random) {
+            sleep_until(until).await;
         }
     }
 

@@ -151,7 +151,10 @@ impl ClusterRouter {
             RoutingEvent::Attached { domain, stream } if stream.run != self.run => {
                 services.replaced(&domain);
             }
-            RoutingEvent::AccountLeftNode(account) => homes.home_moved(account).await,
+            RoutingEvent::AccountLeftNode { account, index } => {
+                let epoch = self.first_epoch.saturating_add(index);
+                homes.home_moved(account, epoch).await;
+            }
             RoutingEvent::SessionMoved {
                 account,
                 resource,
@@ -284,7 +287,7 @@ fn account_of(event: &RoutingEvent) -> Option<&BareJid> {
         RoutingEvent::Displaced { account, .. }
         | RoutingEvent::Promoted { account, .. }
         | RoutingEvent::BindSuperseded { account, .. }
-        | RoutingEvent::AccountLeftNode(account)
+        | RoutingEvent::AccountLeftNode { account, .. }
         | RoutingEvent::SessionMoved { account, .. }
         | RoutingEvent::RoomTransferred { room: account, .. } => Some(account),
         RoutingEvent::Up(_)

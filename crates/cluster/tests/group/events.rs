@@ -60,7 +60,7 @@ impl ClusterEventHandler for DiscardingHandler {
         self.record("session_left")
     }
 
-    fn home_moved(&self, _: BareJid) -> BoxFuture<'_, ()> {
+    fn home_moved(&self, _: BareJid, _: u64) -> BoxFuture<'_, ()> {
         self.record("home_moved")
     }
 
@@ -114,7 +114,7 @@ async fn events_wait_only_for_their_own_account_and_for_membership_changes() {
             session: SessionId(1),
             to: NodeProcessId(99),
         };
-        [moved, RoutingEvent::AccountLeftNode(account)]
+        [moved, RoutingEvent::AccountLeftNode { account, index: 1 }]
     };
     let mut events: Vec<_> = (0..ACCOUNTS).flat_map(moves).collect();
     events.push(RoutingEvent::MembersChanged);

@@ -466,11 +466,24 @@ fn a_node_is_notified_only_of_home_moves_that_involve_it() {
     cluster.bind(3, "romeo@example.com/c", 3);
     assert_eq!(cluster.events(), [], "the home stays");
     cluster.unbind(1, "romeo@example.com/a", 1);
-    let moved = [RoutingEvent::AccountLeftNode(romeo)];
-    assert_eq!(cluster.events(), moved, "the home moves here");
+    let moved = |index| {
+        [RoutingEvent::AccountLeftNode {
+            account: romeo.clone(),
+            index,
+        }]
+    };
+    assert_eq!(
+        cluster.events(),
+        moved(cluster.table.applied()),
+        "the home moves here"
+    );
     cluster.bind(1, "romeo@example.com/a", 4);
     cluster.unbind(2, "romeo@example.com/b", 2);
-    assert_eq!(cluster.events(), moved, "the home moves away");
+    assert_eq!(
+        cluster.events(),
+        moved(cluster.table.applied()),
+        "the home moves away"
+    );
     cluster.unbind(3, "romeo@example.com/c", 3);
     assert_eq!(cluster.events(), [], "this node is not involved");
 }

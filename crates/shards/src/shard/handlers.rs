@@ -319,7 +319,7 @@ impl Handler<AccountLeftNode> for AccountWorkerActor {
 
     fn handle(&mut self, moved: AccountLeftNode, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
-            shard.protocol().moved(&moved.0);
+            shard.protocol().moved_at(&moved.account, moved.epoch);
         });
     }
 }

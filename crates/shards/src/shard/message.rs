@@ -162,7 +162,11 @@ pub(crate) struct RestoreSession {
 /// An account has moved from this node to another.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct AccountLeftNode(pub(crate) BareJid);
+pub(crate) struct AccountLeftNode {
+    pub(crate) account: BareJid,
+    /// The lowest fencing token that the account can have after the move.
+    pub(crate) epoch: u64,
+}
 
 /// The cluster membership has changed.
 #[derive(Debug, Message)]

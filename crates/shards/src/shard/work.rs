@@ -121,7 +121,12 @@ impl WorkerLocalAccounts {
             slot.home.account.begin_epoch(remote.epoch(account));
             remote.await_registrations(&mut slot, self.now);
         }
+        let is_unfenced = slot.home.account.epoch() == 0 && account.local().is_some();
         let place = self.slots.add(slot);
+        // The routing table changes on another thread, so the account may have moved since the caller looked.
+        if let Some(remote) = self.remote.as_mut().filter(|_| is_unfenced) {
+            remote.mark_if_leaving(account, &mut self.slots);
+        }
         self.make_room();
         place
     }

@@ -73,6 +73,7 @@ impl Member {
         let delay = async move {
             while let Some(applied) = unhandled.recv().await {
                 member.context.pause("events", member.node).await;
+                member.context.stall_events(member.node).await;
                 delayed.send(applied).await.unwrap();
             }
         };

@@ -240,9 +240,9 @@ impl ClusterEventHandler for InstrumentedClusterEventHandler {
         self.handler.session_left(session)
     }
 
-    fn home_moved(&self, account: BareJid) -> BoxFuture<'_, ()> {
+    fn home_moved(&self, account: BareJid, epoch: u64) -> BoxFuture<'_, ()> {
         self.homes.context.record(Hazard::AccountLeftNode);
-        self.handler.home_moved(account)
+        self.handler.home_moved(account, epoch)
     }
 
     fn nodes_changed(&self) -> BoxFuture<'_, ()> {

@@ -109,6 +109,12 @@ impl Simulator {
         );
     }
 
+    /// Makes a node handle no routing events for this time. Its routing table stays current.
+    pub(crate) fn stall_events(&self, node: usize, time: Duration) {
+        let mut stalled = self.context.events_stalled_until.lock();
+        stalled.insert(node, Instant::now() + time);
+    }
+
     /// Freezes a node permanently.
     pub(crate) fn freeze(&mut self, node: usize) {
         self.nodes[node].process.set(ProcessState::Frozen);

@@ -122,7 +122,7 @@ impl ClusterEventHandler for RecordingHandler {
         Box::pin(async {})
     }
 
-    fn home_moved(&self, _: BareJid) -> BoxFuture<'_, ()> {
+    fn home_moved(&self, _: BareJid, _: u64) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 

@@ -25,19 +25,22 @@ struct UnsentDeliveries {
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
-    pub(super) fn mark_if_leaving(&mut self, account: &BareJid, slots: &mut LoadedAccountTable) {
-        let Some(slot) = slots.of(account) else {
-            return;
-        };
-        // The account may have followed a moving session to another node and come back, unnoticed
-        // by this node. Its fencing token (epoch) is then higher than the one in memory. Reload
-        // such an account, or it would wait forever for that session to finish moving.
-        let home = &slot.home.account;
-        let was_away = || home.has_suspended() && home.epoch() < self.epoch(account);
-        if self.nodes.home(account).is_some() || was_away() {
-            slot.home.scheduler.is_leaving = true;
-            self.leaving.insert(account.clone());
+    /// Schedules a loaded account to be closed if another node owns it now.
+    pub(in crate::shard) fn mark_if_leaving(
+        &mut self,
+        account: &BareJid,
+        slots: &mut LoadedAccountTable,
+    ) {
+        if let Some(slot) = slots.of(account)
+            && self.nodes.home(account).is_some()
+        {
+            self.mark_leaving(slot);
         }
+    }
+
+    fn mark_leaving(&mut self, slot: &mut LoadedAccount) {
+        slot.home.scheduler.is_leaving = true;
+        self.leaving.insert(slot.home.account.jid().clone());
     }
 
     /// After a membership change, finds the accounts without sessions that now belong to another node.
@@ -157,7 +160,21 @@ impl AccountToNodeRouter<'_> {
     }
 
     /// Handles a routing table change that has moved an account to a different node.
-    pub(in crate::shard) fn moved(&mut self, account: &BareJid) {
+    ///
+    /// The account may already be back. It is then reloaded, because the other node may have stored messages or
+    /// roster changes.
+    pub(in crate::shard) fn moved_at(&mut self, account: &BareJid, epoch: u64) {
+        if let Some(remote) = &mut self.local.remote
+            && let Some(slot) = self.local.slots.of(account)
+            && slot.home.account.epoch() < epoch
+        {
+            remote.mark_leaving(slot);
+        }
+        self.moved(account);
+    }
+
+    /// Closes an account that another node owns now, and redirects its traffic.
+    pub(super) fn moved(&mut self, account: &BareJid) {
         if let Some(remote) = &mut self.local.remote {
             remote.mark_if_leaving(account, &mut self.local.slots);
             remote.known_location(account);
