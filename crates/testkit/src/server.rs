@@ -141,15 +141,31 @@ impl Server {
         self.exited().await
     }
 
-    /// Sends a signal by its name.
+    /// Sends a signal by its name. After `STOP`, waits until all threads have stopped.
     pub fn signal(&self, name: &str) -> io::Result<()> {
         let pid = self.pid().to_string();
-        let status = Command::new("kill").args(["-s", name, &pid]).status()?;
-        if status.success() {
-            Ok(())
-        } else {
-            Err(io::Error::other("kill failed"))
+        if !Command::new("kill")
+            .args(["-s", name, &pid])
+            .status()?
+            .success()
+        {
+            return Err(io::Error::other("kill failed"));
         }
+        // The kernel gives the signal to one thread. The others keep serving until that thread gets to run.
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while name == "STOP" && !self.is_stopped()? {
+            if Instant::now() > deadline {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            std::thread::yield_now();
+        }
+        Ok(())
+    }
+
+    fn is_stopped(&self) -> io::Result<bool> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten();
+        let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("status")));
+        Ok(states.all(|it| it.contains("State:\tT")))
     }
 
     /// Waits until the process has ended.
@@ -258,6 +274,20 @@ impl Server {
         self.nodes().filter_map(|node| log(node).ok()).collect()
     }
 
+    /// Adds the end of this node's log to the output of a failed test.
+    #[expect(
+        clippy::print_stderr,
+        reason = "the test harness captures only printed output"
+    )]
+    fn print_log_tail(&self) {
+        const LINES: usize = 15;
+        let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
+        eprintln!("log of the node at {}:", self.c2s);
+        for line in log.lines().skip(log.lines().count().saturating_sub(LINES)) {
+            eprintln!("  {line}");
+        }
+    }
+
     /// This node, and the other cluster nodes behind the same load balancer.
     fn nodes(&self) -> impl Iterator<Item = &Self> {
         let others = self.others.iter().flat_map(|others| &others.nodes);
@@ -343,6 +373,9 @@ impl Drop for Server {
         let mut child = self.child();
         drop(child.kill());
         drop(child.wait());
+        if std::thread::panicking() {
+            self.print_log_tail();
+        }
     }
 }
 

@@ -72,11 +72,20 @@ async fn enable_acks(client: &mut Client) {
     client.until(|it| it.name() == "enabled").await.unwrap();
 }
 
+/// Fails on an error stanza. A bounced message is acknowledged too, and would otherwise look lost.
+fn assert_no_bounce(stanza: &Element) {
+    assert_ne!(stanza.attribute("type"), Some("error"), "{stanza:?}");
+}
+
 /// Waits until the server has acknowledged this many stanzas.
 async fn acknowledged(client: &mut Client, stanzas: &str, deadline: Instant) {
     loop {
         client.send("<r xmlns='urn:xmpp:sm:3'/>").await.unwrap();
-        let answer = client.until(|it| it.name() == "a").await.unwrap();
+        let is_ack = |it: &Element| {
+            assert_no_bounce(it);
+            it.name() == "a"
+        };
+        let answer = client.until(is_ack).await.unwrap();
         if answer.attribute("h") == Some(stanzas) {
             return;
         }
@@ -98,6 +107,7 @@ async fn assert_failover(cluster: &Cluster, gone: usize, bob: &mut Client, withi
         // handle this message.
         bob.tell(&account(1), "are you there?").await.unwrap();
         let leaves = |it: &Element| {
+            assert_no_bounce(it);
             let from = it.attribute("from") == Some("user1@localhost/here");
             from && it.attribute("type") == Some("unavailable")
         };
@@ -215,4 +225,36 @@ async fn sessions_on_other_nodes_survive_a_crash_of_their_home_node() {
     }
     assert_eq!(body(&bob.hear().await.unwrap()), "still here");
     acknowledged(&mut bob, "11", deadline).await;
+}
+
+/// A bind times out about when the frozen node is declared dead, so each account changes nodes several times just then.
+#[tokio::test(flavor = "multi_thread")]
+async fn logins_that_race_with_a_failover_get_their_acknowledged_messages() {
+    const USERS: u32 = 60;
+    let cluster = three_voters_with(options(USERS as usize + 1, "")).await;
+    let users = 1..=USERS as usize;
+    let _frozen = join_all(users.clone().map(|user| online(&cluster, 2, user, "here"))).await;
+    let mut bob = online(&cluster, 0, 0, "there").await;
+    enable_acks(&mut bob).await;
+    cluster.nodes[2].signal("STOP").unwrap();
+    let deadline = Instant::now() + FREEZE_FAILOVER_TIMEOUT;
+    for user in users {
+        bob.tell(&account(user), "are you there?").await.unwrap();
+    }
+    let log_in_later = async |user: u32| {
+        sleep(Duration::from_millis(600) * user / USERS).await;
+        log_in(&cluster.nodes[user as usize % 2], user as usize, deadline).await
+    };
+    let clients = join_all((1..=USERS).map(log_in_later)).await;
+    acknowledged(&mut bob, &USERS.to_string(), deadline).await;
+    for mut client in clients {
+        client.become_available(0).await.unwrap();
+        let heard = client.hear().await.map(|it| body(&it));
+        assert_eq!(
+            heard.ok().as_deref(),
+            Some("are you there?"),
+            "{}",
+            client.jid()
+        );
+    }
 }
