@@ -30,6 +30,8 @@ pub(crate) struct RunContext {
     pub(crate) link_down_until: Mutex<Option<Instant>>,
     /// Until when each node handles no routing events.
     pub(crate) events_stalled_until: Mutex<BTreeMap<usize, Instant>>,
+    /// Until when each node applies no log entries.
+    pub(crate) table_stalled_until: Mutex<BTreeMap<usize, Instant>>,
     hazards: Mutex<HazardCounts>,
 }
 
@@ -47,6 +49,7 @@ impl RunContext {
             checker: Mutex::default(),
             link_down_until: Mutex::default(),
             events_stalled_until: Mutex::default(),
+            table_stalled_until: Mutex::default(),
             hazards: Mutex::default(),
         })
     }

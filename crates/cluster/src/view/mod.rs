@@ -147,7 +147,8 @@ impl ClusterRouter {
 
     /// Lets other nodes fetch this node's sessions for clients that resume there.
     pub fn register_local_sessions(&self, local_sessions: Arc<dyn LocalSessions>) {
-        self.sessions_service.open(local_sessions);
+        self.sessions_service
+            .open(local_sessions, Arc::clone(&self.table));
     }
 
     /// Sends a request to a BOSH session or a service on another node. `None` if no answer comes.

@@ -134,7 +134,7 @@ impl ClusterSessionTransfer {
             nodes.dedup();
             let asked = nodes
                 .into_iter()
-                .map(|run| self.fetch_from_node(run, &account, &stream));
+                .map(|run| self.fetch_from_node(run, &account, &stream, until));
             let answers = join_all(asked).await;
             if answers.contains(&Ok(())) {
                 return Ok(());
@@ -146,10 +146,8 @@ impl ClusterSessionTransfer {
                 return *over;
             }
             // The other nodes no longer know a session that they have sent here, and that is not restored yet.
-            let arriving = self.view.sessions_service.arriving.of_account(&account);
-            let is_arriving = |route: &SessionRoute| arriving.contains(&route.session_ref.session);
             let is_moving = answers.contains(&Err(SessionMoveError::NotMoved))
-                || routes.iter().any(is_arriving);
+                || (self.view.sessions_service).is_arriving(&account, &self.view.table);
             if Instant::now() >= until {
                 return Err(SessionMoveError::NotMoved);
             }
@@ -173,6 +171,7 @@ impl ClusterSessionTransfer {
         run: NodeProcessId,
         account: &BareJid,
         stream: &str,
+        until: Instant,
     ) -> Result<(), SessionMoveError> {
         let members = self.view.table.members();
         let id = members.owner(run).ok_or(SessionMoveError::Unknown)?;
@@ -183,7 +182,11 @@ impl ClusterSessionTransfer {
             stream: stream.to_owned(),
         };
         let answer = self.view.peers.request_session(id, &address, request);
-        let GiveResponse { given, handled } = answer.await.map_err(|status| {
+        let GiveResponse {
+            given,
+            handled,
+            table,
+        } = answer.await.map_err(|status| {
             tracing::debug!(node = id.0, %status, "cannot ask another node to hand over a session");
             SessionMoveError::NotMoved
         })?;
@@ -191,7 +194,13 @@ impl ClusterSessionTransfer {
             Ok(Given::Sent) => Ok(()),
             Ok(Given::Over) => Err(SessionMoveError::Expired(handled)),
             Ok(Given::Stays) => Err(SessionMoveError::NotMoved),
-            _ => Err(SessionMoveError::Unknown),
+            _ => {
+                // That node may have sent the session away in a log entry that this node has not applied yet.
+                while self.view.table.applied() < table && Instant::now() < until {
+                    sleep(RETRY_INTERVAL).await;
+                }
+                Err(SessionMoveError::Unknown)
+            }
         }
     }
 

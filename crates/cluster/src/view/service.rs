@@ -6,6 +6,7 @@ use rookery_delivery::{
     DomainServices, ForwardedRequestHandler, LocalSessions, NodeId, SessionId, SessionKey,
     SessionMoveError, SessionMoveReason,
 };
+use rookery_routing::ClusterRoutingTable;
 use rookery_stanza::{BareJid, Jid};
 use rookery_wire::RpcCallerIdentity;
 use rookery_wire::sessions::sessions_server::Sessions;
@@ -25,6 +26,7 @@ pub(super) const ADMINISTRATION: &str = "@administration";
 #[derive(Clone, Debug, Default)]
 pub struct SessionTransferService {
     local_sessions: Arc<SetOnce<Arc<dyn LocalSessions>>>,
+    table: Arc<SetOnce<Arc<ClusterRoutingTable>>>,
     pub(super) arriving: Arc<MigratingSessions>,
     http_sessions: Arc<SetOnce<Arc<dyn ForwardedRequestHandler>>>,
     services: Arc<SetOnce<DomainServices>>,
@@ -36,8 +38,12 @@ pub struct SessionTransferService {
 
 impl SessionTransferService {
     /// Registers this node's sessions, so that other nodes can fetch them.
-    pub(super) fn open(&self, local_sessions: Arc<dyn LocalSessions>) {
-        if self.local_sessions.set(local_sessions).is_err() {
+    pub(super) fn open(
+        &self,
+        local_sessions: Arc<dyn LocalSessions>,
+        table: Arc<ClusterRoutingTable>,
+    ) {
+        if self.table.set(table).is_err() || self.local_sessions.set(local_sessions).is_err() {
             tracing::error!(
                 "bug: this node's session registry was given to the cluster twice; the second registration is ignored"
             );
@@ -72,11 +78,12 @@ impl SessionTransferService {
         let to = NodeId(to.into());
         let local_sessions = self.local_sessions.get();
         let local_sessions = local_sessions.ok_or_else(not_ready_status)?;
+        let table = self.table.get().ok_or_else(not_ready_status)?;
         let GiveRequest { account, stream } = request;
         let account = BareJid::parse(&account)
             .map_err(|_| Status::invalid_argument("invalid account JID"))?;
         // Check this first: the session is restored before it leaves `arriving`.
-        let is_arriving = !self.arriving.of_account(&account).is_empty();
+        let is_arriving = self.is_arriving(&account, table);
         let given = local_sessions.hand_over(&account, &stream, to, SessionMoveReason::Resumed);
         let (given, handled) = match given.await {
             Ok(()) => (Given::Sent, 0),
@@ -87,7 +94,21 @@ impl SessionTransferService {
             Err(SessionMoveError::Unknown) => (Given::Unknown, 0),
         };
         let given = given.into();
-        Ok(GiveResponse { given, handled })
+        let table = table.applied();
+        Ok(GiveResponse {
+            given,
+            handled,
+            table,
+        })
+    }
+
+    /// Whether a session of the account is moving here. The saved state of one that has ended does not count.
+    pub(super) fn is_arriving(&self, account: &BareJid, table: &ClusterRoutingTable) -> bool {
+        let arriving = self.arriving.of_account(account);
+        let routes = table.routes(account);
+        routes
+            .iter()
+            .any(|it| arriving.contains(&it.session_ref.session))
     }
 
     /// Holds the saved state of a session that is moving to this node, until the move is committed to the Raft log.

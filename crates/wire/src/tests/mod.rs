@@ -208,6 +208,7 @@ fn sessions(lines: &mut GoldenBytesChecker) {
         lines.add(GiveResponse {
             given: given.into(),
             handled: 9,
+            table: 0,
         });
     }
 }
@@ -467,6 +468,13 @@ fn failure_timeout(lines: &mut GoldenBytesChecker) {
     });
 }
 
+fn table_of_give_response(lines: &mut GoldenBytesChecker) {
+    lines.add(GiveResponse {
+        table: 7,
+        ..GiveResponse::default()
+    });
+}
+
 #[test]
 fn every_message_matches_its_golden_bytes() {
     let mut lines = GoldenBytesChecker {
@@ -484,6 +492,7 @@ fn every_message_matches_its_golden_bytes() {
         batches,
         traces,
         failure_timeout,
+        table_of_give_response,
     ] {
         add(&mut lines);
     }

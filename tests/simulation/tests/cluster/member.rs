@@ -90,6 +90,10 @@ impl Member {
             let index = self.applied.get() + 1;
             let command = self.consensus.entry(index).await;
             self.context.pause("log", self.node).await;
+            let stalled = self.context.table_stalled_until.lock().remove(&self.node);
+            if let Some(until) = stalled {
+                tokio::time::sleep_until(until).await;
+            }
             self.process.until_reachable().await;
             let mut events = Vec::new();
             self.table.apply(index as u64, command, &mut events);

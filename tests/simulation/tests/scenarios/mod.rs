@@ -3,9 +3,8 @@
 //! A script fixes the actions; the seed varies the timing. `SIMULATION_SEED=N` runs one timing and prints its events.
 
 mod ending;
+mod lag;
 mod shutdown;
-
-use std::time::Duration;
 
 use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;
@@ -75,23 +74,6 @@ fn a_message_waits_for_a_frozen_home() {
         sim.freeze(1);
         (0..20).for_each(|_| sim.send_to(romeo, &sim.jid(juliet), false));
         sim.run_for(50).await;
-    });
-}
-
-/// Regression: an account left a node and came back before the node handled the move. It kept its state, and did not
-/// deliver the message that another node had stored meanwhile.
-#[test]
-fn an_account_returns_to_a_node_whose_events_lag() {
-    run_scenario(CHAT, async |sim| {
-        let node = sim.random_below(3);
-        let romeo = sim.log_in("romeo/one", (node + 1) % 3).await;
-        let juliet = sim.log_in("juliet/one", node).await;
-        sim.stall_events(node, Duration::from_secs(2));
-        sim.log_out(juliet);
-        sim.run_for(200).await;
-        sim.send_to(romeo, &sim.jid(juliet).bare().to_jid(), false);
-        sim.run_for(200).await;
-        sim.log_in("juliet/two", node).await;
     });
 }
 

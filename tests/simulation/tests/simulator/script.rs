@@ -115,6 +115,25 @@ impl Simulator {
         stalled.insert(node, Instant::now() + time);
     }
 
+    /// Makes a node's routing table fall behind for this time.
+    pub(crate) fn stall_table(&self, node: usize, time: Duration) {
+        let mut stalled = self.context.table_stalled_until.lock();
+        stalled.insert(node, Instant::now() + time);
+    }
+
+    /// Resumes a client's stream on this node, and fails if the client gets a new stream instead.
+    pub(crate) async fn must_resume_on(&mut self, client: usize, node: usize) {
+        let stream = |sim: &Self| sim.clients[client].stream.as_ref().map(|it| it.id);
+        let before = stream(self);
+        self.resume_on(client, node);
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while !self.clients[client].is_online() && Instant::now() < deadline {
+            self.run_for(1).await;
+        }
+        assert!(self.clients[client].is_online());
+        assert_eq!(stream(self), before);
+    }
+
     /// Freezes a node permanently.
     pub(crate) fn freeze(&mut self, node: usize) {
         self.nodes[node].process.set(ProcessState::Frozen);

@@ -1,0 +1,46 @@
+//! A busy node's routing table, or its handling of routing events, is seconds behind.
+
+use std::time::Duration;
+
+use super::{CHAT, run_scenario};
+
+/// Regression: an account left a node and came back before the node handled the move. It kept its state, and did not
+/// deliver the message that another node had stored meanwhile.
+#[test]
+fn an_account_returns_to_a_node_whose_events_lag() {
+    run_scenario(CHAT, async |sim| {
+        let node = sim.random_below(3);
+        let romeo = sim.log_in("romeo/one", (node + 1) % 3).await;
+        let juliet = sim.log_in("juliet/one", node).await;
+        sim.stall_events(node, Duration::from_secs(2));
+        sim.log_out(juliet);
+        sim.run_for(200).await;
+        sim.send_to(romeo, &sim.jid(juliet).bare().to_jid(), false);
+        sim.run_for(200).await;
+        sim.log_in("juliet/two", node).await;
+    });
+}
+
+/// Regression: the node asked the session's former node for it, and told the client that it did not exist.
+#[test]
+fn a_client_resumes_on_a_node_whose_table_lags() {
+    run_scenario(CHAT, async |sim| {
+        let juliet = sim.log_in("juliet/one", 0).await;
+        sim.stall_table(2, Duration::from_secs(5));
+        sim.must_resume_on(juliet, 1).await;
+        sim.must_resume_on(juliet, 2).await;
+    });
+}
+
+/// Regression: a session that had moved to a node, and was not restored yet, was reported as unknown.
+#[test]
+fn a_client_resumes_while_its_session_waits_to_be_restored() {
+    run_scenario(CHAT, async |sim| {
+        let juliet = sim.log_in("juliet/one", 0).await;
+        sim.stall_events(1, Duration::from_secs(5));
+        sim.drain(0);
+        sim.run_for(500).await;
+        let node = 1 + sim.random_below(2);
+        sim.must_resume_on(juliet, node).await;
+    });
+}
