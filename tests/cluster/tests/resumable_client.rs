@@ -93,8 +93,8 @@ impl ResumableClient {
         }
     }
 
-    /// Resumes the stream on a node, whether or not the old connection is still open.
-    pub(crate) async fn resume(&mut self, server: &Server) {
+    /// Opens a new connection to a node, and sends `<resume/>`.
+    pub(crate) async fn request_resumption(&self, server: &Server) -> Client {
         let (user, password) = (format!("user{}", self.user), Server::PASSWORD);
         let mut client = Client::connect(server.c2s).await.unwrap();
         client.open("localhost").await.unwrap();
@@ -106,6 +106,12 @@ impl ResumableClient {
         let (stream, handled) = (&self.stream, self.handled);
         let resume = format!("<resume xmlns='{SM}' previd='{stream}' h='{handled}'/>");
         client.send(resume).await.unwrap();
+        client
+    }
+
+    /// Resumes the stream on a node, whether or not the old connection is still open.
+    pub(crate) async fn resume(&mut self, server: &Server) {
+        let mut client = self.request_resumption(server).await;
         let answer = client.element().await.unwrap();
         assert!(answer.is("resumed", SM), "{answer:?}\n{}", server.log());
         self.client = client;

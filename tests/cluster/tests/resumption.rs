@@ -66,6 +66,24 @@ async fn stream_is_resumed_on_every_node_with_messages_in_flight_both_ways() {
     assert!(resumed >= MOVES, "{resumed} came from another node");
 }
 
+/// A request that outlived its connection would take the session from the client's next connection.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumption_is_cancelled_when_its_client_disconnects() {
+    let cluster = nodes(3).await;
+    let mut alice = ResumableClient::start(&cluster, 2, 0).await;
+    let voters = "rookery_raft_members{role=\"voter\"}";
+    cluster.nodes[0].until_metric(voters, 3.0).await.unwrap();
+    cluster.nodes[2].signal("STOP").unwrap();
+    let abandoned = alice.request_resumption(&cluster.nodes[1]).await;
+    drop(abandoned);
+    let open = "rookery_connections{listener=\"c2s\"}";
+    cluster.nodes[1].until_metric(open, 0.0).await.unwrap();
+    let failed = "rookery_sm_resumptions_total{origin=\"other_node\",result=\"handover_failed\"}";
+    assert_eq!(cluster.nodes[1].metric(failed).await.unwrap(), Some(0.0));
+    cluster.nodes[2].signal("CONT").unwrap();
+    alice.resume(&cluster.nodes[1]).await;
+}
+
 /// Resumes each device whose connection has closed on one of these servers.
 pub(crate) async fn resume_closed(devices: &mut [ResumableClient], servers: &[Server]) {
     for (number, device) in devices.iter_mut().enumerate() {

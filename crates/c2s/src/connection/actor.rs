@@ -85,6 +85,7 @@ pub(crate) fn accept(
         outgoing: ClientOutputQueue::default(),
         phase: ConnectionPhase::Open,
         is_migrating: false,
+        watches_for_close: false,
         throttle: ReadThrottle::default(),
         last_read: accepted,
         waker: None,

@@ -235,6 +235,7 @@ impl C2sConnection {
             if was_handshaking {
                 self.handshake(read.as_ref().err(), ctx);
             }
+            self.watches_for_close &= plaintext.is_empty();
             self.receive(&plaintext, ctx);
             plaintext.clear();
             match read {
@@ -292,7 +293,7 @@ impl C2sConnection {
     }
 
     fn may_read(&self, cx: &TaskContext<'_>) -> bool {
-        if !self.negotiation.wants_input()
+        if !(self.negotiation.wants_input() || self.watches_for_close)
             || matches!(self.phase, ConnectionPhase::Disconnecting(_))
         {
             return false;

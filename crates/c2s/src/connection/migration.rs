@@ -120,6 +120,7 @@ impl MigratingConnection {
             outgoing,
             phase: ConnectionPhase::Open,
             is_migrating: false,
+            watches_for_close: false,
             throttle,
             last_read: read,
             waker: None,

@@ -79,6 +79,9 @@ struct C2sConnection {
     phase: ConnectionPhase,
     /// Whether the connection is about to move to the worker thread that runs its account's actor.
     is_migrating: bool,
+    /// Whether to read while the session is fetched from another node, to notice that the client has given up. The
+    /// first input ends this, because it can only be buffered.
+    watches_for_close: bool,
     throttle: ReadThrottle,
     /// Time of the last read.
     last_read: Instant,

@@ -52,11 +52,15 @@ impl C2sConnection {
                         let Some(connection) = &mut act.connection else {
                             return;
                         };
+                        connection.watches_for_close = false;
                         match found {
+                            // The client has given up, and may have resumed on a newer connection.
+                            Ok(_) if connection.phase != ConnectionPhase::Open => {}
                             Ok(session) => connection.request_takeover(&session, takeover, ctx),
                             Err(refused) => connection.on_resume_result(Err(refused), ctx),
                         }
                     };
+                self.watches_for_close = true;
                 ctx.spawn(wrap_future(coming).map(come));
             }
             Err(failed) => self.refuse_resume(failed, ctx),
