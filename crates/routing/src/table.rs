@@ -29,7 +29,7 @@ pub struct ClusterRoutingTable {
     /// Held while the table is changed.
     pub(crate) writing: Mutex<()>,
     /// Member id of the local node.
-    own: OnceLock<MemberId>,
+    pub(crate) own: OnceLock<MemberId>,
 }
 
 impl Default for ClusterRoutingTable {

@@ -72,7 +72,7 @@ impl RoutingStateMachine {
             metrics: metrics.clone(),
         };
         if let Some((_, reader)) = snapshot_file::newest(directory)? {
-            machine.set_restored_from(restore(&machine.table, reader)?);
+            machine.set_restored_from(restore(&machine.table, reader)?.0);
         }
         Ok(machine)
     }
@@ -127,18 +127,17 @@ impl RoutingStateMachine {
     }
 }
 
-/// Restores a table from a snapshot. With millions of sessions this takes seconds.
+/// Restores a table from a snapshot, and returns the skipped events. With millions of sessions this takes seconds.
 fn restore(
     table: &ClusterRoutingTable,
     mut reader: SnapshotFileReader,
-) -> Result<SnapshotMeta, SnapshotFileError> {
+) -> Result<(SnapshotMeta, Vec<RoutingEvent>), SnapshotFileError> {
     let header = reader.header()?;
     let mut restoring = SnapshotDecoder::new();
     while let Some(frame) = reader.frame()? {
         restoring.frame(&frame)?;
     }
-    table.install(restoring)?;
-    Ok(meta(header))
+    Ok((meta(header), table.install(restoring)?))
 }
 
 /// Converts a snapshot header to openraft's metadata.
@@ -224,7 +223,6 @@ impl RaftStateMachine<RaftTypeConfig> for RoutingStateMachine {
                 .snapshots
                 .of(SnapshotOperation::Install),
         );
-        let before = self.table.members();
         let (table, directory) = (Arc::clone(&self.table), self.directory.clone());
         let id = meta.snapshot_id.clone();
         let restoring = tokio::task::spawn_blocking(move || {
@@ -235,15 +233,9 @@ impl RaftStateMachine<RaftTypeConfig> for RoutingStateMachine {
         let restored = restoring.await.map_err(|error| {
             StorageIOError::read_snapshot(signature.clone(), AnyError::new(&error))
         })?;
-        self.set_restored_from(restored.map_err(failed)?);
+        let (restored, events) = restored.map_err(failed)?;
+        self.set_restored_from(restored);
         done();
-        // Installing a snapshot skips log entries, and so their events. Emit the important ones
-        // here: `Down` for each node process that has ended, and `MembersChanged`.
-        let now = self.table.members();
-        let runs = before.iter().filter_map(|(_, member)| member.run);
-        let over = runs.filter(|run| !now.is_alive(run.run_id));
-        let mut events: Vec<_> = over.map(|run| RoutingEvent::Down(run.run_id)).collect();
-        events.push(RoutingEvent::MembersChanged);
         let index = self.last.map_or(0, |id| id.index);
         drop(self.applied.send(AppliedRaftEntry { index, events }).await);
         Ok(())

@@ -3,17 +3,21 @@
 //! Taking a snapshot copies only pointers. Frames are encoded one by one while the table keeps changing. Entries of
 //! dead nodes are omitted.
 
+mod events;
 mod message;
 
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use parking_lot::RwLock;
 use prost::{DecodeError, Message};
 use rookery_stanza::BareJid;
 
 use crate::claims::{
     ComponentRoutes, RoomNodeAssignment, RoomNodeAssignmentPartition, RoomNodeAssignmentTable,
 };
+use crate::command::RoutingEvent;
 use crate::members::{ClusterMembers, NodeProcessId};
 use crate::sessions::{DomainNames, SessionRef, SessionRoute, SessionTable, SessionTablePartition};
 use crate::table::ClusterRoutingTable;
@@ -75,24 +79,36 @@ impl ClusterRoutingTable {
         }
     }
 
-    /// Replaces the table's content with a decoded snapshot.
+    /// Replaces the table's content with a decoded snapshot. Returns the events of the skipped log entries.
     ///
     /// # Errors
     /// When the header frame is missing. The table is then unchanged.
-    pub fn install(&self, restoring: SnapshotDecoder) -> Result<(), SnapshotDecodeError> {
+    pub fn install(
+        &self,
+        restoring: SnapshotDecoder,
+    ) -> Result<Vec<RoutingEvent>, SnapshotDecodeError> {
         let header = restoring
             .header
             .ok_or(SnapshotDecodeError::Field("the first frame is missing"))?;
-        let _writing = self.writing.lock();
+        let writing = self.writing.lock();
         // Replace the member list last. Readers ignore sessions on unknown nodes, so during the switch they may miss a
         // session, but never see a wrong one.
-        *self.sessions.write() = Arc::new(restoring.sessions);
-        *self.rooms.write() = Arc::new(restoring.rooms);
-        *self.components.write() = Arc::new(header.components);
-        *self.members.write() = Arc::new(header.members);
+        let before = Self {
+            sessions: replace(&self.sessions, restoring.sessions),
+            rooms: replace(&self.rooms, restoring.rooms),
+            components: replace(&self.components, header.components),
+            members: replace(&self.members, header.members),
+            ..Self::new()
+        };
         self.applied.store(header.applied, Ordering::Release);
-        Ok(())
+        drop(writing);
+        Ok(self.events_since(&before))
     }
+}
+
+/// Replaces one part of the table, and returns the former one.
+fn replace<T>(part: &RwLock<Arc<T>>, new: T) -> RwLock<Arc<T>> {
+    RwLock::new(mem::replace(&mut *part.write(), Arc::new(new)))
 }
 
 // === impl RoutingTableSnapshot ===

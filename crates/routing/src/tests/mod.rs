@@ -3,6 +3,7 @@
 mod formats;
 mod model;
 mod rules;
+mod skipped;
 
 use std::sync::Arc;
 

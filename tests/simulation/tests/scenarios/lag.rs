@@ -38,7 +38,7 @@ fn a_client_resumes_while_its_session_waits_to_be_restored() {
     run_scenario(CHAT, async |sim| {
         let juliet = sim.log_in("juliet/one", 0).await;
         sim.stall_events(1, Duration::from_secs(5));
-        sim.drain(0);
+        sim.resume_on(juliet, 1);
         sim.run_for(500).await;
         let node = 1 + sim.random_below(2);
         sim.must_resume_on(juliet, node).await;

@@ -45,6 +45,8 @@ impl ShardClusterState {
 
     /// After a membership change, finds the accounts without sessions that now belong to another node.
     pub(in crate::shard) fn nodes_changed(&mut self, slots: &mut LoadedAccountTable) {
+        // Unload the idle ones even if they belong here now: another node may have had them in between.
+        slots.sweep(u64::MAX);
         let mut leaving = Vec::new();
         for slot in slots.watched() {
             let account = slot.home.account.jid();
