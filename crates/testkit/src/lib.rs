@@ -20,6 +20,7 @@ mod postgres;
 mod redis;
 mod server;
 mod shared_store;
+mod signals;
 mod transport;
 
 pub use authority::{CertificateAndKey, TestCertificateAuthority};

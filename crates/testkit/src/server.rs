@@ -141,33 +141,6 @@ impl Server {
         self.exited().await
     }
 
-    /// Sends a signal by its name. After `STOP`, waits until all threads have stopped.
-    pub fn signal(&self, name: &str) -> io::Result<()> {
-        let pid = self.pid().to_string();
-        if !Command::new("kill")
-            .args(["-s", name, &pid])
-            .status()?
-            .success()
-        {
-            return Err(io::Error::other("kill failed"));
-        }
-        // The kernel gives the signal to one thread. The others keep serving until that thread gets to run.
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        while name == "STOP" && !self.is_stopped()? {
-            if Instant::now() > deadline {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            std::thread::yield_now();
-        }
-        Ok(())
-    }
-
-    fn is_stopped(&self) -> io::Result<bool> {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten();
-        let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("status")));
-        Ok(states.all(|it| it.contains("State:\tT")))
-    }
-
     /// Waits until the process has ended.
     pub async fn exited(&mut self) -> io::Result<ExitStatus> {
         self.ended().await
