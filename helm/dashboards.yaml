@@ -642,6 +642,7 @@ node:
         unit: short
         queries:
           '{{instance}} {{queue}}': sum by (instance, queue) (rookery_store_queue_operations)
+          '{{instance}} waiting: {{kind}}': sum by (instance, kind) (rookery_store_burst_waiting)
       - title: Store size
         question: How large is the store?
         unit: bytes
