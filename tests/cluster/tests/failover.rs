@@ -7,6 +7,7 @@ use rookery_testkit::{Client, Cluster, Server, ServerOptions};
 use rookery_xml::Element;
 use tokio::time::{Instant, sleep};
 
+use crate::resumable_client::ResumableClient;
 use crate::support::{account, body, online, options};
 
 /// Time limit for failover after a crash. It is shorter than after a freeze, where the node may still be alive.
@@ -192,16 +193,32 @@ async fn a_frozen_leader_that_was_declared_dead_exits_without_serving() {
     freeze_and_check(three_voters().await, 0, FREEZE_FAILOVER_TIMEOUT).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_short_failure_timeout_also_shortens_the_lease() {
+async fn three_voters_with_a_short_timeout() -> Cluster {
     let mut options = options(10, "");
     options.environment.push((
         "ROOKERY_CLUSTER_FAILURE_TIMEOUT_SECONDS".to_owned(),
         "5".to_owned(),
     ));
+    three_voters_with(options).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_failure_timeout_also_shortens_the_lease() {
     // The default timeout cannot meet this limit.
     let within = Duration::from_millis(14_400);
-    freeze_and_check(three_voters_with(options).await, 2, within).await;
+    freeze_and_check(three_voters_with_a_short_timeout().await, 2, within).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumption_from_a_frozen_node_fails_with_the_failover_and_not_by_timeout() {
+    let cluster = three_voters_with_a_short_timeout().await;
+    let alice = ResumableClient::start(&cluster, 2, 0).await;
+    cluster.nodes[2].signal("STOP").unwrap();
+    let mut client = alice.request_resumption(&cluster.nodes[1]).await;
+    let answer = client.element().await.unwrap();
+    assert_eq!(answer.name(), "failed");
+    let timeouts = "rookery_sm_resumptions_total{origin=\"other_node\",result=\"handover_failed\"}";
+    assert_eq!(cluster.nodes[1].metric(timeouts).await.unwrap(), Some(0.0));
 }
 
 /// The account is hosted on the node that has its oldest session. This test crashes that node.

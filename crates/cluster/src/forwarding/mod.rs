@@ -135,6 +135,11 @@ impl PeerForwarder {
         }
     }
 
+    /// Waits until this node's routing table has applied the log entry `index`.
+    pub(crate) fn until_applied(&self, index: u64) -> BoxFuture<'_, ()> {
+        self.shared.table.until_applied(index)
+    }
+
     /// Starts dispatching incoming peer messages to `handler`.
     pub fn open(&self, handler: Arc<dyn ClusterEventHandler>) {
         if self.shared.handler.set(handler).is_err() {

@@ -19,7 +19,7 @@ use rookery_routing::{
 };
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, RelayRequest, TakeRequest};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
 use super::service::ADMINISTRATION;
@@ -182,6 +182,7 @@ impl ClusterSessionTransfer {
             stream: stream.to_owned(),
         };
         let answer = self.view.peers.request_session(id, &address, request);
+        let answer = self.while_alive(run, answer);
         let GiveResponse {
             given,
             handled,
@@ -196,9 +197,8 @@ impl ClusterSessionTransfer {
             Ok(Given::Stays) => Err(SessionMoveError::NotMoved),
             _ => {
                 // That node may have sent the session away in a log entry that this node has not applied yet.
-                while self.view.table.applied() < table && Instant::now() < until {
-                    sleep(RETRY_INTERVAL).await;
-                }
+                let applied = timeout_at(until, self.view.forwarder.until_applied(table));
+                applied.await.map_err(|_| SessionMoveError::NotMoved)?;
                 Err(SessionMoveError::Unknown)
             }
         }
@@ -233,19 +233,8 @@ impl ClusterSessionTransfer {
             written,
         };
         let address = address.ok_or(SessionMoveError::NotMoved)?;
-        // The account's actor is paused during this RPC, so abandon the RPC as soon as the target
-        // node is declared dead.
-        let ended = async {
-            while table.members().is_alive(run) {
-                sleep(RETRY_INTERVAL).await;
-            }
-            Err(Status::unavailable("the target node was declared dead"))
-        };
-        let taken = select(
-            peers.send_session(member, &address, request),
-            Box::pin(ended),
-        );
-        if let (Err(status), _) = taken.await.factor_first() {
+        let taken = peers.send_session(member, &address, request);
+        if let Err(status) = self.while_alive(run, taken).await {
             tracing::info!(
                 session = %session.jid,
                 %status,
@@ -268,6 +257,21 @@ impl ClusterSessionTransfer {
                 Err(RouteChangeError::Unknown(_)) => sleep(RETRY_INTERVAL).await,
             }
         }
+    }
+
+    /// Abandons an RPC once its node is declared dead, because a client or a paused account waits for the result.
+    async fn while_alive<T>(
+        &self,
+        run: NodeProcessId,
+        call: BoxFuture<'_, Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let died = async {
+            while self.view.table.members().is_alive(run) {
+                sleep(RETRY_INTERVAL).await;
+            }
+            Err(Status::unavailable("the node was declared dead"))
+        };
+        select(call, Box::pin(died)).await.factor_first().0
     }
 
     fn is_hosted_here(&self, session: &SessionKey) -> bool {
