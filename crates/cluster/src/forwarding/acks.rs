@@ -112,6 +112,7 @@ impl PeerReceiveState {
         } else {
             progress.settled = told.settled.all();
             progress.run = self.run;
+            progress.original_indexes = true;
             progress.received = self.received.load(Ordering::Acquire);
         }
         Poll::Ready(Some(progress))

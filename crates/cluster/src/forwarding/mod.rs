@@ -18,6 +18,7 @@ mod peer_queue;
 mod probing;
 mod progress;
 mod receiving;
+mod returned_items;
 mod send_window;
 mod sending;
 #[cfg(test)]

@@ -11,6 +11,7 @@ use rookery_wire::forwarding as wire;
 use tokio::sync::Notify;
 
 use super::metrics::PeerForwardingMetrics;
+use super::returned_items::ReturnedItems;
 use super::send_window::{OutgoingPeerBatch, QueuedPeerMessage, SendWindow};
 use super::{PeerQueueLimits, RoutingTableView, load};
 
@@ -118,7 +119,7 @@ impl PeerQueue {
         posted.queue.push_back(QueuedPeerMessage {
             envelope,
             bytes,
-            taken: Vec::new(),
+            taken: ReturnedItems::default(),
         });
         let (number, waker) = (posted.last, posted.waker.take());
         drop(posted);
@@ -214,10 +215,10 @@ impl PeerQueue {
         self.outstanding.lock().new_stream()
     }
 
-    /// Allows the gRPC stream numbered `stream` to start sending. It skips the messages up to
-    /// sequence number `received`, because the peer already has them.
-    pub(super) fn open(&self, stream: u64, received: u64) {
-        self.outstanding.lock().open(stream, received);
+    /// Allows the gRPC stream numbered `stream` to start sending. It skips the messages that the peer already has,
+    /// according to its `first` report.
+    pub(super) fn open(&self, stream: u64, first: &wire::Progress) {
+        self.outstanding.lock().open(stream, first);
         let waker = self.posted.lock().waker.take();
         if let Some(waker) = waker {
             waker.wake();

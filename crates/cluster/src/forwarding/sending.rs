@@ -85,7 +85,7 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) -> Status 
         }
         queue.metrics.connected.increment();
         queue.progress(&first);
-        queue.open(stream, first.received);
+        queue.open(stream, &first);
         while let Some(progress) = answers.try_next().await? {
             queue.progress(&progress);
         }
