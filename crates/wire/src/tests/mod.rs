@@ -451,6 +451,7 @@ fn batches(lines: &mut GoldenBytesChecker) {
         run: 7,
         received: 299,
         settled: vec![1, 298],
+        original_indexes: false,
     });
 }
 
@@ -461,17 +462,19 @@ fn traces(lines: &mut GoldenBytesChecker) {
     });
 }
 
-fn failure_timeout(lines: &mut GoldenBytesChecker) {
+/// Fields that revision `1ca6625` does not know, in the order of their addition.
+fn added_fields(lines: &mut GoldenBytesChecker) {
     lines.add(RenewRequest {
         unreachable: Vec::new(),
         failure_timeout_seconds: 5,
     });
-}
-
-fn table_of_give_response(lines: &mut GoldenBytesChecker) {
     lines.add(GiveResponse {
         table: 7,
         ..GiveResponse::default()
+    });
+    lines.add(Progress {
+        original_indexes: true,
+        ..Progress::default()
     });
 }
 
@@ -491,8 +494,7 @@ fn every_message_matches_its_golden_bytes() {
         messages,
         batches,
         traces,
-        failure_timeout,
-        table_of_give_response,
+        added_fields,
     ] {
         add(&mut lines);
     }
