@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 
+use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Jid, MessageType, PresenceType, Stanza, StanzaType};
 
-use crate::LastRoomMessageIds;
+use crate::{LastRoomMessageIds, ServiceStanza};
 
 /// Number of remote occupants in one generation of the duplicate-detection cache. When the current
 /// generation is full, a new one starts, and occupants that got no message during the full one are
@@ -35,6 +36,26 @@ impl RemoteRoomDeduplicator {
             return false;
         };
         self.positions_of(to).is_duplicate(stanza, |_| true)
+    }
+
+    /// Makes the node that sent `duplicate` responsible for the original, if that is still `queued`. Call it before
+    /// dropping a duplicate.
+    ///
+    /// The original's node may have crashed. The message would then be lost if the queue moved or this node crashed too.
+    #[expect(single_use_lifetimes, reason = "`impl Trait` needs a named lifetime")]
+    pub fn adopt_original<'a>(
+        duplicate: &mut ServiceStanza,
+        mut queued: impl Iterator<Item = &'a mut ServiceStanza>,
+    ) {
+        let original = queued.find(|it| {
+            it.source.node() != duplicate.source.node()
+                && it.stanza.to == duplicate.stanza.to
+                && StanzaId::of_room(&it.stanza) == StanzaId::of_room(&duplicate.stanza)
+        });
+        if let Some(original) = original.filter(|it| it.permit.is_some()) {
+            std::mem::swap(&mut original.permit, &mut duplicate.permit);
+            std::mem::swap(&mut original.source, &mut duplicate.source);
+        }
     }
 
     /// Forgets which room messages a recipient was sent, so that the retry of a failed send is not taken for a

@@ -120,7 +120,7 @@ impl DomainService for FederationService {
         Vec::new()
     }
 
-    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
+    fn deliver(&self, mut outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let refused = |outward, why| {
             Err(Box::new(RejectedStanza {
                 service_stanza: outward,
@@ -143,6 +143,7 @@ impl DomainService for FederationService {
         let route = queues.route(pair);
         let has_rooms = |domain: &str| context.inlet.has_rooms(domain);
         if queues.occupants.is_duplicate(&outward.stanza, has_rooms) {
+            queues.with(&route, |link| link.adopt_original(&mut outward));
             drop(queues);
             context.inlet.written(outward.stanza.kind);
             return Ok(());

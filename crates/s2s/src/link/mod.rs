@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ServiceStanza, UnreachableReason};
+use rookery_delivery::{RemoteRoomDeduplicator, ServiceStanza, UnreachableReason};
 use rookery_stanza::{IqType, Jid, MessageType, Stanza, StanzaType};
 use tokio::sync::Notify;
 use tokio::time::Instant as Moment;
@@ -157,6 +157,12 @@ impl RemoteServerQueue {
         self.bytes += outward.stanza.size();
         self.waiting.push_back(outward);
         self.wake.notify_one();
+    }
+
+    /// See [`RemoteRoomDeduplicator::adopt_original`].
+    pub(crate) fn adopt_original(&mut self, duplicate: &mut ServiceStanza) {
+        let queued = self.sent.iter_mut().chain(&mut self.waiting);
+        RemoteRoomDeduplicator::adopt_original(duplicate, queued);
     }
 
     /// Serialises the next batch of queued stanzas, skipping those whose sender domain is not yet

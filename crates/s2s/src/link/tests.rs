@@ -167,6 +167,41 @@ fn unauthenticated_domain_does_not_block_other_domains_xep0220_s2_6() {
 }
 
 #[test]
+fn a_queued_room_message_is_returned_to_the_node_that_resent_it() {
+    use rookery_delivery::{NodeId, SenderCredit, StanzaAndByteCount, StanzaSourceNode};
+    use rookery_stanza::payload::stanza_id::StanzaId;
+    use rookery_stanza::{BareJid, StoredMessageId};
+
+    let room = BareJid::parse("hall@rooms.example").unwrap();
+    let message = |node, order, to| {
+        let mut stanza = Stanza::message(MessageType::Groupchat).with_to(Jid::parse(to).unwrap());
+        StanzaId::add(&mut stanza, StoredMessageId::from_halves(order, 1), &room);
+        let load = StanzaAndByteCount::default();
+        let permit = SenderCredit::new(load).take(load, Moment::now().into_std());
+        let source = StanzaSourceNode::Node {
+            node: NodeId(node),
+            number: order,
+            item: 0,
+        };
+        ServiceStanza {
+            source,
+            ..ServiceStanza::new(stanza, None, Some(permit))
+        }
+    };
+    let mut link = link(&[]);
+    for (order, to) in [
+        (1, "a@far.example"),
+        (2, "b@far.example"),
+        (2, "a@far.example"),
+    ] {
+        link.push(message(1, order, to), Moment::now());
+    }
+    link.adopt_original(&mut message(2, 2, "a@far.example"));
+    let nodes = link.take_unstarted().into_iter().map(|it| it.source.node());
+    assert!(nodes.eq([1, 1, 2].map(|it| Some(NodeId(it)))));
+}
+
+#[test]
 fn only_a_link_that_has_written_nothing_gives_its_stanzas_to_the_next_owner() {
     let with_permit = || {
         let (mut link, load) = (link(&[]), rookery_delivery::StanzaAndByteCount::default());

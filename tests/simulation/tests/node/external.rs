@@ -100,7 +100,7 @@ impl DomainService for SimulatedExternalConnection {
         ResponsibleClusterNode::Home(BareJid::parse(to.domain()).unwrap())
     }
 
-    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
+    fn deliver(&self, mut outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         if self.is_component && !self.is_connected.load(Ordering::Relaxed) {
             let why = UnreachableReason::NotConnected;
             return Err(Box::new(RejectedStanza {
@@ -115,6 +115,7 @@ impl DomainService for SimulatedExternalConnection {
             .lock()
             .is_duplicate(&outward.stanza, has_rooms)
         {
+            RemoteRoomDeduplicator::adopt_original(&mut outward, self.queue.lock().iter_mut());
             inlet.written(outward.stanza.kind);
             return Ok(());
         }
