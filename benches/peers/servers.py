@@ -266,7 +266,7 @@ class ArchivingProsody(TunedProsody):
 
 
 class Relay(Server):
-    """`crates/bench/examples/relay.rs`: the floor."""
+    """`crates/app/bench/examples/relay.rs`: the floor."""
 
     name = "relay"
     speaks_xmpp = False

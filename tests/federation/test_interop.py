@@ -302,7 +302,7 @@ class Interop(Meeting):
         weak, request = self.folder / "weak.key", self.folder / "weak.request"
         openssl("req", "-newkey", "rsa:1024", "-nodes", "-subj", "/CN=x", "-keyout", str(weak), "-out", str(request))
         odd = "subjectAltName=DNS:odd-extension.example\n1.2.3.4=critical,ASN1:NULL"
-        version_1 = Path(__file__).parents[2] / "crates/tls/fixtures/version1.pem"
+        version_1 = Path(__file__).parents[2] / "crates/foundation/tls/fixtures/version1.pem"
         for domain, certificate, key in (
             ("version-1.example", version_1, version_1),
             ("odd-extension.example", office.sign("odd", office.authority, Wanted(), odd), office.key),

@@ -175,7 +175,7 @@ fn a_secret_in_the_environment_is_not_shown() {
     }
 }
 
-/// Typical corruptions of a PEM file. `crates/tls` tests many more.
+/// Typical corruptions of a PEM file. `crates/foundation/tls` tests many more.
 fn broken(secret: &str) -> [String; 5] {
     [
         secret.to_owned(),

@@ -1,4 +1,4 @@
-//! Checks that each crate depends only on crates of lower layers, as listed in the workspace's `Cargo.toml`.
+//! Checks that each crate depends only on crates of lower layers and on no higher folder, as listed in the workspace's `Cargo.toml`.
 
 use std::collections::BTreeMap;
 
@@ -16,17 +16,29 @@ enum CrateLayer {
     Development,
 }
 
-/// A crate of the workspace, named by its folder under `crates/`.
+/// A crate under `crates/`, named by its own directory.
 #[derive(Debug)]
 struct WorkspaceCrate {
     name: String,
+    /// The folder that groups it with others; `None` if it lies directly in `crates/`.
+    folder: Option<String>,
     edges: Vec<CrateDependency>,
+}
+
+impl WorkspaceCrate {
+    fn violation(&self, message: String) -> CheckViolation {
+        let path = match &self.folder {
+            Some(folder) => format!("crates/{folder}/{}/Cargo.toml", self.name),
+            None => format!("crates/{}/Cargo.toml", self.name),
+        };
+        CheckViolation::file(&path, message)
+    }
 }
 
 /// A dependency on another crate of the repository.
 #[derive(Debug)]
 struct CrateDependency {
-    /// The dependency's folder under `crates/`; `None` if the dependency is outside `crates/`.
+    /// The dependency's name; `None` if the dependency is outside `crates/`.
     to: Option<String>,
     development: bool,
 }
@@ -38,6 +50,8 @@ pub(crate) enum LayerCheckError {
     Metadata(#[from] cargo_metadata::Error),
     #[error("Cargo.toml has no table [workspace.metadata.layers]; add it")]
     NoTable,
+    #[error("Cargo.toml has no list `folders` in [workspace.metadata]; add it")]
+    NoFolders,
     #[error("layer {0:?} in [workspace.metadata.layers] is neither a number nor \"dev\"")]
     BadLayer(String),
     #[error("layer {0:?} in [workspace.metadata.layers] is not a list of names")]
@@ -56,6 +70,7 @@ pub(crate) fn run() -> Result<CheckReport, LayerCheckError> {
     let table = read_table(&metadata, &mut findings)?;
     let members = read_members(&metadata);
     findings.extend(check(&table, &members));
+    findings.extend(check_folders(&read_folders(&metadata)?, &members));
     let edges: usize = members.iter().map(|member| member.edges.len()).sum();
     let summary = format!(
         "{} crates, {edges} dependencies between them, all downwards",
@@ -99,25 +114,29 @@ fn read_table(
     Ok(table)
 }
 
+fn read_folders(metadata: &Metadata) -> Result<Vec<&str>, LayerCheckError> {
+    let folders = metadata.workspace_metadata.get("folders");
+    folders
+        .and_then(|folders| folders.as_array()?.iter().map(|it| it.as_str()).collect())
+        .ok_or(LayerCheckError::NoFolders)
+}
+
 fn read_members(metadata: &Metadata) -> Vec<WorkspaceCrate> {
     let crates = metadata.workspace_root.join("crates");
-    let folder = |path: &Utf8Path| {
-        path.strip_prefix(&crates)
-            .ok()
-            .and_then(|rest| rest.iter().next())
-            .map(str::to_owned)
-    };
+    let name = |path: &Utf8Path| Some(path.strip_prefix(&crates).ok()?.file_name()?.to_owned());
     let member = |package: &cargo_metadata::Package| {
         let edges = package.dependencies.iter().filter_map(|dependency| {
             let path = dependency.path.as_ref()?;
             let development = dependency.kind == DependencyKind::Development;
             Some(CrateDependency {
-                to: folder(path),
+                to: name(path),
                 development,
             })
         });
+        let directory = package.manifest_path.parent()?;
         Some(WorkspaceCrate {
-            name: folder(&package.manifest_path)?,
+            name: name(directory)?,
+            folder: directory.parent().and_then(name),
             edges: edges.collect(),
         })
     };
@@ -148,8 +167,34 @@ fn check(table: &CrateLayerTable, members: &[WorkspaceCrate]) -> Vec<CheckViolat
         };
         for edge in &member.edges {
             if let Err(message) = check_edge(table, layer, edge) {
-                let path = format!("crates/{}/Cargo.toml", member.name);
-                findings.push(CheckViolation::file(&path, message));
+                findings.push(member.violation(message));
+            }
+        }
+    }
+    findings
+}
+
+/// Checks that no crate depends on a higher folder. The crates beside the folders are left to the layer table.
+fn check_folders(folders: &[&str], members: &[WorkspaceCrate]) -> Vec<CheckViolation> {
+    let rank = |folder: &str| folders.iter().position(|it| *it == folder);
+    let folder_of = |name: &str| members.iter().find(|it| it.name == name)?.folder.as_deref();
+    let mut findings = Vec::new();
+    for member in members {
+        let Some(own) = member.folder.as_deref() else {
+            continue;
+        };
+        if rank(own).is_none() {
+            findings.push(member.violation(format!(
+                "folder {own} is not in `folders` of [workspace.metadata]; list it"
+            )));
+            continue;
+        }
+        for name in member.edges.iter().filter_map(|edge| edge.to.as_deref()) {
+            if let Some(higher) = folder_of(name).filter(|other| rank(other) > rank(own)) {
+                findings.push(member.violation(format!(
+                    "folder {own} depends on {name} in the higher folder {higher}; \
+                     define a trait in a lower crate and connect the two in a higher one"
+                )));
             }
         }
     }
@@ -193,7 +238,9 @@ fn table_violation(message: String) -> CheckViolation {
 
 #[cfg(test)]
 mod tests {
-    use super::{CrateDependency, CrateLayer, CrateLayerTable, WorkspaceCrate, check};
+    use super::{
+        CrateDependency, CrateLayer, CrateLayerTable, WorkspaceCrate, check, check_folders,
+    };
 
     fn table() -> CrateLayerTable {
         [
@@ -213,6 +260,7 @@ mod tests {
             .into_iter()
             .map(|name| WorkspaceCrate {
                 name: name.to_owned(),
+                folder: None,
                 edges: (name == from)
                     .then(|| CrateDependency {
                         to: to.map(str::to_owned),
@@ -273,9 +321,31 @@ mod tests {
     }
 
     #[test]
+    fn a_crate_may_depend_on_its_own_and_lower_folders_only() {
+        let found = |from: &str, to: &str| {
+            let edge = CrateDependency {
+                to: Some("to".to_owned()),
+                development: false,
+            };
+            let members = [("from", from, vec![edge]), ("to", to, Vec::new())];
+            let members = members.map(|(name, folder, edges)| WorkspaceCrate {
+                name: name.to_owned(),
+                folder: Some(folder.to_owned()),
+                edges,
+            });
+            check_folders(&["low", "high"], &members).len()
+        };
+        assert_eq!(found("high", "low"), 0);
+        assert_eq!(found("low", "low"), 0);
+        assert_eq!(found("low", "high"), 1);
+        assert_eq!(found("unlisted", "low"), 1);
+    }
+
+    #[test]
     fn the_table_and_the_folders_must_agree() {
         let member = |name: &str| WorkspaceCrate {
             name: name.to_owned(),
+            folder: None,
             edges: Vec::new(),
         };
         let members = [

@@ -22,7 +22,7 @@ use repository::GitRepository;
 const HELP: &str = "\
 usage: cargo xtask COMMAND
 
-  layers         a crate depends only on crates of lower layers (table: Cargo.toml)
+  layers         a crate depends only on lower layers, and on no higher folder (tables: Cargo.toml)
   tidy           size, names and first lines of sources; paths and words in documents
   musts          every MUST of a standard has a scene, a test or a stated exemption
   docs           write the generated documents

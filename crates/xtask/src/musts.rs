@@ -53,7 +53,7 @@ fn collect_evidence(repository: &GitRepository) -> Result<KnownConformanceTests,
     };
     shown.scenes.extend(repository.files().filter_map(scene));
     for path in repository.sources() {
-        let (Some(name), Some(text)) = (path.split('/').nth(1), repository.text(path)?) else {
+        let (Some(name), Some(text)) = (repository.crate_of(path), repository.text(path)?) else {
             continue;
         };
         shown

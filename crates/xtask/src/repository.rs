@@ -61,6 +61,16 @@ impl GitRepository {
         })
     }
 
+    /// The name of the nearest folder above a file that has a `Cargo.toml`.
+    pub(crate) fn crate_of<'a>(&self, mut path: &'a str) -> Option<&'a str> {
+        loop {
+            (path, _) = path.rsplit_once('/')?;
+            if self.files.contains(&format!("{path}/Cargo.toml")) {
+                return path.rsplit('/').next();
+            }
+        }
+    }
+
     /// Whether a path names a file, or a folder with files in it.
     pub(crate) fn contains(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');

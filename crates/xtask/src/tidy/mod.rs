@@ -11,7 +11,7 @@ use crate::repository::{GitRepository, RepositoryError, extension};
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
 /// Vendored files that ship unchanged.
-const VENDORED: &str = "crates/web/page/";
+const VENDORED: &str = "crates/listeners/web/page/";
 
 /// Checks every file of the repository.
 pub(crate) fn run(repository: &GitRepository) -> Result<CheckReport, RepositoryError> {

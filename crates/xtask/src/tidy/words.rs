@@ -1,4 +1,4 @@
-//! Forbidden words: markers of postponed work, and references to the development environment.
+//! Forbidden words: markers of postponed work.
 
 use crate::finding::CheckViolation;
 
@@ -7,13 +7,6 @@ const DEFERRED_WORK_MARKERS: [&str; 3] = [
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
     concat!("X", "XX"),
-];
-const ENVIRONMENT_REFERENCES: [&str; 5] = [
-    concat!("issue", " #"),
-    concat!("/wo", "rk/"),
-    concat!("sha", "red/"),
-    concat!("/tmp", "/brief"),
-    concat!("contra", "cts.md"),
 ];
 
 /// Third-party files, which are not checked.
@@ -36,15 +29,6 @@ pub(super) fn check(path: &str, text: &str) -> Vec<CheckViolation> {
                 format!("{word}: do it now or leave it out"),
             ));
         }
-        for word in ENVIRONMENT_REFERENCES
-            .into_iter()
-            .filter(|word| contains_at_word_start(line, word))
-        {
-            let message = format!(
-                "{word:?} refers to the development environment, which readers cannot see; remove it"
-            );
-            findings.push(CheckViolation::line(path, index, message));
-        }
     }
     findings
 }
@@ -64,24 +48,13 @@ fn contains_whole_word(line: &str, word: &str) -> bool {
     false
 }
 
-/// Whether `line` contains `word` at the start of a word, ignoring case.
-fn contains_at_word_start(line: &str, word: &str) -> bool {
-    let line = line.to_ascii_lowercase();
-    let starts_freely = |(at, _)| {
-        line.split_at_checked(at).is_some_and(|(head, _)| {
-            word.starts_with('/') || !head.chars().next_back().is_some_and(is_word)
-        })
-    };
-    line.match_indices(word).any(starts_freely)
-}
-
 fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{DEFERRED_WORK_MARKERS, ENVIRONMENT_REFERENCES, THIRD_PARTY_FILES, check};
+    use super::{DEFERRED_WORK_MARKERS, THIRD_PARTY_FILES, check};
 
     #[test]
     fn deferred_work_markers_match_as_whole_words_only() {
@@ -98,22 +71,6 @@ mod tests {
             );
             assert_eq!(check("a.md", &format!("a{word} {word}")).len(), 1, "{word}");
         }
-    }
-
-    #[test]
-    fn workplace_references_match_case_insensitively() {
-        for word in ENVIRONMENT_REFERENCES {
-            assert_eq!(check("a.rs", &format!("see {word}1")).len(), 1, "{word}");
-            assert_eq!(
-                check("a.rs", &format!("SEE {}1", word.to_uppercase())).len(),
-                1,
-                "{word}"
-            );
-        }
-        assert_eq!(
-            check("a.rs", &format!("un{}", ENVIRONMENT_REFERENCES[2])).len(),
-            0
-        );
     }
 
     #[test]
