@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+from functools import cache
 from pathlib import Path
 
 import yaml
@@ -11,9 +12,6 @@ import yaml
 ROOT = Path(__file__).parent.parent.parent
 SOURCE = ROOT / "helm/rookery"
 PROFILES = Path(__file__).parent / "profiles"
-HELM = os.environ.get("HELM") or next(
-    (str(path) for path in [ROOT / "target/helm/helm"] if path.exists()), shutil.which("helm")
-)
 
 # What the values files are that make each profile.
 VALUES = {
@@ -44,7 +42,8 @@ for name, text in {"rules/sample.yaml": RULE, "dashboards/sample.json": DASHBOAR
 
 def helm(*arguments):
     """Runs Helm, and returns what it did."""
-    return subprocess.run([HELM, *map(str, arguments)], capture_output=True, text=True, check=False)
+    # Such a short run is a fifth faster without garbage collection.
+    return subprocess.run(["helm", *map(str, arguments)], env=os.environ | {"GOGC": "off"}, capture_output=True, text=True, check=False)
 
 
 def template(profile, *arguments, release="chat", chart=CHART):
@@ -63,17 +62,21 @@ def render_tests(profile, *arguments, **options):
     return [it for it in _all(profile, *arguments, **options) if _is_test(it)]
 
 
+_template_once = cache(template)
+
+
 def _all(profile, *arguments, **options):
-    done = template(profile, *arguments, **options)
+    done = _template_once(profile, *arguments, **options)
     if done.returncode != 0:
         raise AssertionError(done.stderr)
-    return [it for it in yaml.safe_load_all(done.stdout) if it]
+    return [it for it in yaml.load_all(done.stdout, yaml.CSafeLoader) if it]
 
 
 def _is_test(it):
     return it["metadata"].get("annotations", {}).get("helm.sh/hook") == "test"
 
 
+@cache
 def notes(profile, *arguments):
     """What Helm prints after it has installed a profile."""
     files = [f"--values={path}" for path in VALUES[profile]]

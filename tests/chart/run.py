@@ -1,32 +1,21 @@
 #!/usr/bin/env python3
-"""Runs the tests of the Helm chart. Says what is missing, if something is."""
+"""Tests the Helm chart."""
 
-import importlib.util
 import sys
-import unittest
 from pathlib import Path
 
-HERE = Path(__file__).parent
+HERE = Path(__file__).resolve().parent
+sys.dont_write_bytecode = True
+sys.path.append(str(HERE.parent))
 
+from pykit.runner import Suite, main  # noqa: E402
 
-def missing():
-    """What has to be installed first."""
-    for module, package in {"yaml": "PyYAML", "kubernetes_validate": "kubernetes-validate"}.items():
-        if importlib.util.find_spec(module) is None:
-            return f"the Python package {package} is missing; install it with: pip install {package}"
-    import chart
-
-    if chart.HELM is None:
-        return "helm is missing; install it with: .ci/setup test"
-    return None
-
+SUITE = Suite(
+    HERE,
+    programs=["helm", "openssl"],
+    jobs=2,
+    slow_classes=["test_values.Values", "test_objects.Objects"],
+)
 
 if __name__ == "__main__":
-    sys.path.insert(0, str(HERE))
-    if problem := missing():
-        sys.exit(f"tests of the chart: {problem}")
-    tests = unittest.defaultTestLoader.discover(str(HERE))
-    result = unittest.TextTestRunner().run(tests)
-    for test, reason in result.skipped:
-        print(f"skipped {test}: {reason}")
-    sys.exit(not result.wasSuccessful())
+    sys.exit(main(SUITE))

@@ -1,6 +1,5 @@
 """The server accepts the configuration that the chart makes, with the files and variables that its pods have."""
 
-import os
 import shutil
 import subprocess
 import tempfile
@@ -8,12 +7,8 @@ import tomllib
 import unittest
 from pathlib import Path
 
-from chart import ROOT, VALUES, all_pods, of_kind, pods, render
-
-ROOKERY = os.environ.get("ROOKERY") or next(
-    (str(path) for path in (ROOT / f"target/{kind}/rookery" for kind in ["release", "debug"]) if path.exists()),
-    None,
-)
+from chart import VALUES, all_pods, of_kind, pods, render
+from pykit.programs import rookery
 
 
 def configuration(objects):
@@ -77,8 +72,6 @@ class Config(unittest.TestCase):
                 templates = [pods(objects)[0]["spec"]["template"] for objects in (before, after)]
                 self.assertEqual(templates[0] != templates[1], restarts)
 
-    @unittest.skipUnless(ROOKERY, "rookery is missing; build it with: cargo build")
-    @unittest.skipUnless(shutil.which("openssl"), "openssl is missing")
     def test_the_server_accepts_it(self):
         for name in VALUES:
             with self.subTest(profile=name), tempfile.TemporaryDirectory() as folder:
@@ -93,11 +86,10 @@ class Config(unittest.TestCase):
                 file.write_text(text)
                 environment = variables(spec["containers"][0]) | {"ROOKERY_CONFIG": str(file)}
                 done = subprocess.run(
-                    [ROOKERY, "check-config", file], env=environment, cwd=folder, capture_output=True, text=True, check=False
+                    [rookery(), "check-config", file], env=environment, cwd=folder, capture_output=True, text=True, check=False
                 )
                 self.assertEqual(done.returncode, 0, done.stderr + text)
 
-    @unittest.skipUnless(ROOKERY, "rookery is missing; build it with: cargo build")
     def test_the_command_of_a_backup_makes_one(self):
         volume = "--set-json=backup.destination={\"emptyDir\": {}}"
         objects = render("alone", "--set=backup.enabled=true", volume)
@@ -107,7 +99,7 @@ class Config(unittest.TestCase):
             environment = {"ROOKERY_CONFIG": str(file), "ROOKERY_DATA_DIR": f"{folder}/data"}
             command = [it.replace("/backup/", f"{folder}/") for it in all_pods(objects)[1]["containers"][0]["args"]]
             for arguments in [["user", "add", "alice@example.org", "--password", "something"], command]:
-                subprocess.run([ROOKERY, *arguments], env=environment, check=True, capture_output=True)
+                subprocess.run([rookery(), *arguments], env=environment, check=True, capture_output=True)
             self.assertTrue((Path(folder) / "daily").exists())
 
 

@@ -8,7 +8,7 @@ import unittest
 import jsonschema
 import yaml
 
-from chart import ROOT, SOURCE, VALUES, helm, notes, template
+from chart import ROOT, SOURCE, VALUES, helm, notes, pods, render, template
 
 sys.path.insert(0, str(ROOT / "helm"))
 import readme
@@ -50,12 +50,16 @@ def others(leaf):
 
 class Values(unittest.TestCase):
     def test_each_value_does_something(self):
-        before = {profile: template(profile).stdout for profile in VALUES}
+        # A sample that the schema refuses would look like a change, although no template reads it.
+        unchecked = "--skip-schema-validation"
+        # Most values show in the first profile, which saves runs of Helm.
+        before = {profile: template(profile, unchecked).stdout for profile in dict.fromkeys(["everything", *VALUES])}
+        self.assertTrue(all(before.values()))
         for path, leaf in leaves(SCHEMA):
             with self.subTest(value=".".join(path)):
                 arguments = [f"--set-json={'.'.join(path)}={json.dumps(value)}" for value in others(leaf)]
                 # A template that refuses a value reads it, too.
-                changes = (template(it, argument).stdout != before[it] for it in VALUES for argument in arguments)
+                changes = (template(it, unchecked, argument).stdout != before[it] for it in before for argument in arguments)
                 self.assertTrue(any(changes))
 
     def test_the_schema_has_the_values_that_there_are(self):
@@ -115,6 +119,10 @@ class Values(unittest.TestCase):
 
     def test_a_release_from_before_postgresql_can_be_upgraded(self):
         self.assertEqual(template("cluster", "--set=postgres=null").stdout, template("cluster").stdout)
+
+    def test_the_rollback_values_delay_the_start(self):
+        _, spec = pods(render("cluster", f"--values={SOURCE / 'values-rollback.yaml'}"))
+        self.assertEqual([it["command"] for it in spec["initContainers"]], [["sleep", "40"]])
 
     def test_contradictions_are_refused(self):
         for profile, argument, message in [

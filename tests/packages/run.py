@@ -1,14 +1,23 @@
 #!/usr/bin/env python3
-"""Checks the image, the Debian package and the compose files. Needs a built `rookery`, or one that ROOKERY names."""
+"""Tests the container image, the Debian package and the compose files. Needs root."""
 
 import sys
-import unittest
 from pathlib import Path
 
+HERE = Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
+sys.path.append(str(HERE.parent))
+
+from pykit.runner import Suite, main  # noqa: E402
+from requirements import compose_go, may_boot_systemd  # noqa: E402
+
+SUITE = Suite(
+    HERE,
+    programs=["apt-get", "dpkg", "dpkg-deb", "git", "mount", "nsenter", "runuser", "setpriv", "systemd-analyze", "umoci"],
+    checks=[compose_go, may_boot_systemd],
+    jobs=2,
+    slow_classes=["test_systemd.Systemd"],
+)
 
 if __name__ == "__main__":
-    result = unittest.TextTestRunner().run(unittest.defaultTestLoader.discover(str(Path(__file__).resolve().parent)))
-    for test, reason in result.skipped:
-        print(f"skipped {test}: {reason}")
-    sys.exit(not result.wasSuccessful())
+    sys.exit(main(SUITE))

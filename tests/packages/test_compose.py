@@ -7,15 +7,15 @@ import subprocess
 import tempfile
 import unittest
 
-from program import ROOT, program, run
+from program import ROOT, run
+from pykit.programs import rookery
 
 FILES = sorted((ROOT / "deploy/compose").glob("*.yaml"))
-CHECKER = ROOT / "target/compose/compose"
+CHECKER = "compose"
 # What the variables in the files stand for.
 GIVEN = {"DOMAIN": "example.org", "CONTACT": "mailto:admin@example.org"}
 
 
-@unittest.skipUnless(CHECKER.exists(), "compose-go is missing; install it with: .ci/setup test")
 class Compose(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -49,11 +49,11 @@ class Compose(unittest.TestCase):
         for service in self.services():
             settings = {name: re.sub(r"\$\{(\w+).*?\}", lambda it: GIVEN[it[1]], value) for name, value in service["environment"].items()}
             with tempfile.TemporaryDirectory() as folder:
-                run(program(), "check-config", cwd=folder, env=settings | {"ROOKERY_DATA_DIR": folder})
+                run(rookery(), "check-config", cwd=folder, env=settings | {"ROOKERY_DATA_DIR": folder})
 
     def test_the_health_of_a_server_is_asked_by_a_command_that_it_has(self):
         checks = [service["healthcheck"]["test"] for service in self.services() if "healthcheck" in service]
         self.assertTrue(checks)
         for how, name, *command in checks:
             self.assertEqual((how, name), ("CMD", "rookery"))
-            run(program(), *command, "--help")
+            run(rookery(), *command, "--help")

@@ -6,7 +6,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from program import MAY_MOUNT, VERSION, WHY_NOT, program, run, small_program
+from program import VERSION, run, small_program
+from pykit.programs import rookery
 
 # Runs a script with the packages in a copy of this machine. What it changes is kept in memory, and gone at its end.
 COPY = """
@@ -74,7 +75,7 @@ class Debian(unittest.TestCase):
         cls.folder = Path(folder.name)
         # To compress it would take longest of all.
         environment = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none"}
-        programs = [program(), small_program(cls.folder, f"{VERSION}.1")]
+        programs = [rookery(), small_program(cls.folder, f"{VERSION}.1")]
         cls.packages = [run("deploy/debian/package", it, cls.folder, env=environment).strip() for it in programs]
 
     def field(self, name):
@@ -93,11 +94,9 @@ class Debian(unittest.TestCase):
         self.assertEqual([it[5] for it in files if it[0] == "-rw-r-----"], ["./etc/rookery/rookery.toml"])
         self.assertEqual([it[5] for it in files if it[0] == "-rwxr-xr-x"], ["./usr/bin/rookery"])
 
-    @unittest.skipUnless(MAY_MOUNT, WHY_NOT)
     def test_settings_outlive_upgrades_and_its_removal(self):
         self.run_in_copy(LIFE)
 
-    @unittest.skipUnless(MAY_MOUNT, WHY_NOT)
     def test_an_upgrade_hides_the_settings_unless_the_administrator_chose_otherwise(self):
         self.run_in_copy(PERMISSIONS)
 

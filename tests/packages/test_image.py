@@ -9,7 +9,8 @@ import unittest
 import urllib.request
 from pathlib import Path
 
-from program import MAY_MOUNT, ROOT, VERSION, WHY_NOT, program, run, small_program
+from program import ROOT, VERSION, run, small_program
+from pykit.programs import rookery
 
 VOLUME = "/var/lib/rookery"
 # Runs a command in a root where only the volume can be written to, as `readOnlyRootFilesystem` has it.
@@ -23,7 +24,6 @@ exec unshare --root="$root" --wd="$directory" --setgid="$gid" --setuid="$uid" "$
 """
 
 
-@unittest.skipUnless(MAY_MOUNT, WHY_NOT)
 class Image(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -74,7 +74,7 @@ class Image(unittest.TestCase):
         return subprocess.Popen(enter, env=environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
     def test_the_server_runs_from_it(self):
-        shutil.copy(program(), self.root / "usr/local/bin/rookery")
+        shutil.copy(rookery(), self.root / "usr/local/bin/rookery")
         (self.root / "proc").mkdir()
         # Docker gives a new volume the files of the image, too.
         run("cp", "--archive", f"{self.root}{VOLUME}", self.folder / "volume")

@@ -6,8 +6,9 @@ import time
 import unittest
 from pathlib import Path
 
-from machine import booted, own_cgroup
-from program import MAY_MOUNT, WHY_NOT, program, run
+from machine import booted
+from program import run
+from pykit.programs import rookery
 
 CONFIG = "/etc/rookery/rookery.toml"
 BASE = 'data_dir = "/var/lib/rookery"\n[[host]]\nname = "localhost"\n'
@@ -22,14 +23,12 @@ peers = ["127.0.0.1:7280"]
 """
 
 
-@unittest.skipUnless(MAY_MOUNT, WHY_NOT)
-@unittest.skipUnless(own_cgroup(), "needs a writable cgroup v2 hierarchy")
 class Systemd(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory(prefix="rookery-systemd-"))
         environment = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none"}
-        package = Path(run("deploy/debian/package", program(), folder, env=environment).strip())
+        package = Path(run("deploy/debian/package", rookery(), folder, env=environment).strip())
         cls.machine = cls.enterClassContext(booted(package))
         cls.machine.run("dpkg --no-triggers --install /packages/*.deb; mkdir /etc/systemd/system/rookery.service.d")
 
