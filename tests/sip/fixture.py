@@ -1,5 +1,6 @@
 """The base class of the tests: servers that last for a test class, and users who last for one test."""
 
+import asyncio
 import itertools
 import tempfile
 import unittest
@@ -27,6 +28,10 @@ class GatewayTest(unittest.IsolatedAsyncioTestCase):
     def setUpClass(cls) -> None:
         cls.directory = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="sip-")))
         cls.authority = Authority(cls.directory)
+
+    async def asyncSetUp(self) -> None:
+        # unittest turns on the debug mode, which records a stack trace for every callback.
+        asyncio.get_running_loop().set_debug(False)
 
     @classmethod
     def start_server(cls, proxy: ProxySettings, more_config: str = "") -> None:

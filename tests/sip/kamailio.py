@@ -6,7 +6,8 @@ import subprocess
 from pathlib import Path
 
 from certificates import Authority, Identity
-from processes import Process, free_port
+from processes import Process
+from pykit.ports import free_port
 from servers import Rookery
 
 TABLES = Path("/usr/share/kamailio/dbtext/kamailio")
@@ -28,7 +29,7 @@ class Kamailio(Process):
 
     def __init__(self, parent: Path):
         super().__init__(parent)
-        self.port, self.tls_port = free_port(), free_port()
+        self.port, self.tls_port = free_port(udp=True), free_port()
         self.control_socket = f"unix:{self.directory}/control"
         self.preamble = [
             f'#!define CONTROL_SOCKET "{self.control_socket}"',

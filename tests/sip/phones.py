@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import ClassVar
 
 from kamailio import Kamailio
-from processes import POLL_INTERVAL, TIMEOUT, Process, free_port, until
+from processes import POLL_INTERVAL, TIMEOUT, Process, until
+from pykit.ports import free_port
 from servers import SIP_DOMAIN
 
 BARESIP_CONFIG = """
@@ -95,7 +96,7 @@ class Baresip(Phone):
     STATUS_NAMES: ClassVar = {"available": "Online", "away": "Offline", "dnd": "Busy", "unavailable": "Offline"}
 
     async def start(self, publishes: bool = False) -> None:
-        self.write("config", BARESIP_CONFIG.format(port=free_port()))
+        self.write("config", BARESIP_CONFIG.format(port=free_port(udp=True)))
         options = f'outbound="sip:127.0.0.1:{self.proxy.port}";regint=600;pubint={600 if publishes else 0}'
         self.write("accounts", f"<sip:{self.jid}>;{options}\n")
         self.write("contacts", f"<sip:{self.contact}>;presence=p2p\n")
@@ -134,7 +135,9 @@ class Linphone(Phone):
 
     async def start(self, publishes: bool = False) -> None:
         (self.directory / ".local/share/linphone").mkdir(parents=True)
-        config = self.write("config", LINPHONE_CONFIG.format(phone=self, port=free_port(), publishes=int(publishes)))
+        config = self.write(
+            "config", LINPHONE_CONFIG.format(phone=self, port=free_port(udp=True), publishes=int(publishes))
+        )
         self.spawn("stdbuf", "-o0", "linphonec", "-c", config)
         await self.proxy.prints(f"registered {self.name}.")
 

@@ -1,10 +1,7 @@
-"""Child processes, free ports, and waiting for conditions."""
+"""Child processes and waiting for conditions."""
 
 import asyncio
-import contextlib
-import itertools
 import os
-import random
 import signal
 import socket
 import subprocess
@@ -16,17 +13,6 @@ from pathlib import Path
 TIMEOUT = 30
 POLL_INTERVAL = 0.02
 LOG_TAIL_CHARACTERS = 3000
-PORTS = itertools.count(random.randrange(20_000))
-
-
-def free_port() -> int:
-    """A port that is free for TCP and UDP. It is below the ephemeral range, and is not returned twice."""
-    while True:
-        port = 10_000 + next(PORTS) % 20_000
-        with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp, contextlib.suppress(OSError):
-            tcp.bind(("127.0.0.1", port))
-            udp.bind(("127.0.0.1", port))
-            return port
 
 
 def is_listening(port: int) -> bool:

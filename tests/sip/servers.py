@@ -1,15 +1,15 @@
 """Rookery, alone or as a cluster with Redis."""
 
-import os
 import subprocess
 import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 
 from certificates import Authority
-from processes import Process, free_port, is_listening
+from processes import Process, is_listening
+from pykit.ports import free_port
+from pykit.programs import redis_server, rookery
 
-ROOKERY = os.path.abspath(os.environ.get("ROOKERY", Path(__file__).resolve().parents[2] / "target/debug/rookery"))
 XMPP_DOMAIN, SIP_DOMAIN = "capulet.example", "montague.example"
 #: The name in `sip.advertise` of a cluster. kamailio.cfg routes it to a node, as a load balancer would.
 CLUSTER_NAME = "gateway.example"
@@ -77,14 +77,14 @@ class Rookery(Process):
         """`more_config` continues the `[sip]` table."""
         super().__init__(parent)
         self.authority, self.identity = authority, authority.issue(XMPP_DOMAIN)
-        self.c2s_port, self.ops_port, self.sip_port = free_port(), free_port(), free_port()
+        self.c2s_port, self.ops_port, self.sip_port = free_port(), free_port(), free_port(udp=True)
         self.sip_uri = f"sip:127.0.0.1:{self.sip_port};transport={proxy.transport}"
         address = f'["127.0.0.1:{self.sip_port}"]'
         listeners = f"address = []\ntls_address = {address}" if proxy.transport == "tls" else f"address = {address}"
         config = CONFIG.format(
             node=self, proxy=proxy, listeners=listeners, xmpp_domain=XMPP_DOMAIN, sip_domain=SIP_DOMAIN
         )
-        self.command = [ROOKERY, "--config", self.write("rookery.toml", config + more_config)]
+        self.command = [str(rookery()), "--config", self.write("rookery.toml", config + more_config)]
 
     def start(self) -> None:
         self.spawn(*self.command)
@@ -120,7 +120,7 @@ class Redis(Process):
         self.port = free_port()
 
     def start(self) -> None:
-        self.spawn("redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--save", "")
+        self.spawn(str(redis_server()), "--port", str(self.port), "--bind", "127.0.0.1", "--save", "")
         self.wait_ready(lambda: is_listening(self.port))
 
 

@@ -1,7 +1,8 @@
 """Errors, retransmissions and load, with SIPp as the proxy."""
 
 from fixture import GatewayTest
-from processes import free_port, until
+from processes import until
+from pykit.ports import free_port
 from servers import SIP_DOMAIN, XMPP_DOMAIN, ProxySettings
 from sipp import RECEIVE_MESSAGE, Sipp, receive_response, send_message, send_response
 
@@ -40,7 +41,7 @@ class Scenarios(GatewayTest):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.proxy_port = free_port()
+        cls.proxy_port = free_port(udp=True)
         cls.start_server(ProxySettings(cls.proxy_port))
 
     def play(self, steps, *options, calls=1):

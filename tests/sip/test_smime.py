@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from xml.sax.saxutils import escape
 
 from fixture import GatewayTest
-from processes import free_port
+from pykit.ports import free_port
 from servers import Cluster, ProxySettings
 from smime import CONTENT, Smime
 from user_agent import SipMessage
@@ -161,7 +161,7 @@ class OneServer(SmimeTest):
 
 class ThreeNodes(SmimeTest):
     async def test_delivery_to_another_node(self):
-        cluster = Cluster(self.directory, self.authority, ProxySettings(free_port()))
+        cluster = Cluster(self.directory, self.authority, ProxySettings(free_port(udp=True)))
         self.addCleanup(cluster.kill)
         cluster.start()
         sender, recipient = await self.new_user(cluster.nodes[1]), await self.new_user(cluster.nodes[2])

@@ -1,5 +1,6 @@
 """An XMPP client that records the messages and the presence that it receives."""
 
+import ssl
 from collections import deque
 from typing import Any
 
@@ -17,7 +18,9 @@ class XmppUser:
         self.subscription_requests: set[str] = set()
         #: The last presence of each available device, by full JID.
         self.devices: dict[Any, Any] = {}
-        self.client = slixmpp.ClientXMPP(f"{jid}/{resource}", PASSWORD)
+        # The default context would load all authorities of the system.
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self.client = slixmpp.ClientXMPP(f"{jid}/{resource}", PASSWORD, ssl_context=tls)
         self.client.enable_direct_tls = False
         self.client.auto_authorize, self.client.auto_subscribe = None, False
         # slixmpp's `message` event omits messages without a body.
