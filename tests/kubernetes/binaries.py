@@ -1,46 +1,39 @@
-"""Builds the server from the working tree, and from the revision that upgrades start from."""
+"""Builds the server from the working tree, and fetches the previous release, which upgrades start from."""
 
-import os
 import shutil
 import subprocess
 from pathlib import Path
 
-from commands import attempt, log, require, run
-from settings import REPOSITORY, TOOLS
+from commands import log, require, run
+from settings import REPOSITORY
 
-PREVIOUS = "1ca6625"
+PREVIOUS = REPOSITORY / "tests/upgrade/previous"
 BUILD_TIMEOUT = 3600
 
 
 def build_current() -> Path:
-    return _build(REPOSITORY, {})
+    require(shutil.which("cargo"), "cargo is missing; install Rust with rustup, or name a built server")
+    log("building the release binary")
+    _build("cargo", "build", "--release", "--locked", "--target-dir", "target")
+    return REPOSITORY / "target/release/rookery"
 
 
 def build_previous() -> Path:
-    binary = TOOLS / f"rookery-{PREVIOUS}"
-    if not binary.exists():
-        source = TOOLS / f"source-{PREVIOUS}"
-        export_previous(source)
-        _build(source, {"SOURCE_REVISION": PREVIOUS}).rename(binary)
-        shutil.rmtree(source)
-    return binary
+    log("building the previous release")
+    return REPOSITORY / _build(PREVIOUS, "build").strip()
 
 
-def export_previous(directory: Path, *paths: str) -> None:
-    """Writes the files of the previous revision, or only `paths`, into a directory."""
-    known = attempt("git", "-C", REPOSITORY, "cat-file", "-e", f"{PREVIOUS}^{{commit}}").returncode == 0
-    require(known, f"the upgrade scenario needs commit {PREVIOUS}; fetch it with: git fetch --unshallow")
-    directory.mkdir(parents=True, exist_ok=True)
+def export_previous(directory: Path, path: str) -> None:
+    """Writes a folder of the previous release below `directory`."""
+    directory.mkdir(parents=True)
     archive = directory / "source.tar"
-    run("git", "-C", REPOSITORY, "archive", "--output", archive, PREVIOUS, *paths)
+    run("git", "-C", REPOSITORY, "archive", "--output", archive, run(PREVIOUS, "revision").strip(), path)
     run("tar", "--extract", "--file", archive, "--directory", directory)
     archive.unlink()
 
 
-def _build(source: Path, environment: dict[str, str]) -> Path:
-    require(shutil.which("cargo"), "cargo is missing; install Rust with rustup, or name a built server")
-    log(f"building the release binary in {source}")
-    command = ["cargo", "build", "--release", "--locked", "--target-dir", "target"]
-    result = subprocess.run(command, cwd=source, env=os.environ | environment, timeout=BUILD_TIMEOUT)
-    require(result.returncode == 0, f"the server in {source} does not build")
-    return source / "target/release/rookery"
+def _build(*command: str | Path) -> str:
+    """Shows the progress of a build, and returns its standard output."""
+    result = subprocess.run(command, cwd=REPOSITORY, stdout=subprocess.PIPE, text=True, timeout=BUILD_TIMEOUT)
+    require(result.returncode == 0, "the server does not build")
+    return result.stdout

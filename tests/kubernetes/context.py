@@ -10,6 +10,7 @@ from clients.load import Load
 from cluster import volumes
 from cluster.api import Api
 from cluster.nodes import Node
+from cluster.stores import Store
 from commands import Failure, log, require
 from pod_watch import is_available
 from release import HA, Profile, Release
@@ -18,10 +19,11 @@ from steps import Expect, Step, message_problems, pod_problems
 
 
 class Context:
-    def __init__(self, settings: Settings, api: Api, nodes: list[Node]) -> None:
+    def __init__(self, settings: Settings, api: Api, nodes: list[Node], store: Store) -> None:
         self.settings = settings
         self.api = api
         self.nodes = nodes
+        self.store = store
         self.scenario = ""
         self.steps: list[Step] = []
         self.release: Release | None = None
@@ -32,15 +34,18 @@ class Context:
 
     def new_release(self, profile: Profile) -> Release:
         """Replaces the current release with an empty namespace."""
+        self.remove_release()
+        volumes.provision(self.settings.volumes)
+        self._releases += 1
+        self.release = Release(self.api, self.settings, f"chat-{self.store.name}-{self._releases}", profile, self.store)
+        return self.release
+
+    def remove_release(self) -> None:
         self.stop_load()
         self.reusable = False
         if self.release:
             previous, self.release = self.release, None
             previous.remove()
-        volumes.provision(self.settings.volumes)
-        self._releases += 1
-        self.release = Release(self.api, self.settings, f"chat-{self._releases}", profile)
-        return self.release
 
     def install(
         self, profile: Profile, *values: str, replicas: int = 0, chart: Path = CHART, timed: bool = False

@@ -7,9 +7,9 @@ from functools import cached_property
 from pathlib import Path
 
 from clients.stream import PASSWORD, PORT, Endpoint
-from cluster import redis
-from cluster.api import Api, Object, apply
+from cluster.api import Api, Object, apply, secret
 from cluster.pki import Authority, KeyPair
+from cluster.stores import Store
 from commands import attempt, eventually, require, run
 from pod_watch import SELECTOR, PodWatch, is_available
 from settings import CHART, SUITE, Settings
@@ -34,7 +34,7 @@ HA = Profile("example.org", 3, chart_values=("values-ha.yaml",), site_values=("s
 
 
 class Release:
-    def __init__(self, api: Api, settings: Settings, namespace: str, profile: Profile) -> None:
+    def __init__(self, api: Api, settings: Settings, namespace: str, profile: Profile, store: Store) -> None:
         self.namespace = namespace
         self.profile = profile
         self.directory = settings.state / namespace
@@ -42,9 +42,11 @@ class Release:
         self.node_authority = Authority(self.directory / "nodes")
         self._api = api
         self._settings = settings
+        self._store = store
         run("kubectl", "create", "namespace", namespace)
         self.watch = PodWatch(api, namespace, settings.logs)
-        self.set_secret("redis", {"password": redis.PASSWORD})
+        for name, data in store.secrets().items():
+            self.set_secret(name, data)
         self.set_secret("test-accounts", {"accounts": self._account_list("check", 2)})
         self.renew_client_certificate()
         self.renew_node_certificate(self.node_authority, trusted=[self.node_authority])
@@ -62,6 +64,8 @@ class Release:
     def install(self, *values: str, chart: Path = CHART) -> None:
         files = [chart / name for name in self.profile.chart_values]
         files += [SUITE / "values" / name for name in ("image.yaml", *self.profile.site_values)]
+        if self.profile is HA:
+            files += self._store.values
         if chart == CHART:
             values = (*self._settings.helm_values, *values)
         self.helm("install", NAME, chart, *(f"--values={file}" for file in files), *_set_options(values))
@@ -83,7 +87,7 @@ class Release:
         self.helm("uninstall", NAME, "--ignore-not-found", "--no-hooks", "--cascade=orphan")
         self.kubectl("delete", "pods", "--all", "--grace-period=1")
         run("kubectl", "delete", "namespace", self.namespace, "--wait=false")
-        redis.erase()
+        self._store.erase()
 
     def pods(self) -> dict[str, Object]:
         pods = self._api.items(f"/api/v1/namespaces/{self.namespace}/pods?{SELECTOR}")
@@ -113,8 +117,7 @@ class Release:
         return Endpoint(service["spec"]["clusterIP"], self.profile.domain, tls)
 
     def set_secret(self, name: str, data: dict[str, str]) -> None:
-        metadata = {"name": name, "namespace": self.namespace}
-        apply({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data})
+        apply(secret(self.namespace, name, data))
 
     def renew_client_certificate(self) -> KeyPair:
         domain = self.profile.domain

@@ -3,6 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.stores import STORES
 from commands import Failure, attempt
 from release import Release
 from steps import Step
@@ -33,6 +34,10 @@ def print_cluster(release: Release | None, logs: Path) -> None:
     _section("pods", _kubectl("get", "pods", "--all-namespaces", "--output=wide"))
     if release is None:
         _section("events", _tail(_kubectl("get", "events", "--all-namespaces", "--sort-by=.lastTimestamp")))
+        for store in STORES:
+            _section(
+                f"logs of {store}", _kubectl(f"--namespace={store}", "logs", f"--selector=app={store}", "--prefix")
+            )
         for path in sorted(logs.glob("*.log")):
             _section(path.name, _tail(path.read_text(errors="replace"), 5))
         return

@@ -13,7 +13,9 @@ TOOLS = REPOSITORY / "target/kubernetes"
 class Settings:
     """What `run.py` passes to `suite.py`, which runs in the sandbox."""
 
-    scenarios: list[str]
+    plan: dict[str, list[str]]
+    """The scenarios to run on each store."""
+    parallel: bool
     repeat: int
     clients: int
     helm_values: list[str]

@@ -49,6 +49,11 @@ def apply(*objects: Object) -> None:
     run("kubectl", "apply", "--filename=-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
 
 
+def secret(namespace: str, name: str, data: dict[str, str]) -> Object:
+    metadata = {"name": name, "namespace": namespace}
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data}
+
+
 def ready_condition(resource: Object) -> Object | None:
     """Returns the Ready condition of a pod or node if it is true."""
     conditions = resource["status"].get("conditions", [])

@@ -22,7 +22,8 @@ mount --make-rshared /
 
 containerd --config "$DIRECTORY/containerd.toml" &>"$LOGS/$NAME-containerd.log" &
 timeout 60 bash -c 'until ctr version &>/dev/null; do sleep 0.2; done'
-for image in "$IMAGES"/*.tar; do
+shopt -s nullglob
+for image in "$IMAGES"/*.tar "$IMAGES/$NAME"/*.tar; do
     ctr --namespace k8s.io images import "$image"
 done
 kubelet --config "$DIRECTORY/kubelet.yaml" --kubeconfig "$DIRECTORY/kubelet.conf" --node-ip "$ADDRESS" \

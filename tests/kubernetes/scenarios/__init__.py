@@ -13,24 +13,31 @@ class Scenario:
     run: Callable[[Context], None]
     nodes: int = 3
     needs_previous: bool = False
+    clustered: bool = True
+    """Whether it uses a shared store. If not, it runs only once, however many stores are selected."""
+    exclusive: bool = False
+    """Whether it disturbs nodes or binds fixed ports, so that no other scenario can run beside it."""
+    store: str | None = None
+    """Makes it a shorthand for another scenario on this store. It then runs only if it is named."""
 
 
 SCENARIOS = {
-    "install-default": Scenario(install.default),
-    "install-dev": Scenario(install.dev),
+    "install-default": Scenario(install.default, clustered=False),
+    "install-dev": Scenario(install.dev, clustered=False),
     "install-ha": Scenario(install.ha),
     "rolling-restart": Scenario(updates.rolling_restart),
-    "update-with-pod-down": Scenario(updates.with_pod_down),
+    "update-with-pod-down": Scenario(updates.with_pod_down, exclusive=True),
     "helm-rollback": Scenario(updates.helm_rollback),
     "delete-all-pods": Scenario(faults.delete_all_pods),
     "delete-volume": Scenario(faults.delete_volume),
-    "drain-node": Scenario(faults.drain_node, nodes=5),
-    "silent-node": Scenario(faults.silent_node),
-    "restart-redis": Scenario(faults.restart_redis),
+    "drain-node": Scenario(faults.drain_node, nodes=5, exclusive=True),
+    "silent-node": Scenario(faults.silent_node, exclusive=True),
+    "restart-store": Scenario(faults.restart_store),
+    "restart-redis": Scenario(faults.restart_store, store="redis"),
     "rotate-certificates": Scenario(certificates.rotate),
     "backup-ha": Scenario(backup.ha),
-    "backup-default": Scenario(backup.default),
-    "sip": Scenario(sip.gateway),
+    "backup-default": Scenario(backup.default, clustered=False),
+    "sip": Scenario(sip.gateway, exclusive=True),
     "scale-up": Scenario(scaling.one_to_three),
     "upgrade-after-scale": Scenario(scaling.upgrade_after_scale),
     "scale": Scenario(scaling.up_and_down, nodes=5),

@@ -4,7 +4,7 @@ import json
 
 import status
 from clients import archive
-from cluster import redis, volumes
+from cluster import volumes
 from commands import Fatal, eventually, require
 from context import Context
 from release import DEFAULT, NAME, Release
@@ -15,14 +15,14 @@ JOB_TIMEOUT = 120
 
 
 def ha(context: Context) -> None:
-    """Backs up three pods under load, erases Redis, and restores it."""
+    """Backs up three pods under load, erases the store, and restores it."""
     release = context.three_pods()
     context.reusable = False
     acknowledged = _back_up(context, release)
     cluster_id = status.read(release, f"{NAME}-0")["id"]
-    with context.step("erase Redis and restore", Expect(available=0)):
+    with context.step("erase the store and restore", Expect(available=0)):
         _stop(release)
-        redis.erase()
+        context.store.erase()
         _run_job(context, release, "restore")
         release.upgrade(f"config.cluster.replaces={cluster_id}", "replicaCount=3", after_scale=True)
         release.wait_for_pods(3)

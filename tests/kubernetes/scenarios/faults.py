@@ -1,9 +1,9 @@
-"""Takes pods, volumes, nodes and Redis away from a three-pod release."""
+"""Takes pods, volumes, nodes and the store away from a three-pod release."""
 
 from contextlib import ExitStack
 
 import status
-from cluster import redis
+from cluster import stores
 from cluster.nodes import cordoned
 from commands import eventually, require
 from context import Context
@@ -12,7 +12,6 @@ from steps import Expect
 
 # The node controller needs 50 s to notice a silent node.
 NODE_TIMEOUT = 90
-REDIS_NODE = "node-3"
 
 
 def delete_all_pods(context: Context) -> None:
@@ -59,11 +58,11 @@ def silent_node(context: Context) -> None:
             release.wait_for_pods(3, timeout=NODE_TIMEOUT)
 
 
-def restart_redis(context: Context) -> None:
-    """Restarts the Redis replicas and the primary."""
+def restart_store(context: Context) -> None:
+    """Restarts the replicas of the store, and then its primary."""
     release = context.three_pods()
-    with context.step("restart Redis", Expect(available=0, outage=True, bounces=True)):
-        redis.restart()
+    with context.step("restart the store", Expect(available=0, outage=True, bounces=True)):
+        context.store.restart()
         release.wait_for_pods(3)
 
 
@@ -72,8 +71,8 @@ def _member_ids(release: Release) -> set[int]:
 
 
 def _victim(context: Context, release: Release) -> str:
-    """Picks a pod that does not share its node with Redis, preferring the leader."""
-    candidates = [pod for pod in release.pods() if context.node_of(pod).name != REDIS_NODE]
+    """Picks a pod that does not share its node with the store, preferring the leader."""
+    candidates = [pod for pod in release.pods() if context.node_of(pod).name != stores.NODE]
     for pod in candidates:
         view = status.read(release, pod)
         if view["leader"] == view["seen_by"]:

@@ -2,12 +2,11 @@
 
 import secrets
 
-from cluster.images import BUSYBOX, CURRENT_TAG, PREVIOUS_TAG
+from cluster.images import CURRENT_TAG, PREVIOUS_TAG
 from cluster.nodes import cordoned
 from commands import require, throughout
 from context import Context
 from release import HA, NAME, STATEFULSET, Release
-from settings import CHART
 from steps import Expect
 
 # Longer than minReadySeconds, after which the StatefulSet controller would take the next pod.
@@ -57,19 +56,24 @@ def helm_rollback(context: Context) -> None:
 
 
 def from_previous(context: Context) -> None:
-    """Upgrades from the previous chart and server, and returns to the previous server."""
+    """Upgrades from the previous release's chart and server, and runs `helm rollback`."""
     release = context.install(HA, f"image.tag={PREVIOUS_TAG}", chart=context.settings.previous_chart)
-    # The previous server reaches a new pod only by its name, so the pod may have to wait for the DNS cache to expire.
-    with context.step("upgrade", Expect(slow_start=True)):
+    _require_image(release, PREVIOUS_TAG)
+    with context.step("upgrade", Expect()):
         before = pod_uids(release)
         release.upgrade(f"image.tag={CURRENT_TAG}")
         wait_for_replacement(release, before)
-    # The previous server hangs when it restarts under a DNS name, which rules out `helm rollback`.
+        _require_image(release, CURRENT_TAG)
     with context.step("roll back", Expect()):
         before = pod_uids(release)
-        values = f"image.tag={PREVIOUS_TAG}", f"extraInitContainers[0].image=localhost/{BUSYBOX}"
-        release.upgrade(*values, file=CHART / "values-rollback.yaml")
+        release.helm("rollback", NAME)
         wait_for_replacement(release, before)
+        _require_image(release, PREVIOUS_TAG)
+
+
+def _require_image(release: Release, tag: str) -> None:
+    images = {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()}
+    require(images == {f"localhost/rookery:{tag}"}, f"the pods run {images} instead of the tag {tag}")
 
 
 def pod_uids(release: Release) -> set[str]:

@@ -1,0 +1,5 @@
+config:
+  store:
+    redis:
+      urls: ["redis://primary.redis:6379"]
+redis: {existingSecret: redis}
