@@ -1,11 +1,12 @@
 """The metrics that a server has, as `rookery metrics list` tells them, and those that the recording rules add."""
 
 import json
-import os
 import subprocess
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+
+from pykit.programs import rookery
 
 ROOT = Path(__file__).resolve().parents[2]
 #: Labels that Prometheus gives to everything that it scrapes, or that its configuration adds.
@@ -48,16 +49,8 @@ class Catalogue:
         return name if name in self.of_server else name.rpartition("_")[0]
 
 
-def program() -> Path:
-    """The built server."""
-    path = Path(os.environ.get("ROOKERY", ROOT / "target/debug/rookery"))
-    if not path.exists():
-        raise SystemExit(f"{path} is missing: build it with `cargo build`, or name another one in ROOKERY")
-    return path
-
-
 @cache
 def listed() -> list[dict]:
     """What the server lists."""
-    output = subprocess.run([program(), "metrics", "list", "--format", "json"], check=True, capture_output=True).stdout
+    output = subprocess.run([rookery(), "metrics", "list", "--format", "json"], check=True, capture_output=True).stdout
     return json.loads(output)

@@ -1,40 +1,30 @@
 """A server that is alone, a cluster with PostgreSQL, and a Prometheus that watches them: all on loopback, for one test."""
 
 import contextlib
-import itertools
 import json
+import math
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from datetime import datetime
 from pathlib import Path
 
 import yaml
-from catalogue import program
+from pykit.ports import free_port
+from pykit.programs import postgres_directory, rookery
 from sources import RULES
 
 CLUSTER = 3
-PORTS = itertools.count(random.randrange(20_000))
 
 
 class Failed(Exception):
     """Something did not come up; the text says what, with the end of its log."""
-
-
-def free_port() -> int:
-    """One that nobody listens on. It is below those that the system gives to connections, and is not given twice."""
-    while True:
-        port = 10_000 + next(PORTS) % 20_000
-        with socket.socket() as trial, contextlib.suppress(OSError):
-            trial.bind(("127.0.0.1", port))
-            return port
 
 
 def get(port: int, path: str) -> str:
@@ -49,6 +39,7 @@ class Setup:
         self.folder = folder
         self.processes: list[subprocess.Popen] = []
         self.prometheus = free_port()
+        self.moment: float | None = None
         self.cleanups = contextlib.ExitStack()
 
     def start(self, name: str, command: list, port: int, path: str) -> None:
@@ -76,12 +67,12 @@ class Setup:
             settings += f'[listener.{listener}]\naddress = ["127.0.0.1:{port}"]\n'
         path = self.folder / f"{name}.toml"
         path.write_text(settings)
-        self.start(name, [program(), "--config", path, "serve"], metrics, "/readyz")
+        self.start(name, [rookery(), "--config", path, "serve"], metrics, "/readyz")
         return clients, metrics
 
     def run(self, name: str, *command: str, given: str | None = None) -> str:
         """Runs a command of a server."""
-        done = subprocess.run([program(), "--config", self.folder / f"{name}.toml", *command], input=given, capture_output=True, text=True,
+        done = subprocess.run([rookery(), "--config", self.folder / f"{name}.toml", *command], input=given, capture_output=True, text=True,
                               check=False)
         if done.returncode:
             raise Failed(f"rookery {' '.join(command)}: {done.stderr or done.stdout}")
@@ -116,9 +107,41 @@ class Setup:
                 raise Failed("Prometheus does not reach all servers")
             time.sleep(0.2)
 
+    def freeze(self) -> None:
+        """Makes all queries refer to one moment, and stops the servers, the scrapes and the rules, which only cost CPU time then.
+
+        The moment follows a period in which no scrape failed: on a busy machine, one can miss its timeout of a second.
+        """
+        end = time.monotonic() + 30
+        while True:
+            since = time.time()
+            self.next_round("targets", "activeTargets", "lastScrape", end)
+            # Twice, because one group reads what another one records.
+            for _ in range(2):
+                self.next_round("rules", "groups", "lastEvaluation", end)
+            moment = time.time()
+            # A sample has the time at which its scrape began.
+            self.next_round("targets", "activeTargets", "lastScrape", end)
+            if not self.ask(f"min_over_time(up[{math.ceil((time.time() - since) * 1000)}ms]) == 0"):
+                break
+        self.moment = moment
+        *servers, prometheus = self.processes
+        (self.folder / "prometheus.yaml").write_text("{}")
+        prometheus.send_signal(signal.SIGHUP)
+        for server in servers:
+            server.kill()
+
+    def next_round(self, path: str, key: str, last: str, end: float) -> None:
+        """Waits until Prometheus has gone through all of its targets or rule groups again."""
+        since = datetime.now().astimezone()
+        while any(datetime.fromisoformat(each[last]) < since for each in json.loads(get(self.prometheus, f"/api/v1/{path}"))["data"][key]):
+            if time.monotonic() > end:
+                raise Failed(f"Prometheus does not get through its {path} without a failed scrape")
+            time.sleep(0.3)
+
     def ask(self, expression: str) -> list[dict]:
         """What Prometheus answers."""
-        query = urllib.parse.urlencode({"query": expression})
+        query = urllib.parse.urlencode({"query": expression, "time": self.moment or time.time()})
         try:
             return json.loads(get(self.prometheus, f"/api/v1/query?{query}"))["data"]["result"]
         except urllib.error.HTTPError as error:
@@ -134,7 +157,7 @@ class Setup:
     def postgres(self) -> int:
         """Starts a PostgreSQL, which refuses to run as root; returns its port."""
         port, data = free_port(), self.cleanups.enter_context(tempfile.TemporaryDirectory())
-        programs, user = max(Path("/usr/lib/postgresql").glob("*/bin")), "nobody" if os.getuid() == 0 else os.getuid()
+        programs, user = postgres_directory(), "nobody" if os.getuid() == 0 else os.getuid()
         shutil.chown(data, user)
         subprocess.run([programs / "initdb", "--no-sync", "--username=rookery", "--encoding=UTF8", "--locale=C", data],
                        user=user, cwd="/", check=True, capture_output=True)

@@ -1,21 +1,23 @@
 #!/usr/bin/env python3
-"""Checks the rules, dashboards and alert pages. It needs promtool, Helm, PyYAML and a built `rookery`, or one that ROOKERY names."""
+"""Tests the alert rules, dashboards and runbooks."""
 
-import shutil
 import sys
-import unittest
 from pathlib import Path
 
+HERE = Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
+sys.path.append(str(HERE.parent))
+
+from pykit.programs import postgres_directory  # noqa: E402
+from pykit.runner import Suite, main  # noqa: E402
+
+SUITE = Suite(
+    HERE,
+    programs=["helm", "prometheus", "promtool"],
+    checks=[postgres_directory],
+    jobs=2,
+    slow_classes=["test_live.Live"],
+)
 
 if __name__ == "__main__":
-    if shutil.which("promtool") is None:
-        sys.exit("promtool is missing: it is in the Debian package prometheus")
-    try:
-        import yaml  # noqa: F401
-    except ImportError:
-        sys.exit("PyYAML is missing: it is in the Debian package python3-yaml")
-    from catalogue import program
-    program()
-    result = unittest.TextTestRunner().run(unittest.defaultTestLoader.discover(str(Path(__file__).resolve().parent)))
-    sys.exit(not result.wasSuccessful())
+    sys.exit(main(SUITE))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import yaml
 from promql import Expression
-from sources import ALERT_PAGES, RULES, alerts, catalogue
+from sources import ALERT_PAGES, RULES, alerts, catalogue, rules
 
 CASES = yaml.safe_load(Path(__file__).with_name("alerts.yaml").read_text())
 HEADINGS = ["## Meaning", "## Impact", "## Diagnosis", "## Mitigation"]
@@ -28,6 +28,13 @@ def series(text: str) -> str:
     metric, _, labels = text.rstrip("}").partition("{")
     missing = [f'{label}="{value}"' for label, value in DEFAULTS.items() if not re.search(rf"\b{label}=", labels)]
     return f"{metric}{{{','.join(missing + [labels] * bool(labels))}}}"
+
+
+def inputs(rule: dict) -> list[dict]:
+    """The recording rules that a rule reads, directly or through others."""
+    names = set(re.findall(r"[\w:]+", rule["expr"]))
+    direct = [each for each in rules() if each.get("record") in names and each is not rule]
+    return direct + [indirect for each in direct for indirect in inputs(each)]
 
 
 def case(alert: dict, kind: str) -> dict:
@@ -59,12 +66,14 @@ class Alerts(unittest.TestCase):
     def test_they_fire_when_they_have_to(self):
         with tempfile.TemporaryDirectory() as folder:
             files = []
-            for path in RULES:
-                tests = [case(alert, kind) for alert in alerts((path,)) for kind in ("fires", "silent")]
-                # Other files use what availability.yaml records.
-                rule_files = sorted({str(path.with_name("availability.yaml")), str(path)})
-                files.append(Path(folder, path.name))
-                files[-1].write_text(yaml.safe_dump({"rule_files": rule_files, "evaluation_interval": "1m", "tests": tests}))
+            for number, alert in enumerate(alerts()):
+                # Evaluating all rules for each case would take several times as long.
+                needed = [rule for rule in rules() if rule in inputs(alert)] + [alert]
+                rule_file = Path(folder, f"rules-{number}.yaml")
+                rule_file.write_text(yaml.safe_dump({"groups": [{"name": "needed", "rules": needed}]}))
+                tests = [case(alert, kind) for kind in ("fires", "silent")]
+                files.append(Path(folder, f"{name(alert)}.yaml"))
+                files[-1].write_text(yaml.safe_dump({"rule_files": [str(rule_file)], "evaluation_interval": "1m", "tests": tests}))
             done = subprocess.run(["promtool", "test", "rules", *files], capture_output=True, text=True, check=False)
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 

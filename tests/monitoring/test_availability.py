@@ -1,7 +1,5 @@
 """Outages and routine operations, as Prometheus sees them, against the plain rules and those that the chart renders."""
 
-import os
-import shutil
 import subprocess
 import tempfile
 import unittest
@@ -14,7 +12,6 @@ from catalogue import ROOT
 from promql import Expression
 from sources import RULES, catalogue, rules
 
-HELM = os.environ.get("HELM") or shutil.which(ROOT / "target/helm/helm") or shutil.which("helm")
 NAMESPACE = "chat"
 STATES = {"s": "starting", "j": "joining", "S": "serving", "n": "serving", "d": "draining"}
 #: The groups with the alerts about nodes, in order of evaluation. Leaving the others out saves time.
@@ -25,7 +22,7 @@ GROUPS = ["rookery-release", "rookery-availability", "rookery-server", "rookery-
 def rendered(release, *settings):
     """Returns the objects of a release with three pods, a PodMonitor and rules."""
     values = [ROOT / "helm/rookery/values-ha.yaml", ROOT / "tests/chart/profiles/cluster.yaml"]
-    command = [HELM, "template", release, ROOT / "helm/rookery", f"--namespace={NAMESPACE}"]
+    command = ["helm", "template", release, ROOT / "helm/rookery", f"--namespace={NAMESPACE}"]
     command += [f"--values={path}" for path in values] + [f"--set={setting}" for setting in settings]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:

@@ -1,9 +1,7 @@
 """A real Prometheus gets an answer to every question from real servers, and no alert fires while they are well."""
 
 import math
-import shutil
 import tempfile
-import time
 import unittest
 from pathlib import Path
 
@@ -15,13 +13,13 @@ COMPONENT = '[[component]]\nname = "irc.example.org"\nsecret = "only for this te
 
 #: Panels that show nothing while all is well, or before there is a snapshot.
 QUIET = {"overview: Alerts", "node: Failing readiness gates", "cluster: Unreachable nodes", "cluster: Drain deadline", "cluster: Snapshot age"}
+#: Alerts whose condition holds on a machine that is merely busy.
+NEED_A_FAST_MACHINE = "RookeryMessagesSlow|RookeryOverloaded|RookeryProbesLost"
 
 
 class Live(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        if shutil.which("prometheus") is None or not any(Path("/usr/lib/postgresql").glob("*/bin/postgres")):
-            raise AssertionError("Prometheus or PostgreSQL is missing: run .ci/setup test")
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         cls.setup = Setup(Path(folder.name))
@@ -31,8 +29,7 @@ class Live(unittest.TestCase):
         cls.setup.watch({"alone": [metrics], "cluster": [port for _, port in nodes]})
         cls.setup.talk("alone", clients)
         cls.setup.talk("node-0", nodes[0][0])
-        # Until Prometheus has read the last of it, and the rules have seen that.
-        time.sleep(3)
+        cls.setup.freeze()
 
     def test_all_rules_and_documents_get_an_answer(self):
         for found in in_rules() + in_documents():
@@ -71,6 +68,11 @@ class Live(unittest.TestCase):
 
     def test_no_alert_fires(self):
         self.assertEqual(self.setup.ask('ALERTS{alertstate="firing"}'), [])
+
+    def test_only_the_absent_component_has_an_alert_pending(self):
+        # Most alerts wait for minutes, so they could not fire during this test.
+        pending = self.setup.ask(f'ALERTS{{alertstate="pending",alertname!~"{NEED_A_FAST_MACHINE}"}}')
+        self.assertEqual({(each["metric"]["alertname"], each["metric"]["job"]) for each in pending}, {("RookeryComponentAway", "alone")})
 
 
 if __name__ == "__main__":

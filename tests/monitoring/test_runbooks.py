@@ -5,7 +5,7 @@ import shlex
 import subprocess
 import unittest
 
-from catalogue import program
+from pykit.programs import rookery
 from sources import ALERT_PAGES
 
 COMMANDS = {
@@ -28,5 +28,5 @@ class Runbooks(unittest.TestCase):
         found = set(re.findall(r"(?m)(?:^| -- )rookery (.*)", "".join(COMMANDS.values())))
         self.assertTrue(found)
         for command in found:
-            done = subprocess.run([program(), *shlex.split(command), "--help"], capture_output=True, check=False)
+            done = subprocess.run([rookery(), *shlex.split(command), "--help"], capture_output=True, check=False)
             self.assertEqual(done.returncode, 0, command)
