@@ -14,11 +14,13 @@ from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[2] / "tests/federation"
 sys.path.insert(0, str(TESTS))
+sys.path.append(str(TESTS.parent))
 
 from names import A, SRV, NameServer, question, wire  # noqa: E402
 from others import NAMES, Ejabberd, Prosody  # noqa: E402
 from peer import Peer, presenting  # noqa: E402
-from stage import LOOPBACK, PASSWORD, ROOKERY, Authority, Rookery, Server  # noqa: E402
+from pykit.programs import rookery  # noqa: E402
+from stage import LOOPBACK, PASSWORD, Authority, Rookery, Server  # noqa: E402
 
 IN_FLIGHT = 100
 MESSAGES = 50_000
@@ -153,5 +155,5 @@ async def main() -> None:
 if __name__ == "__main__":
     # Streams that are idle for long end with an error, which is of no interest here.
     logging.getLogger("asyncio").setLevel(logging.CRITICAL)
-    print(f"{ROOKERY}, ejabberd and Prosody, each with another one of its kind; {IN_FLIGHT} messages in flight")
+    print(f"{rookery()}, ejabberd and Prosody, each with another one of its kind; {IN_FLIGHT} messages in flight")
     asyncio.run(main())

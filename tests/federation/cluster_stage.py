@@ -5,17 +5,20 @@ import json
 import subprocess
 import time
 import urllib.request
-from collections.abc import Iterable
 from pathlib import Path
 from uuid import uuid4
 
 from people import Meeting, Person
-from stage import PASSWORD, PATIENCE, Authority, Rookery, Server, Wire, free_port
+from pykit.ports import free_port
+from pykit.programs import redis_server
+from stage import PASSWORD, PATIENCE, Authority, Rookery, Server, Wire
 
 NODES = 3
 WRITERS = [f"writer{number}" for number in range(4)]
 # 200 messages in a second, for 5 seconds. A node dies after the first one: the others need some seconds to take over.
 MESSAGES, PAUSE, DEATH = 250, 0.02, 1
+# Seconds after the last message in which a duplicate is still noticed.
+DUPLICATE_WINDOW = 1
 
 SETTINGS = """
 private_networks = ["127.0.0.0/8"]
@@ -36,7 +39,7 @@ class Redis(Server):
     """What all nodes keep their data in."""
 
     def start(self) -> None:
-        self.begin(["redis-server", "--port", str(self.clients), "--bind", "127.0.0.1", "--save", "", "--dir", str(self.folder)])
+        self.begin([str(redis_server()), "--port", str(self.clients), "--bind", "127.0.0.1", "--save", "", "--dir", str(self.folder)])
 
 
 class Cluster:
@@ -174,14 +177,22 @@ class UnderLoad(Meeting):
         cluster.kill(node)
         await writing
         await asyncio.wait_for(asyncio.gather(*(writer.is_answered() for writer in writers)), PATIENCE)
-        # Acknowledged is what a server has; people hear it a moment later.
-        await asyncio.sleep(1)
 
-    def check(self, writers: Iterable[Writer], heard: list[str]) -> None:
-        """Nothing was lost, reordered or doubled."""
-        for writer in writers:
-            with self.subTest(writer=writer.boundjid):
-                self.assertEqual(writer.fates(heard), {"lost": [], "late": [], "twice": []})
+    async def check(self, senders: dict[Person, list[Writer]]) -> None:
+        """Each listener gets the messages of its senders: none is lost, reordered or doubled."""
+        heard = {listener: [] for listener in senders}
+        # A server acknowledges a message before it delivers it.
+        deadline = time.monotonic() + PATIENCE
+        for listener, writers in senders.items():
+            while time.monotonic() < deadline and any(writer.fates(heard[listener])["lost"] for writer in writers):
+                await asyncio.sleep(0.1)
+                heard[listener] += all_heard(listener)
+        await asyncio.sleep(DUPLICATE_WINDOW)
+        for listener, writers in senders.items():
+            heard[listener] += all_heard(listener)
+            for writer in writers:
+                with self.subTest(listener=listener.boundjid, writer=writer.boundjid):
+                    self.assertEqual(writer.fates(heard[listener]), {"lost": [], "late": [], "twice": []})
 
 
 def all_heard(person: Person) -> list[str]:

@@ -5,6 +5,8 @@ import socketserver
 import struct
 import threading
 
+from pykit.ports import free_port
+
 A, CNAME, SRV = 1, 5, 33
 NO_ERROR, NO_SUCH_NAME = 0, 3
 
@@ -18,7 +20,7 @@ class NameServer:
         for domain, at in ports.items():
             self.place(domain, at)
         # Both have the same port.
-        self.listeners = [Streams((address, port), Stream)]
+        self.listeners = [Streams((address, port or free_port(udp=True)), Stream)]
         at = self.listeners[0].server_address
         self.listeners.append(socketserver.ThreadingUDPServer(at, Datagram))
         self.address = f"{at[0]}:{at[1]}"

@@ -1,8 +1,8 @@
 """Prosody and ejabberd of Debian. They ask the name server of the system, so each gets a system of its own."""
 
-import subprocess
 from pathlib import Path
 
+from pykit.programs import Missing
 from stage import PASSWORD, Authority, Server
 
 # They know no other port for a name server than 53.
@@ -47,9 +47,11 @@ modules:
 """
 
 
-def has_own_systems() -> bool:
-    """Whether a process can be given a file system of its own, with another name server."""
-    return subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode == 0
+def ejabberd_libraries() -> Path:
+    """The folder with ejabberd's Erlang applications."""
+    for application in Path("/usr/lib").glob("*/ejabberd-*"):
+        return application.parent
+    raise Missing("ejabberd is missing: there is no /usr/lib/*/ejabberd-*")
 
 
 class Other(Server):
@@ -97,5 +99,4 @@ class Ejabberd(Other):
 
     def environment(self) -> list[str]:
         own = {"CONFIG_PATH": "ejabberd.yml", "LOG_PATH": "log", "PID_PATH": "pid"}
-        libraries = next(Path("/usr/lib").glob("*/ejabberd-*")).parent
-        return [f"HOME={self.folder}", f"ERL_LIBS={libraries}", *(f"EJABBERD_{name}={self.folder}/{file}" for name, file in own.items())]
+        return [f"HOME={self.folder}", f"ERL_LIBS={ejabberd_libraries()}", *(f"EJABBERD_{name}={self.folder}/{file}" for name, file in own.items())]

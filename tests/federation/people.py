@@ -8,14 +8,16 @@ import slixmpp
 from slixmpp.plugins.xep_0084.stanza import MetaData
 
 from names import NameServer, with_services
-from stage import PASSWORD, PATIENCE, Authority, Rookery, Server, begin, free_port
+from pykit.ports import free_port
+from stage import PASSWORD, PATIENCE, Authority, Rookery, Server, begin
 
 
 class Person(slixmpp.ClientXMPP):
     """Somebody who is logged in, and agrees to whoever wants to see him."""
 
     def __init__(self, name: str, server: Server):
-        super().__init__(f"{name}@{server.domain}/test", PASSWORD)
+        # The default context would load all authorities of the system.
+        super().__init__(f"{name}@{server.domain}/test", PASSWORD, ssl_context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
         self.heard, self.seen, self.missed = asyncio.Queue(), asyncio.Queue(), asyncio.Queue()
         self.ssl_context.check_hostname = False
         self.ssl_context.verify_mode = ssl.CERT_NONE
@@ -61,6 +63,8 @@ class Meeting(unittest.IsolatedAsyncioTestCase):
     """A test with people. They leave when it ends."""
 
     async def asyncSetUp(self):
+        # unittest turns on the debug mode, which records a stack trace for every callback.
+        asyncio.get_running_loop().set_debug(False)
         self.people = []
 
     async def asyncTearDown(self):

@@ -1,17 +1,32 @@
 #!/usr/bin/env python3
-"""Has servers talk with each other: this one, ejabberd and Prosody. Needs a built `rookery`, or one that ROOKERY names."""
+"""Tests federation with Rookery, Prosody, ejabberd and scripted peers."""
 
 import logging
+import os
 import sys
-import unittest
 from pathlib import Path
 
+HERE = Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
-# Starting Prosody takes longer than asyncio likes.
-logging.getLogger("asyncio").setLevel(logging.ERROR)
+sys.path.append(str(HERE.parent))
+
+from others import ejabberd_libraries  # noqa: E402
+from pykit.programs import redis_server  # noqa: E402
+from pykit.runner import Suite, main  # noqa: E402
+
+SUITE = Suite(
+    HERE,
+    programs=["erl", "mount", "openssl", "prosody"],
+    checks=[ejabberd_libraries, redis_server],
+    jobs=4,
+    slow_classes=["test_cluster.Nodes", "test_clusters.Clusters", "test_strangers.Strangers"],
+    # The name server of Prosody and ejabberd needs port 53, and a domain without SRV records needs port 5269.
+    private_network=True,
+)
 
 if __name__ == "__main__":
-    result = unittest.TextTestRunner().run(unittest.defaultTestLoader.discover(str(Path(__file__).resolve().parent)))
-    for test, reason in result.skipped:
-        print(f"skipped {test}: {reason}")
-    sys.exit(not result.wasSuccessful())
+    # Starting a program blocks the event loop for longer than asyncio's warning threshold.
+    logging.getLogger("asyncio").setLevel(logging.ERROR)
+    # Erlang's idle schedulers spin and yield, which makes ejabberd start very slowly on a busy machine.
+    os.environ["ERL_FLAGS"] = "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none"
+    sys.exit(main(SUITE))

@@ -2,10 +2,7 @@
 
 import asyncio
 import contextlib
-import itertools
 import json
-import os
-import random
 import socket
 import subprocess
 import tempfile
@@ -13,19 +10,22 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-ROOKERY = os.environ.get("ROOKERY", str(ROOT / "target/debug/rookery"))
+from pykit.ports import free_port
+from pykit.programs import rookery
+
 PASSWORD = "wherefore-art-thou"
 PATIENCE = 30
 LOOPBACK = 'private_networks = ["127.0.0.0/8"]'
-PORTS = itertools.count(random.randrange(20_000))
 
 CONFIG = """
 data_dir = "{folder}/data"
 [[host]]
 name = "{domain}"
+[auth]
+iterations = 4096
 [listener.c2s]
 address = ["127.0.0.1:{clients}"]
 [listener.c2s_tls]
@@ -48,33 +48,32 @@ authorities = "{authorities}"
 """
 
 
-def free_port() -> int:
-    """One that nobody listens on. It is below those that the system gives to connections, and is not given twice."""
-    while True:
-        port = 10_000 + next(PORTS) % 20_000
-        with socket.socket() as trial, contextlib.suppress(OSError):
-            trial.bind(("127.0.0.1", port))
-            return port
-
-
 def openssl(*arguments: str) -> None:
     subprocess.run(["openssl", *arguments], check=True, capture_output=True)
+
+
+@cache
+def rsa_key(role: str) -> bytes:
+    """One key for each role, because generating one takes longer than starting a server."""
+    return subprocess.run(["openssl", "genrsa", "2048"], check=True, capture_output=True).stdout
 
 
 class Authority:
     """Signs certificates for domains, and for the rooms below them."""
 
-    def __init__(self, folder: Path):
+    def __init__(self, folder: Path, role: str = "trusted"):
+        """Authorities with the same role have the same key."""
         self.folder = folder
         self.certificate = folder / "ca.pem"
-        openssl("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=Verona", "-keyout", str(folder / "ca.key"),
-                "-out", str(self.certificate))
+        (folder / "ca.key").write_bytes(rsa_key(f"{role} authority"))
+        openssl("req", "-x509", "-days", "2", "-subj", "/CN=Verona", "-key", str(folder / "ca.key"), "-out", str(self.certificate))
 
     def sign(self, domain: str, folder: Path) -> None:
         names = self.folder / f"{domain}.names"
         names.write_text(f"subjectAltName=DNS:{domain},DNS:conference.{domain}\n")
-        openssl("req", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={domain}", "-keyout", str(folder / "key.pem"), "-out",
-                str(folder / "request.pem"))
+        (folder / "key.pem").write_bytes(rsa_key("server"))
+        (folder / "key.pem").chmod(0o600)
+        openssl("req", "-new", "-subj", f"/CN={domain}", "-key", str(folder / "key.pem"), "-out", str(folder / "request.pem"))
         openssl("x509", "-req", "-in", str(folder / "request.pem"), "-CA", str(self.certificate), "-CAkey", str(self.folder / "ca.key"),
                 "-days", "2", "-extfile", str(names), "-out", str(folder / "certificate.pem"))
 
@@ -183,7 +182,7 @@ class Rookery(Server):
             tls = f'[tls]\ncertificate = "{self.folder}/certificate.pem"\nkey = "{self.folder}/key.pem"'
         config = self.folder / "rookery.toml"
         config.write_text(CONFIG.format(**self.values(), tls=tls, stream=stream, names=names, authorities=authority.certificate, federation=federation))
-        command = self.command = [ROOKERY, "--config", str(config)]
+        command = self.command = [str(rookery()), "--config", str(config)]
         for name in people:
             subprocess.run([*command, "user", "add", f"{name}@{self.domain}"], input=PASSWORD.encode(), check=True, capture_output=True)
         self.begin(command)

@@ -5,10 +5,11 @@ import subprocess
 import time
 from xml.etree.ElementTree import Element
 
-from cluster_stage import WRITERS, Cluster, UnderLoad, all_heard
+from cluster_stage import WRITERS, Cluster, UnderLoad
 from names import NameServer, with_services
 from people import Person
-from stage import LOOPBACK, PASSWORD, PATIENCE, Rookery, Wire, begin, free_port
+from pykit.ports import free_port
+from stage import LOOPBACK, PASSWORD, PATIENCE, Rookery, Wire, begin
 
 ROMEO, JULIET = "romeo@montague.example", "juliet@capulet.example"
 
@@ -120,8 +121,7 @@ class Nodes(UnderLoad):
         juliet = await self.person("juliet", self.cluster.without(dies)[0])
         here, there = await self.writers(*self.cluster.without(dies)), await self.writers(self.montague)
         await self.kill_under_load(self.cluster, dies, dict.fromkeys(here, ROMEO) | dict.fromkeys(there, JULIET))
-        self.check(here, all_heard(romeo))
-        self.check(there, all_heard(juliet))
+        await self.check({romeo: here, juliet: there})
 
     async def test_nothing_overtakes_what_a_node_that_ends_has_not_brought_over_rfc6120_s10_1(self):
         romeo, nurse = await self.person("romeo", self.montague), await self.person("nurse", self.cluster.nodes[0])
@@ -140,8 +140,7 @@ class Nodes(UnderLoad):
         await writing
         await asyncio.wait_for(asyncio.gather(*(writer.is_answered() for writer in writers)), PATIENCE)
         await asyncio.to_thread(ends.process.wait)
-        await asyncio.sleep(1)
-        self.check(writers, all_heard(romeo))
+        await self.check({romeo: writers})
 
     async def test_contacts_on_another_server_lose_an_account_that_is_deleted_wherever_its_home_is(self):
         romeo = await self.person("romeo", self.montague)
@@ -165,5 +164,4 @@ class Nodes(UnderLoad):
         for writer in writers:
             await self.enter_room(writer, room)
         await self.kill_under_load(self.cluster, dies, dict.fromkeys(writers, room), "groupchat")
-        for listener in writers:
-            self.check(writers, all_heard(listener))
+        await self.check(dict.fromkeys(writers, writers))

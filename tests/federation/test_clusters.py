@@ -2,7 +2,7 @@
 
 import asyncio
 
-from cluster_stage import WRITERS, Cluster, UnderLoad, all_heard
+from cluster_stage import WRITERS, Cluster, UnderLoad
 from names import NameServer, with_services
 from stage import begin
 
@@ -32,6 +32,5 @@ class Clusters(UnderLoad):
         here, there = await self.writers(*others), await self.writers(*self.montague.nodes)
         to = dict.fromkeys(here, romeo.boundjid.bare) | dict.fromkeys(there, juliet.boundjid.bare)
         await self.kill_under_load(self.capulet, dies, to)
-        self.check(here, all_heard(romeo))
-        self.check(there, all_heard(juliet))
+        await self.check({romeo: here, juliet: there})
         await asyncio.to_thread(self.capulet.mend)

@@ -10,7 +10,8 @@ from certificates import Office, Wanted
 from names import SRV, NameServer, message, question
 from peer import CONDITION, KEY, PROCEED, SASL, STARTTLS, STREAM, SUCCESS, TLS, Peer, Stream, call, presenting
 from people import Meeting, Person
-from stage import LOOPBACK, PATIENCE, Rookery, begin, free_port, openssl
+from pykit.ports import free_port
+from stage import LOOPBACK, PATIENCE, Rookery, begin, openssl
 
 OURS, SECOND, GUESTS, OPEN_GUESTS = "capulet.example", "second.example", "guests.example", "open-guests.example"
 SERVER_FAILURE = 2

@@ -2,10 +2,9 @@
 
 import asyncio
 import time
-import unittest
 
 from names import NameServer
-from others import NAMES, Ejabberd, Other, Prosody, has_own_systems
+from others import NAMES, Ejabberd, Other, Prosody
 from people import Meeting
 from stage import LOOPBACK, PATIENCE, Authority, Rookery, begin
 
@@ -15,7 +14,8 @@ OURS, THEIRS = ["juliet", "nurse"], ["romeo", "mercutio"]
 def close(ours: Rookery, theirs: Other) -> None:
     """Until there is no stream between them: what was still on its way may open another one."""
     deadline = time.monotonic() + PATIENCE
-    while any(stream["address"] for stream in ours.streams(theirs.domain)) and time.monotonic() < deadline:
+    while any(stream["address"] for stream in ours.streams(theirs.domain)):
+        assert time.monotonic() < deadline, f"the streams with {theirs.domain} do not close"
         ours.ask("s2s", "close", theirs.domain)
         time.sleep(0.2)
 
@@ -41,7 +41,7 @@ class WithAnother:
                     names.place(domain, port, service=service)
             settings = f'{LOOPBACK}\ntls_address = ["127.0.0.1:{ours.direct}"]\ndialback = {str(not by_certificates).lower()}'
             ours.start([names.address], authority, OURS, settings, is_signed=by_certificates)
-            theirs.start(authority if by_certificates else Authority(path / "unknown"), THEIRS, insists=by_certificates)
+            theirs.start(authority if by_certificates else Authority(path / "unknown", role="unknown"), THEIRS, insists=by_certificates)
             return ours, theirs
 
         cls.certificates, cls.keys, cls.direct = pair("certificates", True), pair("keys", False), pair("direct", True, is_direct=True)
@@ -79,11 +79,9 @@ class WithAnother:
         self.assertEqual((await juliet.hear("error"))["error"]["condition"], "remote-server-timeout")
 
 
-@unittest.skipUnless(has_own_systems(), "this system gives no file system of its own to Prosody")
 class WithProsody(WithAnother, Meeting):
     kind = Prosody
 
 
-@unittest.skipUnless(has_own_systems(), "this system gives no file system of its own to ejabberd")
 class WithEjabberd(WithAnother, Meeting):
     kind = Ejabberd

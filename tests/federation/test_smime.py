@@ -2,11 +2,10 @@
 
 import asyncio
 import subprocess
-import unittest
 from xml.sax.saxutils import escape
 
 from names import NameServer
-from others import NAMES, Prosody, has_own_systems
+from others import NAMES, Prosody
 from people import Meeting
 from slixmpp.xmlstream.handler import Callback
 from slixmpp.xmlstream.matcher import MatchXPath
@@ -29,7 +28,6 @@ def cms(*arguments, data):
     return done.stdout
 
 
-@unittest.skipUnless(has_own_systems(), "Prosody needs a mount namespace")
 class SmimeWithProsody(Meeting):
     @classmethod
     def setUpClass(cls):

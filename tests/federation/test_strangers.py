@@ -240,6 +240,7 @@ class Strangers(Meeting):
         await good.authenticate("good.example", OURS)
         good.say("<enable xmlns='urn:xmpp:sm:3' resume='true'/>")
         name = (await good.hear()).get("id")
+        self.assertTrue(name, "the stream cannot be resumed at all")
         stranger, _ = await call(self.capulet.servers, PROVEN, OURS, self.context(PROVEN))
         # It proves who it is, and then says to be another one.
         await stranger.authenticate("good.example", OURS)
