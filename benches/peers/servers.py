@@ -5,6 +5,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -17,17 +18,16 @@ BINARY = RELEASE / "rookery"
 RELAY = RELEASE / "examples/relay"
 EXAMPLE = ROOT / "deploy/config/rookery.example.toml"
 
+sys.path.append(str(ROOT / "tests"))
+from pykit.ports import free_port  # noqa: E402
+
 
 class CannotStart(Exception):
     """A server that does not come up, and why."""
 
 
 def free_ports(count: int) -> list[int]:
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [each.getsockname()[1] for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports
+    return [free_port(udp=True) for _ in range(count)]
 
 
 def listens(port: int) -> bool:
