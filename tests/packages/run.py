@@ -13,7 +13,7 @@ from requirements import compose_go, may_boot_systemd  # noqa: E402
 
 SUITE = Suite(
     HERE,
-    programs=["apt-get", "dpkg", "dpkg-deb", "git", "mount", "nsenter", "runuser", "setpriv", "systemd-analyze", "umoci"],
+    programs=["apt-get", "dpkg", "git", "mount", "nsenter", "runuser", "setpriv", "systemd-analyze", "umoci"],
     checks=[compose_go, may_boot_systemd],
     jobs=2,
     slow_classes=["test_systemd.Systemd"],
