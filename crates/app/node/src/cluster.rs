@@ -37,7 +37,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a joining node has to start serving. The time starts when the cluster registers the node. A node that
 /// misses this deadline exits.
 ///
-/// It must be longer than DNS answers are cached, because nodes of the previous release find each other only by DNS.
+/// It must be longer than DNS answers are cached, because a node may have to find its peers by DNS.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// This node's cluster membership.

@@ -182,6 +182,7 @@ impl NodeError {
                 | Self::Cluster(
                     ClusterError::DifferentClusters(..)
                         | ClusterError::AddressInUse { .. }
+                        | ClusterError::UnsupportedPeer { .. }
                         | ClusterError::TlsMismatch(_)
                         | ClusterError::OtherCluster { .. }
                         | ClusterError::OtherStore { .. }

@@ -47,6 +47,16 @@ pub enum ClusterError {
         /// The other node's protocol version.
         theirs: u32,
     },
+    /// Another node of the cluster runs a version that this one cannot work with, although their protocol version is
+    /// the same.
+    #[error(
+        "the node at {address} runs Rookery 0.0.2, which cannot run beside this version: upgrade all nodes to \
+         0.1.0 first, or stop all nodes before you start this version (docs/operations/upgrading.md)"
+    )]
+    UnsupportedPeer {
+        /// The other node's address.
+        address: String,
+    },
     /// The shared store belongs to a different cluster than the peers.
     #[error(
         "the store belongs to cluster {store}, but the nodes in cluster.peers belong to {theirs}: all nodes of a \

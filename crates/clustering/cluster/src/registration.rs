@@ -133,8 +133,8 @@ impl NodeProcessRegistrar<'_> {
     /// Tells the followers this node's address, by sending them its `Register` command. Only the
     /// leader accepts commands, but a follower records the caller's address before it refuses.
     ///
-    /// Older nodes (Git revision `1ca6625`) need this: they learn a member's new address only from
-    /// a Raft RPC by that member, and would otherwise keep dialling the old address.
+    /// A follower of version 0.0.2 learns a new address only this way. It then calls this node, which
+    /// refuses to start beside it.
     async fn announce_to_followers(&self, register: &RoutingCommand) {
         let member = self.member;
         let (command, members) = (Bytes::from(register.encode()), member.table.members());

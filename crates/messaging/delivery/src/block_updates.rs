@@ -18,8 +18,7 @@ pub enum FederationBlockUpdate {
 // === impl FederationBlockUpdate ===
 
 impl FederationBlockUpdate {
-    /// Encodes the notice as a stanza that is addressed to its sender's own domain. Nodes of the
-    /// previous release understand this format.
+    /// Encodes the notice as a stanza that is addressed to its sender's own domain.
     pub fn to_stanza(&self) -> Stanza {
         let mut stanza = match self {
             Self::Suspended(name) => Stanza::iq(IqType::Set, SUSPEND_ID).with_from(name.clone()),

@@ -83,9 +83,6 @@ pub struct PeerEnvelope {
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
     /// Stanzas for accounts that the receiving node handles.
-    ///
-    /// Nodes of the previous release also use this variant for stanzas to rooms and other services.
-    /// Such stanzas must not be handed back unprocessed, because those nodes cannot resend them.
     Stanzas(RoutedPayload),
     /// A stanza for a room, a pubsub service, a remote domain or a component.
     ForService(Stanza, Option<StanzaDedupId>),

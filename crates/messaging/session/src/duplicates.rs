@@ -11,9 +11,8 @@ impl SessionActor {
         let shared = &self.shared;
         batch.retain(|it| {
             let has_rooms = |domain: &str| shared.homes.has_rooms(domain);
-            let now = || shared.clock.unix_millis();
             let is_of_room = it.stanza.kind == StanzaType::Message(MessageType::Groupchat);
-            let is_duplicate = self.positions.is_duplicate(it, has_rooms, now)
+            let is_duplicate = self.positions.is_duplicate(it, has_rooms)
                 || self.requests.is_duplicate(&it.stanza)
                 || is_of_room
                     && self

@@ -135,7 +135,7 @@ impl SessionActor {
             in_flight: None,
             unchecked: None,
             is_logout_reported: false,
-            positions: std::mem::take(&mut saved.positions).restored_at(shared.clock.unix_millis()),
+            positions: std::mem::take(&mut saved.positions),
             requests: std::mem::take(&mut saved.requests),
             recent_room_messages: saved.recent_room_messages.take(),
             registration: None,

@@ -6,39 +6,21 @@
 use rookery_delivery::{LastRoomMessageIds, SessionDelivery, UndeliveredStanzaRecovery};
 use rookery_stanza::StoredMessageId;
 
-/// How long room messages may arrive out of order after a session has left an old node, in milliseconds.
-const REORDER_WINDOW: u64 = 60_000;
-
 /// The newest stored messages that one session has received, for detecting duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LastDeliveredMessageIds {
     /// Id of the newest message or carbon that was delivered from the account's message log.
     pub(crate) account: Option<StoredMessageId>,
     pub(crate) rooms: LastRoomMessageIds,
-    /// Until this time, in unix milliseconds, an older room message may be late and not a duplicate.
-    ///
-    /// A node of revision `1ca6625` forwards the messages that it held back during a session's move, and newer ones
-    /// can overtake them.
-    pub(crate) unordered_until: u64,
 }
 
 impl LastDeliveredMessageIds {
-    /// The value of `unordered_until` for a session that an old node has saved, until it is restored.
-    pub(crate) const FROM_OLD_NODE: u64 = u64::MAX;
-
-    /// Starts the reorder window if the session comes from an old node.
-    pub(crate) fn restored_at(mut self, now: u64) -> Self {
-        self.unordered_until = self.unordered_until.min(now + REORDER_WINDOW);
-        self
-    }
-
     /// Returns whether the client has already been sent this stanza, and otherwise records it.
     /// `has_rooms` tells whether a domain is a MUC service of this server.
     pub(crate) fn is_duplicate(
         &mut self,
         delivery: &SessionDelivery,
         has_rooms: impl Fn(&str) -> bool,
-        now: impl Fn() -> u64,
     ) -> bool {
         match delivery.recovery {
             UndeliveredStanzaRecovery::RepeatedCopy(row) if self.account >= Some(row) => true,
@@ -51,10 +33,7 @@ impl LastDeliveredMessageIds {
                 self.account = self.account.max(Some(row));
                 false
             }
-            _ => {
-                self.rooms.is_duplicate(&delivery.stanza, has_rooms)
-                    && now() >= self.unordered_until
-            }
+            _ => self.rooms.is_duplicate(&delivery.stanza, has_rooms),
         }
     }
 }
@@ -85,7 +64,7 @@ mod tests {
                 recovery,
                 ..Stanza::message(MessageType::Chat).into()
             };
-            positions.is_duplicate(&delivery, |_| false, || 0)
+            positions.is_duplicate(&delivery, |_| false)
         });
         assert_eq!(dropped, [false, true, false, false, true, false]);
     }

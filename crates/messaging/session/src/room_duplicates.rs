@@ -1,7 +1,7 @@
 //! Detects duplicate MUC messages by hashes of their stanza ids (XEP-0359).
 //!
-//! This is needed for rooms on remote servers, and for sessions that move to or from a node of an
-//! older version. Otherwise [`LastDeliveredMessageIds`](crate::positions::LastDeliveredMessageIds)
+//! This is needed for rooms on remote servers. Otherwise
+//! [`LastDeliveredMessageIds`](crate::positions::LastDeliveredMessageIds)
 //! detects the duplicates.
 
 use std::collections::VecDeque;

@@ -63,7 +63,7 @@ struct SavedSessionProto {
     positions: Vec<DeliveredMessageIdProto>,
     #[prost(fixed32, repeated, tag = "10")]
     requests: Vec<u32>,
-    /// Absent if a node of revision `1ca6625` saved the session.
+    /// Written as 0, and not read. Without it, version 0.1.0 lets duplicate room messages through for a minute.
     #[prost(uint64, optional, tag = "11")]
     unordered_until: Option<u64>,
 }
@@ -91,10 +91,7 @@ fn write_positions(positions: &LastDeliveredMessageIds) -> Vec<DeliveredMessageI
     account.into_iter().chain(rooms).map(write).collect()
 }
 
-fn read_positions(
-    messages: Vec<DeliveredMessageIdProto>,
-    unordered_until: Option<u64>,
-) -> LastDeliveredMessageIds {
+fn read_positions(messages: Vec<DeliveredMessageIdProto>) -> LastDeliveredMessageIds {
     let (mut account, mut rooms) = (None, Vec::new());
     for DeliveredMessageIdProto { room, order, salt } in messages {
         let row = StoredMessageId::from_halves(order, salt);
@@ -105,11 +102,7 @@ fn read_positions(
         }
     }
     let rooms = rooms.into_iter().collect();
-    LastDeliveredMessageIds {
-        account,
-        rooms,
-        unordered_until: unordered_until.unwrap_or(LastDeliveredMessageIds::FROM_OLD_NODE),
-    }
+    LastDeliveredMessageIds { account, rooms }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -140,8 +133,7 @@ impl VersionedRecord for SavedSession {
             is_over: self.ends_on_arrival,
             state: self.state.clone(),
             positions: write_positions(&self.positions),
-            unordered_until: Some(self.positions.unordered_until)
-                .filter(|it| *it != LastDeliveredMessageIds::FROM_OLD_NODE),
+            unordered_until: Some(0),
             requests: self.requests.to_numbers(),
             repeats: self
                 .recent_room_messages
@@ -179,7 +171,7 @@ impl VersionedRecord for SavedSession {
             is_away: message.is_away,
             ends_on_arrival: message.is_over,
             state: message.state,
-            positions: read_positions(message.positions, message.unordered_until),
+            positions: read_positions(message.positions),
             requests: RecentIqRequests::from_numbers(&message.requests),
             recent_room_messages: RecentRoomMessages::from_hashes(message.repeats),
         })
@@ -200,8 +192,7 @@ impl SavedSession {
 mod tests {
     use proptest::prelude::*;
     use rookery_delivery::UndeliveredStanzaRecovery;
-    use rookery_stanza::payload::stanza_id::StanzaId;
-    use rookery_stanza::{BareJid, MessageType, PresenceType, Stanza};
+    use rookery_stanza::{MessageType, PresenceType, Stanza};
 
     use super::*;
     use crate::stream_management::{ResumptionId, SmEnableRequest, SmResumptionOffer};
@@ -256,7 +247,7 @@ mod tests {
             is_away: messages > 0,
             ends_on_arrival: false,
             state: Bytes::new(),
-            positions: read_positions(Vec::new(), None),
+            positions: LastDeliveredMessageIds::default(),
             requests: RecentIqRequests::default(),
             recent_room_messages: None,
         }
@@ -265,7 +256,9 @@ mod tests {
     #[test]
     fn golden_bytes_are_written_and_read() {
         let written = saved(1, Some(1)).to_record();
-        assert_eq!(written, GOLDEN, "{}", written.escape_ascii());
+        // Since the sample was recorded, field 11 has been added.
+        let expected = [b"\x08\x01\x12\xa7\x01", &GOLDEN[5..], b"\x58\x00"].concat();
+        assert_eq!(written, expected, "{}", written.escape_ascii());
         let read = SavedSession::from_record(GOLDEN).unwrap();
         assert_eq!(read.key, saved(1, None).key);
         assert_eq!(read.management.expires(), Some(1_300_000));
@@ -278,7 +271,6 @@ mod tests {
         let session = SavedSession {
             state: Bytes::from_static(b"known"),
             positions: LastDeliveredMessageIds {
-                unordered_until: 0,
                 account: Some(StoredMessageId::from_halves(1, 2)),
                 rooms: [("a@rooms.example".into(), StoredMessageId::from_halves(3, 4))]
                     .into_iter()
@@ -294,38 +286,6 @@ mod tests {
         );
         assert_eq!(read.positions, session.positions);
         assert!(read.recent_room_messages.unwrap().hashes().eq([7]));
-    }
-
-    #[test]
-    fn an_overtaken_room_message_is_delivered_only_soon_after_a_move_from_an_old_node() {
-        let room = BareJid::parse("cave@rooms.example").unwrap();
-        let is_dropped = |mut positions: LastDeliveredMessageIds, now| {
-            let [_, overtaken] = [2, 1].map(|order| {
-                let mut message = Stanza::message(MessageType::Groupchat).with_from(room.to_jid());
-                StanzaId::add(&mut message, StoredMessageId::from_halves(order, 1), &room);
-                positions.is_duplicate(&message.into(), |_| true, || now)
-            });
-            overtaken
-        };
-        let restore = |record: &[u8], now| {
-            let read = SavedSession::from_record(record).unwrap();
-            read.positions.restored_at(now)
-        };
-        let save = |positions| {
-            SavedSession {
-                positions,
-                ..saved(0, None)
-            }
-            .to_record()
-        };
-        let from_old = restore(GOLDEN, 1000);
-        let moved_again = restore(&save(from_old.clone()), 2000);
-        for positions in [from_old, moved_again] {
-            assert!(!is_dropped(positions.clone(), 60_999));
-            assert!(is_dropped(positions, 61_000));
-        }
-        let from_new = restore(&save(LastDeliveredMessageIds::default()), 1000);
-        assert!(is_dropped(from_new, 1000));
     }
 
     #[test]

@@ -36,9 +36,6 @@ impl StanzaDedupId {
 
     /// Creates the id for a message that is routed again because the recipient's session `session`
     /// has not received it yet. `nonce` is a random number.
-    ///
-    /// During a rolling upgrade, a node of the previous version treats this as an ordinary id, and
-    /// chooses the receiving sessions again.
     pub fn of_redelivery(session: u64, nonce: u64) -> Self {
         let count = nonce & !CONTENT_FLAG | REDELIVERY_FLAG;
         Self { session, count }
@@ -52,8 +49,7 @@ impl StanzaDedupId {
         Self { session, count }
     }
 
-    /// The number that tells a presence from the sender's other ones, if the id has one. Nodes of the previous version
-    /// give every presence the count 1.
+    /// The number that tells a presence from the sender's other ones, if the id has one. Counts up to 1 are no numbers.
     pub fn presence_number(self) -> Option<u64> {
         (self.count > 1 && !self.is_of_content()).then_some(self.count)
     }

@@ -135,7 +135,7 @@ impl HostControl for HostAdmin {
                 "a server has at most {MAX_HOSTS} hosts"
             )));
         }
-        // A node of the previous release would get the host's accounts and rooms, but never learn of the host.
+        // A node that cannot reload would get the host's accounts and rooms without knowing the host.
         if let Some(node) = self.reload_peers().await.first() {
             return Err(AdminError::node_missing(*node));
         }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::codec::PeerMessageEncoder;
 use super::load;
-use super::returned_items::{OldPeerReturns, ReturnedItems};
+use super::returned_items::ReturnedItems;
 
 /// Maximum number of peer messages in a batch.
 const MAX_BATCH_MESSAGES: usize = 256;
@@ -51,7 +51,6 @@ pub(super) struct SendWindow {
     stream: u64,
     is_open: bool,
     writer: PeerMessageEncoder,
-    old_peer: Option<OldPeerReturns>,
 }
 
 // === impl QueuedPeerMessage ===
@@ -78,7 +77,6 @@ impl SendWindow {
             sent: 0,
             stream: 0,
             is_open: false,
-            old_peer: None,
             writer: PeerMessageEncoder::new(Instant::now().into_std()),
         }
     }
@@ -107,9 +105,6 @@ impl SendWindow {
     pub(super) fn open(&mut self, stream: u64, first: &wire::Progress) {
         if self.stream == stream {
             self.sent = self.index(first.received.saturating_add(1));
-            if !first.original_indexes {
-                self.old_peer.get_or_insert_default();
-            }
             self.is_open = true;
         }
     }
@@ -126,12 +121,7 @@ impl SendWindow {
 
     /// Appends peer messages to the window.
     pub(super) fn append(&mut self, messages: Drain<'_, QueuedPeerMessage>) {
-        self.messages.extend(messages.map(|mut entry| {
-            if let Some(old_peer) = &mut self.old_peer {
-                old_peer.renumber(&mut entry.envelope.message);
-            }
-            Some(entry)
-        }));
+        self.messages.extend(messages.map(Some));
     }
 
     /// Builds the next batch of messages. `table` is the Raft log index that the receiver's routing
@@ -148,9 +138,7 @@ impl SendWindow {
             messages.push(self.writer.write(&entry.envelope));
             bytes += entry.bytes;
             stanzas += load::stanzas(&entry.envelope.message);
-            let is_last =
-                self.old_peer.is_some() && OldPeerReturns::ends_batch(&entry.envelope.message);
-            if is_last || messages.len() == MAX_BATCH_MESSAGES || bytes >= MAX_BATCH_BYTES {
+            if messages.len() == MAX_BATCH_MESSAGES || bytes >= MAX_BATCH_BYTES {
                 break;
             }
         }
@@ -239,72 +227,12 @@ impl SendWindow {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rookery_delivery::{ReturnedPeerMessages, RoutedPayload};
-    use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
+    use rookery_delivery::RoutedPayload;
+    use rookery_stanza::{Jid, MessageType, Stanza};
 
     use super::*;
 
-    /// Returns the recipients of one message singly, and lists the indexes in each batch. Reconnects each time.
-    fn returned_indexes(order: &[u32], original_indexes: bool) -> Vec<Vec<u32>> {
-        let first = wire::Progress {
-            original_indexes,
-            ..wire::Progress::default()
-        };
-        let mut window = SendWindow::new();
-        for item in order {
-            let stream = window.new_stream();
-            window.open(stream, &first);
-            let returned = PeerMessage::Returned(ReturnedPeerMessages {
-                key: BareJid::parse("user@example.com").unwrap(),
-                unprocessed: vec![UnprocessedPeerMessageRef {
-                    number: 7,
-                    items: vec![*item],
-                }],
-                last_examined: 7,
-            });
-            let entry = QueuedPeerMessage {
-                envelope: returned.into(),
-                bytes: 0,
-                taken: ReturnedItems::default(),
-            };
-            window.append(VecDeque::from([entry]).drain(..));
-        }
-        let index = |message| {
-            let decoded = super::super::codec::decode(message, Instant::now().into_std());
-            match decoded.unwrap().message {
-                PeerMessage::Returned(returned) => returned.unprocessed[0].items[0],
-                other => panic!("{other:?}"),
-            }
-        };
-        let mut batches = Vec::new();
-        while window.has_more() {
-            batches.push(
-                window
-                    .batch(0)
-                    .batch
-                    .messages
-                    .into_iter()
-                    .map(index)
-                    .collect(),
-            );
-        }
-        batches
-    }
-
     proptest! {
-        #[test]
-        fn only_an_old_peer_gets_returns_singly_and_indexed_by_what_is_left(
-            order in Just((0..6_u32).collect::<Vec<_>>()).prop_shuffle(),
-        ) {
-            let (mut left, mut taken) = ((0..6).collect::<Vec<u32>>(), Vec::new());
-            for batch in returned_indexes(&order, false) {
-                prop_assert_eq!(batch.len(), 1);
-                taken.push(left.remove(batch[0] as usize));
-            }
-            prop_assert_eq!(&taken, &order);
-            prop_assert_eq!(returned_indexes(&order, true), [order]);
-        }
-
         #[test]
         fn fan_out_recipients_can_be_taken_back_singly_in_any_order(
             order in Just((0..6_u32).collect::<Vec<_>>()).prop_shuffle(),

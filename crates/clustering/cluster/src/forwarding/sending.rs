@@ -14,6 +14,7 @@ use tonic::Status;
 use super::PeerForwarderState;
 use super::pace::SendPacer;
 use super::peer_queue::{PeerQueue, PeerQueueDepth};
+use crate::error::ClusterError;
 
 /// Delay before reconnecting after the first failure. It doubles after each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
@@ -82,6 +83,11 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) -> Status 
             return Err(Status::failed_precondition(
                 "the peer has restarted, or another node has its address",
             ));
+        }
+        if !first.original_indexes {
+            let address = queue.address.to_string();
+            let error = ClusterError::UnsupportedPeer { address };
+            return Err(Status::failed_precondition(error.to_string()));
         }
         queue.metrics.connected.increment();
         queue.progress(&first);

@@ -60,6 +60,8 @@ pub(crate) struct ClusterLeaseState {
     refused: Mutex<Option<NodeProcessId>>,
     /// The peer processes that do not answer this node's renewal requests.
     unreachable: Mutex<BTreeSet<NodeProcessId>>,
+    /// The address of the last node that was denied a lease because of its version.
+    unsupported_peer: Mutex<Option<String>>,
     /// Signalled on a peer's first lease renewal request, so that this node calls the peer back. A
     /// starting peer serves clients only once connections work in both directions.
     new_caller: Notify,
@@ -78,7 +80,7 @@ pub(crate) fn detect_failures(
 /// `None` if the process is declared dead first.
 ///
 /// Also waits until connections to and from each peer work. A node with a one-way connection would
-/// be declared dead soon after it had accepted its first clients.
+/// be declared dead soon after it had accepted its first clients. Fails if a peer's version is too old.
 pub(crate) async fn acquire(
     member: &Arc<RaftMember>,
     run: NodeProcessId,
@@ -96,6 +98,9 @@ pub(crate) async fn acquire(
         .map_err(|_| ClusterError::stopping())?;
     // The renewal task ends, and closes this channel, when this node process is declared dead.
     while changes.changed().await.is_ok() {
+        if let Some(address) = member.leases.unsupported_peer.lock().clone() {
+            return Err(ClusterError::UnsupportedPeer { address });
+        }
         match changes.borrow_and_update().clone() {
             Some(obstacle) => wait.set_reason(obstacle),
             None => return Ok(Some(lease)),

@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::RENEW_INTERVAL;
 use super::timeout::FailureTimeout;
+use crate::error::ClusterError;
 use crate::member::RaftMember;
 
 /// The gRPC service that renews other nodes' leases (their time-limited permission to serve clients), and tells the
@@ -31,6 +32,23 @@ impl NodeLeaseRpcService {
             request.metadata(),
         )?)
     }
+
+    /// Denies a lease to a node that is too old, and logs that once for each address in a row.
+    fn refuse_unsupported_peer(&self, address: String) -> Status {
+        let last = self
+            .0
+            .leases
+            .unsupported_peer
+            .lock()
+            .replace(address.clone());
+        let is_new = last.as_ref() != Some(&address);
+        let error = ClusterError::UnsupportedPeer { address };
+        if is_new {
+            tracing::error!("lease refused: {error}");
+        }
+        // With another code, the caller would report this node as unreachable.
+        Status::aborted(error.to_string())
+    }
 }
 
 #[tonic::async_trait]
@@ -45,6 +63,10 @@ impl Leases for NodeLeaseRpcService {
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let run = NodeProcessId(caller.run_id);
         let request = request.into_inner();
+        // Every supported version states its timeout.
+        if request.failure_timeout_seconds == 0 {
+            return Err(self.refuse_unsupported_peer(caller.address));
+        }
         let failure_timeout = FailureTimeout::from_seconds(request.failure_timeout_seconds);
         let unreachable = request.unreachable.into_iter().map(NodeProcessId).collect();
         let member = &self.0;

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Minimum time between the end of a node's lease and its being declared dead.
 const LEASE_MARGIN: Duration = Duration::from_secs(1);
 
-/// The longest lease. Voters that ignore the stated timeout assume this one.
+/// The longest lease.
 const MAX_LEASE: Duration = Duration::from_secs(10);
 
 /// How long a node may fail to renew its lease before the voters consider it dead.
@@ -22,7 +22,7 @@ impl FailureTimeout {
 
     pub(crate) const SECONDS: RangeInclusive<u32> = 5..=Self::MAX.0;
 
-    /// Returns [`Self::MAX`] for a value out of range, such as the 0 of a node that states no timeout.
+    /// Returns [`Self::MAX`] for a value out of range.
     pub(crate) fn from_seconds(seconds: u32) -> Self {
         if Self::SECONDS.contains(&seconds) {
             Self(seconds)

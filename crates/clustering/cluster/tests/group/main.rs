@@ -15,6 +15,7 @@ mod running;
 mod shared_address;
 mod slow_links;
 mod unreachable;
+mod versions;
 
 use std::time::Duration;
 

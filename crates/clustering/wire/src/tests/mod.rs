@@ -462,7 +462,7 @@ fn traces(lines: &mut GoldenBytesChecker) {
     });
 }
 
-/// Fields that revision `1ca6625` does not know, in the order of their addition.
+/// Fields that version 0.0.2 does not know, in the order of their addition.
 fn added_fields(lines: &mut GoldenBytesChecker) {
     lines.add(RenewRequest {
         unreachable: Vec::new(),

@@ -3,30 +3,23 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    FederationBlockUpdate, FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, RejectedStanza,
-    ReturnedPeerMessages, RoutedPayload, ServiceStanza, StanzaSourceNode, UnreachableReason,
+    FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, RejectedStanza, ReturnedPeerMessages,
+    ServiceStanza, StanzaSourceNode, UnreachableReason,
 };
-use rookery_stanza::{BareJid, Jid};
+use rookery_stanza::BareJid;
 
-use super::{
-    HeldStanza, RecipientOutboxEntry, ServiceRouter, ServiceRouterDeps, ServiceRouterState,
-    stanza_of,
-};
+use super::{HeldStanza, RecipientOutboxEntry, ServiceRouter, ServiceRouterState, stanza_of};
 
 impl ServiceRouter {
     /// Whether a peer message is for this router (rooms, pubsub, components, federation), and not for an account.
     pub fn handles(&self, message: &PeerMessage) -> bool {
-        let domain = match message {
-            PeerMessage::ForService(..) | PeerMessage::Notice(_) => return true,
-            PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => {
-                stanza.to.as_ref().map(Jid::domain)
-            }
+        match message {
+            PeerMessage::ForService(..) | PeerMessage::Notice(_) => true,
             PeerMessage::Recall(key) | PeerMessage::Returned(ReturnedPeerMessages { key, .. }) => {
-                Some(key.domain())
+                self.deps.services.serves(key.domain())
             }
-            _ => None,
-        };
-        domain.is_some_and(|domain| self.deps.services.serves(domain))
+            _ => false,
+        }
     }
 
     /// Handles, in order, the peer messages from a node that are [for this router](Self::handles).
@@ -55,9 +48,6 @@ impl ServiceRouter {
                 let stanza = ServiceStanza::new(stanza, ingress, permit);
                 return self.deliver_or_return(node, ServiceStanza { source, ..stanza });
             }
-            PeerMessage::Stanzas(RoutedPayload::One(stanza, ingress)) => {
-                return self.deliver_or_forward(ServiceStanza::new(stanza, ingress, permit));
-            }
             PeerMessage::Notice(notice) => self.deps.services.notify(&notice),
             PeerMessage::Recall(key) => self.state.lock().returns.answer_recall(&key, source),
             PeerMessage::Returned(returned) => self.take_back(node, &returned),
@@ -83,31 +73,6 @@ impl ServiceRouter {
         }
         self.count(|it| it.received(stanza.stanza.kind));
         self.deps.services.deliver(stanza)
-    }
-
-    /// Delivers or forwards a stanza from a node that runs the previous server version. Such a node
-    /// cannot take stanzas back, and sends federation block notices as ordinary stanzas.
-    fn deliver_or_forward(
-        self: &Arc<Self>,
-        stanza: ServiceStanza,
-    ) -> Result<(), Box<RejectedStanza>> {
-        let ServiceRouterDeps {
-            services, nodes, ..
-        } = &self.deps;
-        let addresses = stanza.stanza.from.as_ref().zip(stanza.stanza.to.as_ref());
-        let is_notice = addresses.is_some_and(|(from, to)| {
-            from.domain() == to.domain() && services.is_remote_domain(to.domain())
-        });
-        if is_notice {
-            services.notify(&FederationBlockUpdate::from_stanza(stanza.stanza));
-            return Ok(());
-        }
-        self.count(|it| it.received(stanza.stanza.kind));
-        let is_elsewhere = |key: BareJid| self.owner(&key) != nodes.own_id();
-        if self.key_of(&stanza).is_some_and(is_elsewhere) {
-            return self.send(stanza);
-        }
-        services.deliver(stanza)
     }
 
     /// Handles the unprocessed stanzas that the former node of a room or domain has sent back,
