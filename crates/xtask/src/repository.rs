@@ -1,11 +1,10 @@
-//! The repository's files: tracked ones, and untracked ones that are not ignored.
+//! The repository's files: all that `.gitignore` does not exclude.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::process::Command;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The repository that the command was started in.
+/// The repository that this program was built from.
 #[derive(Debug)]
 pub(crate) struct GitRepository {
     root: PathBuf,
@@ -16,10 +15,8 @@ pub(crate) struct GitRepository {
 /// Why the repository's files cannot be accessed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RepositoryError {
-    #[error("cannot run git: {0}; install git")]
-    NoGit(#[source] io::Error),
-    #[error("git cannot list the files: {0}; run this inside a checkout")]
-    Git(String),
+    #[error("cannot list the files: {0}")]
+    List(#[from] ignore::Error),
     #[error("cannot read {path}: {source}")]
     Read { path: String, source: io::Error },
     #[error("cannot write {path}: {source}")]
@@ -27,24 +24,20 @@ pub(crate) enum RepositoryError {
 }
 
 impl GitRepository {
-    /// Finds the root and lists the files.
+    /// Lists the files.
     pub(crate) fn open() -> Result<Self, RepositoryError> {
-        let root = PathBuf::from(git(&["rev-parse", "--show-toplevel"], None)?.trim_end());
-        let listed = git(
-            &[
-                "ls-files",
-                "-z",
-                "--cached",
-                "--others",
-                "--exclude-standard",
-            ],
-            Some(&root),
-        )?;
-        let files = listed
-            .split('\0')
-            .filter(|path| !path.is_empty() && root.join(path).is_file())
-            .map(str::to_owned)
-            .collect();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let mut walk = ignore::WalkBuilder::new(&root);
+        walk.hidden(false).parents(false).require_git(false);
+        let mut files = BTreeSet::new();
+        for entry in walk.filter_entry(|it| it.file_name() != ".git").build() {
+            let path = entry?.into_path();
+            if let Ok(relative) = path.strip_prefix(&root)
+                && path.is_file()
+            {
+                files.insert(relative.to_string_lossy().into_owned());
+            }
+        }
         Ok(Self { root, files })
     }
 
@@ -132,24 +125,6 @@ impl GitRepository {
 /// The extension of a path.
 pub(crate) fn extension(path: &str) -> Option<&str> {
     path.rsplit_once('.').map(|(_, ending)| ending)
-}
-
-fn git(arguments: &[&str], folder: Option<&PathBuf>) -> Result<String, RepositoryError> {
-    let mut command = Command::new("git");
-    if let Some(folder) = folder {
-        command.current_dir(folder);
-    }
-    let output = command
-        .args(arguments)
-        .output()
-        .map_err(RepositoryError::NoGit)?;
-    if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    } else {
-        Err(RepositoryError::Git(
-            String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        ))
-    }
 }
 
 #[cfg(test)]

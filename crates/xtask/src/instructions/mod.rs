@@ -37,6 +37,8 @@ pub(crate) enum InstructionCountError {
     NoCount(&'static str, String),
     #[error("{BASELINE} cannot be read: {0}")]
     Baseline(#[from] toml::de::Error),
+    #[error("the counts cannot be compared: the baseline was recorded on {0}")]
+    OtherArchitecture(String),
     #[error("a new baseline needs the reason why the counts changed; run {RECORD}")]
     NoReason,
     #[error(transparent)]
@@ -47,15 +49,9 @@ pub(crate) enum InstructionCountError {
 pub(crate) fn check(repository: &GitRepository) -> Result<CheckReport, InstructionCountError> {
     let baseline = BenchmarkBaseline::read(repository)?;
     if baseline.architecture != std::env::consts::ARCH {
-        let summary = format!(
-            "not compared: the baseline was recorded on {}, and this machine is {}",
+        return Err(InstructionCountError::OtherArchitecture(
             baseline.architecture,
-            std::env::consts::ARCH
-        );
-        return Ok(CheckReport {
-            summary,
-            findings: Vec::new(),
-        });
+        ));
     }
     let costs = count()?;
     print_costs(&costs, &baseline);
