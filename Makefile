@@ -1,21 +1,47 @@
 # What one does with this repository. `make` alone lists it.
 
-.PHONY: help run cluster test test-prosody test-openapi test-kubernetes simulate check bench micro docs clean
+.PHONY: help run cluster test test-all test-cluster test-interop test-deploy test-stress test-upgrade test-kubernetes \
+	test-prosody test-openapi simulate check lint audit bench bench-latency micro docs clean
+
+TIERS = test-cluster test-interop test-deploy test-stress test-upgrade test-kubernetes test-prosody test-openapi
+# `.ci/setup` puts the programs here that it does not install with apt.
+export PATH := $(PATH):$(CURDIR)/target/tools
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
 
 run: ## start a development server on loopback
-	cargo run --profile quick
+	@binary=$$(.ci/build) && exec "$$binary"
 
 cluster: ## start three nodes and a Redis on loopback, which are one server; STORE=postgres for PostgreSQL
-	.ci/setup cluster $(STORE)
+	.ci/setup $(or $(STORE),redis)
 	cargo build --release
 	STORE=$(STORE) deploy/cluster/run
 
-test: ## install what the tests need, then run all of them, cheap ones first
-	.ci/setup test
-	.ci/test
+test: ## run the tests that need only Rust and a C compiler
+	@# Twice as many tests as CPUs, because many of them wait for a server or the disk.
+	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$((2 * $$(nproc)))} cargo test --workspace --tests --no-fail-fast
+
+test-all: ## run `make test` and every tier below; some need root
+	@$(MAKE) --keep-going --jobs=1 test $(TIERS)
+
+test-cluster: ## test clusters and their faults on PostgreSQL and Redis, as root
+	.ci/tier cluster $(ARGS)
+
+test-interop: ## test with third-party clients, XMPP servers and SIP software
+	.ci/tier interop $(ARGS)
+
+test-deploy: ## test the chart, the alerts, the dashboards and the packages, as root
+	.ci/tier deploy
+
+test-stress: ## run 5000 simulation seeds, the soak test, full disks, the fuzzers and the instruction counts
+	.ci/tier stress $(ARGS)
+
+test-upgrade: ## build the previous release, and upgrade from it under load
+	.ci/tier upgrade $(ARGS)
+
+test-kubernetes: ## run the chart on a Kubernetes built for the run, as root; ARGS=--help lists scenarios and options
+	.ci/tier kubernetes $(ARGS)
 
 test-prosody: ## play the scenes of real clients on Debian's Prosody, and list the differences
 	.ci/setup prosody
@@ -23,34 +49,29 @@ test-prosody: ## play the scenes of real clients on Debian's Prosody, and list t
 
 test-openapi: ## send generated requests to the administration API, and check the answers against its OpenAPI file
 	.ci/setup openapi
-	cargo build
 	tests/openapi/run
-
-test-kubernetes: ## run the chart on a Kubernetes built for the run, as root; ARGS=--help lists scenarios and options
-	.ci/setup kubernetes
-	python3 -B -m unittest discover --quiet --start-directory tests/kubernetes
-	python3 -B tests/kubernetes/run.py $(ARGS)
 
 simulate: ## play fresh seeds of the simulation and print those that fail: RUNS=10000, or MINUTES=60
 	tests/simulation/fresh
 
-check: ## everything that must hold besides the tests
-	.ci/setup check
-	.ci/lint
-	cargo metadata --locked --format-version 1 >/dev/null
-	cargo fmt --all --check
-	cargo xtask layers
-	cargo xtask tidy
-	cargo xtask musts
-	target/cargo-deny/bin/cargo-deny check --allow unused-wrapper licenses bans sources
+check: ## check format, lints, layers and documents; needs only cargo
+	.ci/check
+
+lint: ## lint the Python and shell files, and check the dependencies' licences
+	.ci/setup lint
+	status=0; .ci/lint || status=1; cargo deny check --allow unused-wrapper licenses bans sources && exit $$status
+
+audit: ## look the dependencies up in the advisory database
+	.ci/setup audit
 	.ci/advisories
-	cargo clippy --workspace --all-targets -- --deny warnings
-	@# With the examples, cargo enables the same features as for clippy, and checks no dependency again.
-	RUSTDOCFLAGS='--deny warnings' cargo doc --workspace --no-deps --lib --bins --examples
 
 bench: ## the same load on the server, its peers and a relay, and one table: 15 minutes
 	.ci/setup bench
 	benches/peers/run.py
+
+bench-latency: ## run the tests that have latency limits on a release build, one at a time, and enforce those limits
+	ROOKERY=$$(.ci/build release) BENCH_LATENCY=1 cargo test --workspace --test faults --test hostile --test soak -- \
+		--include-ignored --test-threads=1 slow_reader hostile_inputs under_mixed_load
 
 micro: ## time the parts of the server alone
 	cargo bench --workspace --bench '*'

@@ -1,4 +1,4 @@
-//! Random mutations of the corpus of `configuration`, the target that `make test` does not run under libFuzzer.
+//! Random mutations of the corpus of `configuration`, the target that `fuzz/run same` does not run under libFuzzer.
 //!
 //! Without coverage guidance this finds less per second than `fuzz/run 60 configuration`, but it needs no instrumented
 //! build of the whole server. The inputs are the same in every run.

@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use crate::balancer::Balancer;
 use crate::drain_loop::NodeDrainLoop;
 use crate::network::NamespacedTestNetwork;
-use crate::server::{Server, ServerOptions, free_address};
+use crate::ports::free_address;
+use crate::server::{Server, ServerOptions};
 use crate::shared_store::SharedStore;
 
 /// The environment variable that sets how many nodes [`Server::start_any`] starts.
@@ -18,8 +19,9 @@ const MOVES: &str = "TEST_MOVES";
 
 /// How many nodes [`Server::start_any`] starts: `TEST_NODES`, or 1.
 pub fn nodes() -> usize {
-    let nodes = variable(NODES);
-    nodes.and_then(|nodes| nodes.parse().ok()).unwrap_or(1)
+    let count = variable(NODES).map_or(Some(1), |nodes| nodes.parse().ok());
+    assert!(count > Some(0), "{NODES} must be a positive number");
+    count.unwrap_or(1)
 }
 
 /// Whether `TEST_MOVES` is set, which keeps accounts and rooms moving between the nodes.

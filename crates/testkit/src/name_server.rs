@@ -35,7 +35,9 @@ struct Zone {
 impl NameServer {
     /// Starts a DNS server with no records at this loopback address.
     pub async fn start(address: Ipv4Addr) -> io::Result<Self> {
-        let socket = UdpSocket::bind(SocketAddr::from((address, 53))).await?;
+        let socket = UdpSocket::bind(SocketAddr::from((address, 53))).await;
+        let socket =
+            socket.map_err(|error| io::Error::other(format!("port 53 needs root: {error}")))?;
         let directory = tempfile::tempdir()?;
         std::fs::write(
             directory.path().join("resolv.conf"),

@@ -4,10 +4,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::{Command, Stdio, id};
-use std::sync::atomic::{AtomicU8, Ordering};
 
-/// Counter that gives each test in this process its own network.
-static NETWORKS: AtomicU8 = AtomicU8::new(0);
+use crate::ports::next_number;
 
 /// The last byte of the test clients' IP address in each test network.
 const CLIENTS: u8 = 254;
@@ -32,16 +30,17 @@ impl NamespacedTestNetwork {
     /// # Errors
     /// When it cannot be created; this needs root.
     pub fn new() -> io::Result<Self> {
-        let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
-        let [.., low] = id().to_le_bytes().map(|byte| byte ^ number);
-        let part = [198, 18 + number % 2, id().to_le_bytes()[0] ^ low ^ number];
+        let number = next_number("networks", 0..512)?;
+        let [high, low] = number.to_be_bytes();
+        let part = [198, 18 + high, low];
         let network = Self {
             name: format!("rk{}x{number}", id()),
             part,
             nodes: 0,
         };
         let (name, [clients, store]) = (&network.name, [CLIENTS, STORE].map(|it| network.at(it)));
-        ip(&format!("netns add {name}"))?;
+        ip(&format!("netns add {name}"))
+            .map_err(|error| io::Error::other(format!("a private network needs root: {error}")))?;
         ip(&format!("-n {name} link add bridge type bridge"))?;
         ip(&format!("-n {name} link set bridge up"))?;
         ip(&format!(

@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -12,6 +12,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::cluster::variable;
+use crate::ports::user_id;
+use crate::signals::signal;
 
 /// The environment variable that names the directory with PostgreSQL's programs.
 const PROGRAMS: &str = "TEST_POSTGRES";
@@ -100,11 +102,7 @@ impl Postgres {
     pub fn stop(&mut self) {
         drop(self.signal("CONT"));
         if let Some(mut child) = self.child.take() {
-            drop(output(Command::new("kill").args([
-                "-s",
-                "QUIT",
-                &child.id().to_string(),
-            ])));
+            drop(signal("QUIT", [child.id()]));
             drop(child.wait());
         }
     }
@@ -113,10 +111,10 @@ impl Postgres {
     pub fn signal(&self, name: &str) -> io::Result<()> {
         let pid = self.child.as_ref().ok_or(io::ErrorKind::NotFound)?.id();
         let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
-        let mut kill = Command::new("kill");
-        kill.args(["-s", name, &pid.to_string()]);
-        // The status is ignored, because a backend may have exited meanwhile.
-        kill.args(children.split_whitespace()).output().map(drop)
+        let children = children.split_whitespace().flat_map(str::parse::<u32>);
+        // The result is ignored, because a backend may have exited meanwhile.
+        drop(signal(name, std::iter::once(pid).chain(children)));
+        Ok(())
     }
 
     /// Runs SQL as the superuser in the database `rookery`. Returns the rows, with `|` between columns.
@@ -223,7 +221,7 @@ impl Drop for Postgres {
 fn template() -> io::Result<PathBuf> {
     let version =
         output(program("postgres")?.arg("--version"))?.replace(|it: char| !it.is_ascii_digit(), "");
-    let owner = fs::metadata("/proc/self")?.uid();
+    let owner = user_id()?;
     let template = std::env::temp_dir().join(format!("rookery-postgres-{version}-{owner}"));
     // Tests that start together wait for one `initdb`.
     let lock = File::create(template.with_extension("lock"))?;
@@ -275,16 +273,22 @@ fn template() -> io::Result<PathBuf> {
     Ok(template)
 }
 
-/// A command for one of PostgreSQL's programs: from `TEST_POSTGRES`, or else from Debian's newest version.
+/// A command for one of PostgreSQL's programs: from `TEST_POSTGRES`, beside the `initdb` on the `PATH`, or else from
+/// Debian's newest version.
 fn program(name: &str) -> io::Result<Command> {
     let debian = || {
         let versions = fs::read_dir("/usr/lib/postgresql").ok()?;
         let programs = versions.flatten().map(|version| version.path().join("bin"));
         programs.filter(|it| it.join("postgres").exists()).max()
     };
-    let directory = variable(PROGRAMS).map(PathBuf::from).or_else(debian);
-    let missing = || io::Error::other("PostgreSQL is not installed: run .ci/setup test");
-    Postgres::command(directory.ok_or_else(missing)?.join(name))
+    let on_path = || {
+        let initdb = crate::program("initdb").and_then(fs::canonicalize);
+        initdb
+            .map(|it| it.with_file_name(""))
+            .or_else(|missing| debian().ok_or(missing))
+    };
+    let directory = variable(PROGRAMS).map_or_else(on_path, |it| Ok(it.into()))?;
+    Postgres::command(directory.join(name))
 }
 
 fn server_directory() -> io::Result<TempDir> {
@@ -294,7 +298,7 @@ fn server_directory() -> io::Result<TempDir> {
 }
 
 fn unprivileged_user() -> io::Result<Option<u32>> {
-    Ok((fs::metadata("/proc/self")?.uid() == 0).then_some(NOBODY))
+    Ok((user_id()? == 0).then_some(NOBODY))
 }
 
 fn output(command: &mut Command) -> io::Result<String> {

@@ -21,10 +21,13 @@ pub struct Redis {
 // === impl Redis ===
 
 impl Redis {
-    /// Path of the Redis binary: the value of `TEST_REDIS`, or else `/usr/bin/redis-server`.
-    pub fn program() -> PathBuf {
+    /// The Redis binary: the value of `TEST_REDIS`, or else `redis-server` on the `PATH`.
+    ///
+    /// # Errors
+    /// When there is none.
+    pub fn program() -> io::Result<PathBuf> {
         let named = std::env::var_os(PROGRAM).map(PathBuf::from);
-        named.unwrap_or_else(|| "/usr/bin/redis-server".into())
+        named.map_or_else(|| crate::program("redis-server"), Ok)
     }
 
     /// Starts a Redis on a free loopback port.
@@ -39,7 +42,7 @@ impl Redis {
     pub(crate) fn start_at(address: IpAddr) -> io::Result<Self> {
         let address = SocketAddr::new(address, crate::free_address()?.port());
         let directory = tempfile::tempdir()?;
-        let program = Self::program();
+        let program = Self::program()?;
         let mut child = Command::new(&program)
             .args(["--port", &address.port().to_string()])
             .args([

@@ -3,13 +3,10 @@
 use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::fs::File;
-use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -20,6 +17,8 @@ use tokio::time::Instant;
 use crate::authority::CertificateAndKey;
 use crate::client::{Client, ClientError};
 use crate::cluster::BackgroundClusterNodes;
+use crate::ports::free_address;
+use crate::programs;
 use crate::transport::TestTlsConnector;
 
 /// How long a server may take to start or stop.
@@ -70,6 +69,12 @@ pub struct Server {
     pub ops: SocketAddr,
 }
 
+impl ServerOptions {
+    fn binary(&self) -> io::Result<PathBuf> {
+        self.program.clone().map_or_else(programs::server, Ok)
+    }
+}
+
 // === impl Server ===
 
 impl Server {
@@ -107,7 +112,7 @@ impl Server {
             .iter()
             .map(|user| format!("{user}@localhost"))
             .collect();
-        import(directory.path(), &accounts, &options.environment).await?;
+        import(directory.path(), &accounts, &options).await?;
         let child = Mutex::new(spawn(directory.path(), &options)?);
         let server = Self {
             child,
@@ -220,7 +225,7 @@ impl Server {
     /// Runs a `rookery` command against this server.
     pub fn command(&self, arguments: &[&str]) -> io::Result<std::process::Output> {
         let config = self.directory.path().join("rookery.toml");
-        Command::new(binary()?)
+        Command::new(programs::server()?)
             .args(arguments)
             .arg("--config")
             .arg(config)
@@ -387,11 +392,7 @@ fn share(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-async fn import(
-    directory: &Path,
-    accounts: &[String],
-    environment: &[(String, String)],
-) -> io::Result<()> {
+async fn import(directory: &Path, accounts: &[String], options: &ServerOptions) -> io::Result<()> {
     if accounts.is_empty() {
         return Ok(());
     }
@@ -401,13 +402,13 @@ async fn import(
         .map(|jid| format!("{jid} {}", Server::PASSWORD))
         .collect();
     std::fs::write(&list, lines.join("\n"))?;
-    let mut command = Command::new(binary()?);
+    let mut command = Command::new(options.binary()?);
     command
         .args(["user", "import"])
         .arg(&list)
         .arg("--config")
         .arg(directory.join("rookery.toml"))
-        .envs(environment.iter().map(|(name, value)| (name, value)));
+        .envs(options.environment.iter().cloned());
     // Do not block the runtime: the test's other clients could time out.
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     if output.status.success() {
@@ -423,7 +424,7 @@ fn spawn(directory: &Path, options: &ServerOptions) -> io::Result<Child> {
         .create(true)
         .append(true)
         .open(directory.join("log"))?;
-    let binary = options.program.clone().map_or_else(binary, Ok)?;
+    let binary = options.binary()?;
     let mut words = options.under.iter().map(OsStr::new);
     let mut command = Command::new(words.next().unwrap_or(binary.as_ref()));
     if !options.under.is_empty() {
@@ -448,40 +449,8 @@ fn spawn(directory: &Path, options: &ServerOptions) -> io::Result<Child> {
         .spawn()
 }
 
-/// The server binary next to the running test: `target/<profile>/rookery`.
-fn binary() -> io::Result<PathBuf> {
-    let test = std::env::current_exe()?;
-    let binary = test
-        .ancestors()
-        .nth(2)
-        .map(|profile| profile.join("rookery"));
-    binary.filter(|binary| binary.exists()).ok_or_else(|| {
-        io::Error::other("the server is not built: run `cargo build -p rookery-server` first")
-    })
-}
-
 /// A path as a basic string of TOML.
 fn toml_string(path: &Path) -> String {
     let text = path.display().to_string();
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
-}
-
-/// Counter for the next TCP port to try. Ports are not reused at once, because a server that was
-/// given one may not have bound it yet.
-static NEXT_PORT: LazyLock<AtomicU64> =
-    LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0)));
-
-/// Returns a loopback address with a free port. The port is outside the ephemeral range, so that no
-/// outgoing connection can take it before the server binds it.
-pub fn free_address() -> io::Result<SocketAddr> {
-    let mut last = io::Error::from(io::ErrorKind::AddrInUse);
-    for _ in 0..100 {
-        let next = NEXT_PORT.fetch_add(1, Ordering::Relaxed) % 20_000;
-        let port = 10_000 + u16::try_from(next).map_err(io::Error::other)?;
-        match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-            Ok(listener) => return listener.local_addr(),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }

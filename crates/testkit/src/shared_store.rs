@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::cluster::variable;
 use crate::{Postgres, Redis};
 
-/// The environment variable that selects the store: `redis`, which is the default, or `postgres`.
+/// The environment variable that selects the store: `postgres`, which is the default, or `redis`.
 const STORE: &str = "TEST_STORE";
 
 /// A running store for a cluster.
@@ -25,8 +25,8 @@ impl SharedStore {
     /// Starts the store that `TEST_STORE` selects, on a free port of this address.
     pub(crate) fn start_at(address: IpAddr) -> io::Result<Self> {
         match variable(STORE).as_deref() {
-            None | Some("redis") => Redis::start_at(address).map(Self::Redis),
-            Some("postgres") => Postgres::start_at(address).map(Self::Postgres),
+            Some("redis") => Redis::start_at(address).map(Self::Redis),
+            None | Some("postgres") => Postgres::start_at(address).map(Self::Postgres),
             Some(_) => Err(io::Error::other("TEST_STORE must be redis or postgres")),
         }
     }

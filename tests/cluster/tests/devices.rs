@@ -44,6 +44,7 @@ async fn archive(client: &mut Client) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn devices_on_three_nodes_see_the_same_messages_in_the_order_of_the_archive() {
     const EACH: usize = 30;
     let cluster = nodes(3).await;

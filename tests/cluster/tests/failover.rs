@@ -148,11 +148,13 @@ async fn kill_and_check(gone: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn the_cluster_fails_over_when_a_follower_crashes() {
     kill_and_check(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn the_cluster_fails_over_when_the_leader_crashes() {
     kill_and_check(0).await;
 }
@@ -184,11 +186,13 @@ async fn freeze_and_check(mut cluster: Cluster, frozen: usize, within: Duration)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_frozen_follower_that_was_declared_dead_exits_without_serving() {
     freeze_and_check(three_voters().await, 2, FREEZE_FAILOVER_TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_frozen_leader_that_was_declared_dead_exits_without_serving() {
     freeze_and_check(three_voters().await, 0, FREEZE_FAILOVER_TIMEOUT).await;
 }
@@ -203,13 +207,40 @@ async fn three_voters_with_a_short_timeout() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_short_failure_timeout_also_shortens_the_lease() {
-    // The default timeout cannot meet this limit.
-    let within = Duration::from_millis(14_400);
-    freeze_and_check(three_voters_with_a_short_timeout().await, 2, within).await;
+#[ignore = "cluster tier"]
+async fn the_cluster_fails_over_with_a_short_failure_timeout() {
+    let cluster = three_voters_with_a_short_timeout().await;
+    freeze_and_check(cluster, 2, FREEZE_FAILOVER_TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
+async fn a_short_failure_timeout_shortens_the_lease_and_the_failover() {
+    // With the default timeout, no node may be declared dead within its lease of 10 s, which it renews twice a second.
+    const DEFAULT_LEASE_LEFT: Duration = Duration::from_millis(9500);
+    let cluster = three_voters_with_a_short_timeout().await;
+    let survivor = &cluster.nodes[0];
+    cluster.nodes[2].signal("STOP").unwrap();
+    let frozen = Instant::now();
+    let dead = "rookery_cluster_nodes_declared_dead_total";
+    survivor.until_metric(dead, 1.0).await.unwrap();
+    assert!(
+        frozen.elapsed() < DEFAULT_LEASE_LEFT,
+        "{:?}",
+        frozen.elapsed()
+    );
+
+    cluster.nodes[1].signal("STOP").unwrap();
+    let deadline = Instant::now() + FREEZE_FAILOVER_TIMEOUT;
+    while !survivor.log().contains("lease lost") {
+        assert!(Instant::now() < deadline, "the lease is never lost");
+        sleep(RETRY_INTERVAL).await;
+    }
+    assert!(survivor.log().contains("no quorum has answered for 4 s"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_resumption_from_a_frozen_node_fails_with_the_failover_and_not_by_timeout() {
     let cluster = three_voters_with_a_short_timeout().await;
     let alice = ResumableClient::start(&cluster, 2, 0).await;
@@ -223,6 +254,7 @@ async fn a_resumption_from_a_frozen_node_fails_with_the_failover_and_not_by_time
 
 /// The account is hosted on the node that has its oldest session. This test crashes that node.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn sessions_on_other_nodes_survive_a_crash_of_their_home_node() {
     let mut cluster = three_voters().await;
     let _desk = online(&cluster, 2, 1, "desk").await;
@@ -246,6 +278,7 @@ async fn sessions_on_other_nodes_survive_a_crash_of_their_home_node() {
 
 /// A bind times out about when the frozen node is declared dead, so each account changes nodes several times just then.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn logins_that_race_with_a_failover_get_their_acknowledged_messages() {
     const USERS: u32 = 60;
     let cluster = three_voters_with(options(USERS as usize + 1, "")).await;

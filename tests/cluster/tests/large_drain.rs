@@ -43,6 +43,7 @@ async fn cancel_a_drain(node: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn all_clients_resume_after_a_cancelled_drain_and_a_stop() {
     rlimit::increase_nofile_limit(u64::MAX).unwrap();
     let limits = format!(

@@ -37,6 +37,7 @@ async fn healthy(count: usize) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn three_nodes_scale_down_to_one_and_up_again() {
     let mut cluster = healthy(3).await;
     let mut device = ResumableClient::start(&cluster, 0, 0).await;
@@ -50,6 +51,7 @@ async fn three_nodes_scale_down_to_one_and_up_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn five_nodes_scaled_down_to_three_tolerate_a_crash() {
     let mut cluster = healthy(5).await;
     let mut device = ResumableClient::start(&cluster, 4, 0).await;
@@ -65,6 +67,7 @@ async fn five_nodes_scaled_down_to_three_tolerate_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn the_last_node_keeps_serving_after_one_crash_and_one_graceful_shutdown() {
     let mut cluster = healthy(3).await;
     let mut device = ResumableClient::start(&cluster, 0, 0).await;
@@ -76,6 +79,7 @@ async fn the_last_node_keeps_serving_after_one_crash_and_one_graceful_shutdown()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn after_a_full_stop_a_majority_serves_and_resumptions_wait_for_the_last_node() {
     let mut cluster = healthy(3).await;
     let mut devices = Vec::new();

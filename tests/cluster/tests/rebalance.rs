@@ -53,6 +53,7 @@ async fn talk(mut devices: Vec<ResumableClient>, cluster: Arc<Cluster>) -> Vec<R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn rebalance_moves_sessions_to_new_nodes_without_loss_duplicates_or_reordering() {
     let mut cluster = start(1, USERS).await;
     let mut devices = Vec::new();

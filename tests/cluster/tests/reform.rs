@@ -77,10 +77,11 @@ async fn reformed(first: &mut Server, gone: &[&mut Server]) -> (String, [Resumab
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn reform_keeps_sessions_and_the_former_majority_rejoins_safely() {
     let mut cluster = nodes(3).await;
     let [first, second, third] = cluster.nodes.as_mut_slice() else {
-        return;
+        panic!("another number of nodes");
     };
     // This user logs in again on the surviving node. The session on the frozen node still exists
     // when that node returns.
@@ -130,10 +131,11 @@ fn address(node: &Server) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_new_node_joins_while_one_of_the_former_cluster_still_answers() {
     let mut cluster = nodes(3).await;
     let [first, second, third] = cluster.nodes.as_mut_slice() else {
-        return;
+        panic!("another number of nodes");
     };
     let _both = reformed(first, &[second, third]).await;
     // Replace the third node with one that has no cluster state and lists the other two as peers.

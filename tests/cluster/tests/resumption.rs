@@ -37,6 +37,7 @@ pub(crate) async fn until_delivered(devices: &mut [ResumableClient], count: usiz
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn stream_is_resumed_on_every_node_with_messages_in_flight_both_ways() {
     const ROUNDS: usize = 24;
     const MOVES: f64 = 24.0;
@@ -68,6 +69,7 @@ async fn stream_is_resumed_on_every_node_with_messages_in_flight_both_ways() {
 
 /// A request that outlived its connection would take the session from the client's next connection.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_resumption_is_cancelled_when_its_client_disconnects() {
     let cluster = nodes(3).await;
     let mut alice = ResumableClient::start(&cluster, 2, 0).await;
@@ -94,6 +96,7 @@ pub(crate) async fn resume_closed(devices: &mut [ResumableClient], servers: &[Se
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn graceful_shutdown_moves_sessions_without_loss_duplicates_or_reordering() {
     const USERS: usize = 150;
     const MESSAGES: usize = 30;
@@ -129,6 +132,7 @@ async fn graceful_shutdown_moves_sessions_without_loss_duplicates_or_reordering(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn node_that_is_drained_has_no_sessions_until_it_serves_again() {
     let cluster = nodes(3).await;
     let mut alice = ResumableClient::start(&cluster, 0, 0).await;
@@ -160,6 +164,7 @@ async fn node_that_is_drained_has_no_sessions_until_it_serves_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn streams_resume_after_a_full_cluster_restart() {
     const USERS: usize = 60;
     const MESSAGES: usize = 5;

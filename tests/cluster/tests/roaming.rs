@@ -71,6 +71,7 @@ async fn write(cluster: &Cluster, user: usize, to: usize, messages: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn messages_arrive_once_and_in_order_while_the_recipient_changes_nodes() {
     const MESSAGES: u32 = 500;
     // The recipient may be slow to log in, so its offline storage must have room for all messages.

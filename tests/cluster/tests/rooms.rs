@@ -80,6 +80,7 @@ async fn talk(speaker: &mut Client, listener: &mut Client, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn rooms_survive_a_node_crash_and_report_lost_occupants_xep_0045_s11_1() {
     let mut cluster = nodes(3).await;
     for node in &cluster.nodes {
@@ -109,6 +110,7 @@ async fn rooms_survive_a_node_crash_and_report_lost_occupants_xep_0045_s11_1() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn rooms_survive_a_graceful_shutdown_of_their_node() {
     let mut cluster = nodes(3).await;
     let [mut alice, mut bob, _carol] = join_all_rooms(&cluster).await;
@@ -121,6 +123,7 @@ async fn rooms_survive_a_graceful_shutdown_of_their_node() {
 /// After the failover, one node resends the old session's leave presence, and another the new
 /// session's join. They can reach the room in either order.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_client_that_logs_in_again_while_its_rooms_are_down_stays_in_them() {
     let mut cluster = nodes(3).await;
     for node in &cluster.nodes {
@@ -157,6 +160,7 @@ async fn a_client_that_logs_in_again_while_its_rooms_are_down_stays_in_them() {
 /// Sends numbered messages to all rooms and kills a node halfway. The surviving occupants get each message once and
 /// in order, and the archive has them all.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn room_messages_sent_during_a_crash_arrive_once_and_in_order() {
     const NUMBERS: usize = 40;
     let mut cluster = nodes(3).await;

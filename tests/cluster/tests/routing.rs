@@ -13,6 +13,7 @@ fn is_presence(element: &Element, from: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn messages_and_iq_requests_are_routed_between_all_nodes() {
     let cluster = nodes(3).await;
     let mut clients = Vec::new();
@@ -39,6 +40,7 @@ async fn messages_and_iq_requests_are_routed_between_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn presence_reaches_contacts_on_other_nodes() {
     let cluster = nodes(3).await;
     let mut alice = online(&cluster, 0, 1, "here").await;
@@ -100,6 +102,7 @@ async fn presence_reaches_contacts_on_other_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn offline_messages_are_delivered_on_any_node() {
     let cluster = nodes(3).await;
     let mut alice = online(&cluster, 0, 1, "here").await;
@@ -122,6 +125,7 @@ async fn offline_messages_are_delivered_on_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_resource_belongs_to_one_session_on_all_nodes() {
     let cluster = nodes(3).await;
     let mut first = online(&cluster, 0, 1, "phone").await;
@@ -138,6 +142,7 @@ async fn a_resource_belongs_to_one_session_on_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn concurrent_binds_of_one_resource_on_two_nodes_do_not_stall_rfc6120_s7_7_2_2() {
     let cluster = nodes(3).await;
     let log_in = |node: usize| cluster.nodes[node].log_in("user0", "desk");

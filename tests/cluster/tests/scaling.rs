@@ -134,6 +134,7 @@ async fn decommission(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn scaling_from_one_node_to_seven_and_back_loses_no_message() {
     let mut cluster = nodes(1).await;
     let balancer = LoadBalancer(watch::Sender::default());

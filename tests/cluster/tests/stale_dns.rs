@@ -69,6 +69,7 @@ async fn check(nodes: &[Server], from: usize, to: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn nodes_join_and_restart_while_dns_is_negative_stale_late_and_wrong() {
     let (redis, dns) = (
         Redis::start().unwrap(),
@@ -115,6 +116,7 @@ async fn nodes_join_and_restart_while_dns_is_negative_stale_late_and_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn another_deployment_with_the_same_store_neither_joins_nor_displaces_a_node() {
     let (redis, dns) = (
         Redis::start().unwrap(),

@@ -135,6 +135,7 @@ async fn join(client: &mut Client, nick: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn traces_span_two_nodes_and_contain_no_personal_data() {
     let (collector, extra) = Collector::start();
     let options = ServerOptions {
@@ -189,6 +190,7 @@ async fn traces_span_two_nodes_and_contain_no_personal_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn an_unreachable_collector_does_not_affect_clients() {
     // Bind without listening, which reserves the port and refuses connections.
     let held = TcpSocket::new_v4().unwrap();

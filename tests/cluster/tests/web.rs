@@ -15,6 +15,7 @@ async fn post(node: &Server, attributes: &str, payload: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn bosh_session_accepts_requests_on_any_node_xep_0124() {
     let cluster = Cluster::start(2, ServerOptions::default()).await.unwrap();
     let [first, second] = &cluster.nodes[..] else {
@@ -68,6 +69,7 @@ async fn log_in(node: &Server) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn page_reload_loses_no_message_and_large_requests_pass_on_any_node_xep_0124() {
     let options = ServerOptions {
         accounts: vec!["romeo".to_owned(), "juliet".to_owned()],
@@ -108,6 +110,7 @@ async fn page_reload_loses_no_message_and_large_requests_pass_on_any_node_xep_01
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn upload_is_served_by_all_nodes_and_deleted_with_its_account_xep_0363() {
     let options = ServerOptions {
         accounts: vec!["romeo".to_owned()],

@@ -1,4 +1,6 @@
 //! Runs all scenes, or those whose names contain one of the arguments.
+//!
+//! To a test runner such as cargo-nextest they are one test, because scenes share their servers.
 #![expect(
     clippy::print_stdout,
     reason = "prints each scene's result, like Rust's test harness"
@@ -9,7 +11,19 @@ use std::process::ExitCode;
 
 use rookery_conformance::SceneSuite;
 
+/// The name of the one test that a test runner sees.
+const TEST: &str = "all_scenes";
+
 fn main() -> ExitCode {
+    let has = |flag: &str| std::env::args().any(|argument| argument == flag);
+    // No scene is ignored.
+    if has("--ignored") {
+        return ExitCode::SUCCESS;
+    }
+    if has("--list") {
+        println!("{TEST}: test");
+        return ExitCode::SUCCESS;
+    }
     match run() {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -20,10 +34,22 @@ fn main() -> ExitCode {
     }
 }
 
+/// The arguments that are neither options of Rust's test harness nor their values.
+fn filters(mut arguments: impl Iterator<Item = String>) -> Vec<String> {
+    let mut filters = Vec::new();
+    while let Some(argument) = arguments.next() {
+        if ["--color", "--format", "--skip", "--test-threads"].contains(&argument.as_str()) {
+            arguments.next();
+        } else if !argument.starts_with('-') && argument != TEST {
+            filters.push(argument);
+        }
+    }
+    filters
+}
+
 /// Returns whether every scene passed.
 fn run() -> std::io::Result<bool> {
-    let is_filter = |argument: &String| !argument.starts_with("--");
-    let filters: Vec<_> = std::env::args().skip(1).filter(is_filter).collect();
+    let filters = filters(std::env::args().skip(1));
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenes");
     let suite = SceneSuite::find(&folder, &filters)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -49,5 +75,6 @@ fn run() -> std::io::Result<bool> {
         "\nscenes: {} passed, {failed} failed",
         outcomes.len() - failed
     );
-    Ok(failed == 0)
+    // A filter may be meant for another test binary, and match nothing here.
+    Ok(failed == 0 && !(outcomes.is_empty() && filters.is_empty()))
 }

@@ -139,6 +139,7 @@ async fn add_contact(client: &mut Client, number: u64) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn a_full_disk_fails_only_writes_and_the_server_recovers() {
     let disk = SmallDiskServer::start().await;
     fs::write(disk.filler(), vec![1; FILLER_BYTES]).unwrap();

@@ -104,7 +104,10 @@ async fn a_slow_reader_gets_its_backlog_on_relogin_and_delays_no_other_client() 
     let mut mercutio = available(&server, "mercutio", 0).await;
 
     let ((), longest) = join(flood(&mut romeo), talk(&mut benvolio, &mut mercutio)).await;
-    assert!(longest < MAX_LATENCY, "a message took {longest:?}");
+    assert!(
+        !rookery_testkit::exceeds_benchmark_limit(longest, MAX_LATENCY),
+        "a message took {longest:?}"
+    );
     let closed = "rookery_connections_closed_total{listener=\"c2s\",reason=\"slow_consumer\"}";
     server.until_metric(closed, 1.0).await.unwrap();
 

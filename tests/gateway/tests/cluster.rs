@@ -57,6 +57,7 @@ async fn check(client: &mut Client, proxy: &mut ScriptedSipProxy, mark: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn every_node_accepts_requests_and_subscriptions_outlive_their_node() {
     let mut proxy = ScriptedSipProxy::start().await;
     let (mut cluster, addresses) = start(&proxy).await;
@@ -98,6 +99,7 @@ async fn every_node_accepts_requests_and_subscriptions_outlive_their_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_drained_node_fails_the_health_check_and_still_answers_requests() {
     let mut proxy = ScriptedSipProxy::start().await;
     let (cluster, addresses) = start(&proxy).await;

@@ -192,6 +192,7 @@ async fn ports_are_limited_and_only_their_owner_closes_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn the_owner_may_be_connected_to_any_node() {
     let cluster = Cluster::start(3, options(20)).await.unwrap();
     for node in &cluster.nodes {

@@ -20,6 +20,7 @@ fn relays(port: &str, name: &str, password: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn coturn_accepts_the_issued_turn_credentials_xep_0215() {
     let port = free_address().unwrap().port().to_string();
     let mut turn = Command::new("turnserver");

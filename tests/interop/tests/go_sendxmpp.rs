@@ -48,16 +48,19 @@ async fn sends(direct: bool) {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn sends_a_message_over_starttls() {
     sends(false).await;
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn sends_a_message_over_direct_tls() {
     sends(true).await;
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn finds_the_upload_service_and_sends_a_file_xep_0363() {
     let fixture = InteropFixture::start().await;
     let mut juliet = fixture.server.log_in("juliet", "balcony").await.unwrap();
@@ -78,6 +81,7 @@ async fn finds_the_upload_service_and_sends_a_file_xep_0363() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn rejects_a_certificate_from_an_untrusted_ca() {
     let fixture = InteropFixture::start().await;
     for direct in [false, true] {
@@ -91,6 +95,7 @@ async fn rejects_a_certificate_from_an_untrusted_ca() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn listen_mode_sends_presence_and_prints_incoming_messages() {
     let fixture = InteropFixture::start().await;
     // A second resource watches for go-sendxmpp's presence. It must be available to receive it.

@@ -15,7 +15,7 @@ fn scene(fixture: &InteropFixture, script: &str, scene: &str, service: &str) -> 
     let libraries = manifest.join("../../target/node/package.json");
     assert!(
         libraries.exists(),
-        "the libraries are not installed in target/node: `.ci/setup test` does it, and `make test` runs that"
+        "the libraries are not installed in target/node: run `make test-interop`"
     );
     let mut command = Command::new("node");
     command
@@ -54,6 +54,7 @@ fn bosh(fixture: &InteropFixture) -> String {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn xmpp_js_resumes_its_stream_over_websocket_rfc7395_s3_6() {
     let fixture = InteropFixture::with_https(Some(free_address().unwrap())).await;
     let port = fixture.https.unwrap().port();
@@ -63,6 +64,7 @@ async fn xmpp_js_resumes_its_stream_over_websocket_rfc7395_s3_6() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn strophe_js_chats_over_websocket_and_bosh() {
     let fixture = InteropFixture::start().await;
     play_at(&fixture, "strophe.mjs", "talk", &websocket(&fixture));
@@ -70,6 +72,7 @@ async fn strophe_js_chats_over_websocket_and_bosh() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn stanza_js_chats_over_websocket_and_bosh() {
     // Use a new server each time: stanza.js exits without acknowledging, so its messages would be redelivered.
     for service in [websocket, bosh] {
@@ -79,6 +82,7 @@ async fn stanza_js_chats_over_websocket_and_bosh() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn a_browser_user_logs_in_chats_and_uploads_an_image() {
     let fixture = InteropFixture::start().await;
     // Load the page from `localhost`. Upload URLs use 127.0.0.1, so the uploads are cross-origin requests.
@@ -87,6 +91,7 @@ async fn a_browser_user_logs_in_chats_and_uploads_an_image() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn a_support_engineer_clicks_through_the_console() {
     let mut fixture = InteropFixture::start().await;
     let made = fixture
@@ -111,24 +116,28 @@ async fn a_support_engineer_clicks_through_the_console() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn logs_in_with_sasl2_and_reconnects_with_a_fast_token() {
     let fixture = InteropFixture::start().await;
     play(&fixture, "login.mjs", "in_one_step");
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn pages_through_the_message_archive() {
     let fixture = InteropFixture::start().await;
     play(&fixture, "archive.mjs", "pages");
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn receives_carbons_from_its_other_device() {
     let fixture = InteropFixture::start().await;
     play(&fixture, "devices.mjs", "carbons");
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn resumes_its_stream_after_being_killed() {
     let fixture = InteropFixture::start().await;
     play(&fixture, "devices.mjs", "killed");
@@ -136,6 +145,7 @@ async fn resumes_its_stream_after_being_killed() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn push_notifications_reach_a_slixmpp_component() {
     let fixture = InteropFixture::start().await;
     let mut service = ChildProcess::start(&mut slixmpp::scene(&fixture, "component.py", "is_told"));

@@ -1,5 +1,5 @@
 //! Third-party clients against a real server process: each logs in, exchanges presence, and sends and receives
-//! messages. The tests of a client fail if it is not installed; `.ci/setup test` installs them all.
+//! messages. The tests of a client fail if it is not installed; `make test-interop` installs them all.
 
 #![cfg(test)]
 

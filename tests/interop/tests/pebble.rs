@@ -1,12 +1,13 @@
 //! ACME tests with the test CA Pebble, and a DNS server that resolves every name to 127.0.0.1.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use rookery_testkit::{
     Client, Server, ServerOptions, TestCertificateAuthority, TestTlsConnector, free_address,
+    program,
 };
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -14,11 +15,6 @@ use tokio::time::{Instant, sleep};
 use crate::process::ChildProcess;
 
 const ISSUED: &str = "new certificate issued";
-
-/// Path of a Pebble binary, which `.ci/setup test` builds where it can.
-fn program(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../target/pebble/{name}"))
-}
 
 /// Writes Pebble's configuration. It validates HTTP-01 challenges at `http_port`.
 fn configure(home: &Path, directory: &str, http_port: u16) {
@@ -46,16 +42,12 @@ struct Pebble {
 }
 
 impl Pebble {
-    /// Starts a CA that validates challenges at `http_port`. Returns `None` if Pebble is not installed.
-    fn start(http_port: u16) -> Option<Self> {
-        if !program("pebble").exists() {
-            eprintln!("skipped: there is no pebble (docs/development/testing.md)");
-            return None;
-        }
+    /// Starts a CA that validates challenges at `http_port`.
+    fn start(http_port: u16) -> Self {
         let home = tempfile::tempdir().unwrap();
         let [directory, names, management] = [(); 3].map(|()| free_address().unwrap());
         configure(home.path(), &directory.to_string(), http_port);
-        let mut name_server = Command::new(program("pebble-challtestsrv"));
+        let mut name_server = Command::new(program("pebble-challtestsrv").unwrap());
         name_server.args(["-http01=", "-https01=", "-tlsalpn01=", "-doh="]);
         name_server.args([
             format!("-dnsserver={names}"),
@@ -63,16 +55,16 @@ impl Pebble {
         ]);
         name_server.arg("-defaultIPv6=");
         let name_server = ChildProcess::start(&mut name_server);
-        let mut authority = Command::new(program("pebble"));
+        let mut authority = Command::new(program("pebble").unwrap());
         authority.args(["-config", "config.json", "-dnsserver", &names.to_string()]);
         authority.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0")]);
         let mut authority = ChildProcess::start(authority.current_dir(home.path()));
         authority.until("Listening on");
-        Some(Self {
+        Self {
             home,
             directory: format!("https://localhost:{}/dir", directory.port()),
             _processes: [name_server, authority],
-        })
+        }
     }
 
     /// Starts a server that gets its certificate from this Pebble CA, serves HTTP at `http`, and keeps its data in
@@ -109,11 +101,10 @@ async fn log_line(server: &Server, text: &str, count: usize) -> String {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn the_server_obtains_and_presents_an_acme_certificate_rfc_8555_section_8_3() {
     let (http, data) = (free_address().unwrap(), tempfile::tempdir().unwrap());
-    let Some(pebble) = Pebble::start(http.port()) else {
-        return;
-    };
+    let pebble = Pebble::start(http.port());
     let server = pebble.server(http, data.path(), &["romeo"]).await;
     let issued = log_line(&server, ISSUED, 1).await;
     assert!(issued.contains("xn--mller-kva.example"), "{issued}");
@@ -138,13 +129,10 @@ async fn the_server_obtains_and_presents_an_acme_certificate_rfc_8555_section_8_
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn the_certificate_is_renewed_only_when_due_or_the_ca_changes_rfc_9773() {
     let (http, data) = (free_address().unwrap(), tempfile::tempdir().unwrap());
-    let (Some(staging), Some(production)) =
-        (Pebble::start(http.port()), Pebble::start(http.port()))
-    else {
-        return;
-    };
+    let (staging, production) = (Pebble::start(http.port()), Pebble::start(http.port()));
     let server = staging.server(http, data.path(), &[]).await;
     log_line(&server, ISSUED, 1).await;
     server.replace(None).await.unwrap();
@@ -169,11 +157,10 @@ async fn the_certificate_is_renewed_only_when_due_or_the_ca_changes_rfc_9773() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn the_log_gives_the_reason_for_a_failed_validation_rfc_8555_section_8() {
     let [http, closed] = [(); 2].map(|()| free_address().unwrap());
-    let Some(pebble) = Pebble::start(closed.port()) else {
-        return;
-    };
+    let pebble = Pebble::start(closed.port());
     let data = tempfile::tempdir().unwrap();
     let server = pebble.server(http, data.path(), &[]).await;
     let failed = log_line(&server, "certificate order failed", 1).await;

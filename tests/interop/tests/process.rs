@@ -38,7 +38,9 @@ impl ChildProcess {
         // end of the output.
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let mut child = started.unwrap_or_else(|error| match error.kind() {
-            ErrorKind::NotFound => panic!("{name} is not installed: `.ci/setup test` installs it"),
+            ErrorKind::NotFound => {
+                panic!("{name} is not installed: `make test-interop` installs it")
+            }
             _ => panic!("{name} does not start: {error}"),
         });
         let (sender, output) = channel();

@@ -48,6 +48,7 @@ fn profanity(fixture: &InteropFixture, authority: &Path) -> ChildProcess {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn logs_in_subscribes_and_exchanges_messages() {
     let fixture = InteropFixture::start().await;
     let mut juliet = fixture.server.log_in("juliet", "balcony").await.unwrap();
@@ -97,6 +98,7 @@ async fn logs_in_subscribes_and_exchanges_messages() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn sends_a_file_to_a_friend_xep_0363() {
     let fixture = InteropFixture::start().await;
     let mut juliet = fixture.server.log_in("juliet", "balcony").await.unwrap();
@@ -130,6 +132,7 @@ async fn sends_a_file_to_a_friend_xep_0363() {
 }
 
 #[tokio::test]
+#[ignore = "interop tier"]
 async fn rejects_a_certificate_from_an_untrusted_ca() {
     let fixture = InteropFixture::start().await;
     let mut romeo = profanity(&fixture, &fixture.other_authority());

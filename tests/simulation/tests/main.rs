@@ -1,7 +1,8 @@
 //! Deterministic simulation: runs the server's real account actors and sessions on one thread with a paused clock.
 //!
 //! A seed decides what clients do and which faults occur, so one seed is one run. The server's guarantees must hold
-//! throughout. `SIMULATION_SEED=N` executes one run and prints its events. `SIMULATION_SEEDS=N` executes that many
+//! throughout. `SIMULATION_SEED=N` executes one run of the test `guarantees_hold` and prints its events.
+//! `SIMULATION_SEEDS=N` executes that many
 //! runs, starting at `SIMULATION_FIRST`.
 //!
 //! * [`simulator`]: drives the clients and injects faults
@@ -48,7 +49,8 @@ use crate::mutant::Mutant;
 use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;
 
-/// Default number of generated runs.
+/// Number of generated runs in `make test`, and in the stress tier.
+const QUICK_RUNS: u64 = 300;
 const DEFAULT_RUNS: u64 = 5_000;
 
 /// Each mutant must be detected within this many runs.
@@ -134,7 +136,7 @@ async fn unless_spinning(run: impl Future<Output = ()>) -> bool {
     reason = "the developer selects the seeds through the environment"
 )]
 fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
+    std::env::var(name).ok().map(|it| it.parse().expect(name))
 }
 
 /// Executes the runs of these seeds on two threads.
@@ -159,6 +161,13 @@ fn run_seeds(seeds: &Range<u64>) -> (Vec<String>, HazardCounts) {
 }
 
 #[test]
+fn the_first_seeds_violate_no_guarantee() {
+    let (violations, _) = run_seeds(&(0..QUICK_RUNS));
+    assert_eq!(violations, [""; 0], "SIMULATION_SEED=N replays one");
+}
+
+#[test]
+#[ignore = "stress tier"]
 fn guarantees_hold_under_random_faults() {
     if let Some(seed) = env_number("SIMULATION_SEED") {
         return assert_eq!(run_seed(seed, None, true).violation, None);
@@ -187,6 +196,7 @@ fn guarantees_hold_under_random_faults() {
 }
 
 #[test]
+#[ignore = "stress tier"]
 fn every_mutant_is_detected() {
     let find = |mutant: Mutant| {
         (0..MAX_RUNS_PER_MUTANT).find_map(|seed| run_seed(seed, Some(mutant), false).violation)

@@ -35,8 +35,7 @@ Some metrics exist only in some setups:
 - with PostgreSQL: those that begin with `rookery_postgres_`;
 - with the embedded store: most of those that begin with `rookery_message_log_`.
 
-The *store* is the database. A node *drains* when it hands its sessions to other nodes, usually before it stops. In metric names, `sm` stands
-for stream management (XEP-0198). The [glossary](../architecture/overview.md#words) has the other terms.
+In metric names, `sm` stands for stream management (XEP-0198). The [glossary](../architecture/overview.md#words) has the other terms.
 
 | metric | type | labels | description |
 |---|---|---|---|

@@ -181,6 +181,7 @@ print("".join(map(reads, documents)), end="")
     }
 
     #[test]
+    #[ignore = "interop tier"]
     fn parser_accepts_exactly_the_names_that_expat_accepts() {
         let documents: Vec<String> = boundary_chars()
             .flat_map(|c| {

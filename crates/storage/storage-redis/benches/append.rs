@@ -36,13 +36,9 @@ struct BenchRedis {
 
 impl BenchRedis {
     fn start(of: Option<u16>) -> Self {
-        let port = std::net::TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap()
-            .port();
+        let port = rookery_testkit::free_address().unwrap().port();
         let directory = tempfile::tempdir().unwrap();
-        let mut command = Command::new(Redis::program());
+        let mut command = Command::new(Redis::program().unwrap());
         command.args([
             "--port",
             &port.to_string(),

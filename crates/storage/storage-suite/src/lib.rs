@@ -22,10 +22,12 @@ use rookery_storage::{ScramCredentials, ScramKeys};
 ///
 /// The argument is an async closure that creates an empty store. Its result must dereference to a
 /// [`AccountDataStore`](rookery_storage::AccountDataStore), so it can also own resources such as a temporary directory.
+///
+/// An attribute before the argument, such as `#[ignore]`, applies to each test.
 #[macro_export]
 macro_rules! store_suite {
-    ($make:expr) => {
-        $crate::store_suite! { @ $make, accounts:
+    (#[$attribute:meta] $make:expr) => {
+        $crate::store_suite! { @ #[$attribute] $make, accounts:
             a_new_account_has_its_credentials
             creating_an_existing_account_changes_nothing
             account_creation_results_are_in_request_order
@@ -36,7 +38,7 @@ macro_rules! store_suite {
             accounts_are_listed_by_host_in_pages
             wildcards_in_account_names_are_literal
         }
-        $crate::store_suite! { @ $make, rosters:
+        $crate::store_suite! { @ #[$attribute] $make, rosters:
             there_is_no_roster_without_an_account
             a_new_account_has_an_empty_roster
             every_roster_item_field_is_stored
@@ -49,7 +51,7 @@ macro_rules! store_suite {
             items_are_in_the_order_of_their_jids
             rosters_of_different_accounts_are_isolated
         }
-        $crate::store_suite! { @ $make, data:
+        $crate::store_suite! { @ #[$attribute] $make, data:
             records_are_loaded_with_the_account
             writing_a_record_replaces_the_previous_one
             records_are_read_by_kind_and_name
@@ -62,13 +64,17 @@ macro_rules! store_suite {
             search_terms_are_removed_with_their_record
         }
     };
-    (@ $make:expr, $area:ident: $($rule:ident)+) => {$(
+    (@ #[$attribute:meta] $make:expr, $area:ident: $($rule:ident)+) => {$(
         #[tokio::test]
+        #[$attribute]
         async fn $rule() {
             let store = ($make)().await;
             $crate::$area::$rule(&*store).await.unwrap();
         }
     )+};
+    ($make:expr) => {
+        $crate::store_suite!(#[cfg(test)] $make);
+    };
 }
 
 /// Parses a JID that is known to be valid.

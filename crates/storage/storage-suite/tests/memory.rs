@@ -5,7 +5,7 @@ use rookery_storage::message_log::MemoryMessageLog;
 use rookery_storage_suite::backup::BackupStoreUnderTest;
 
 rookery_storage_suite::store_suite!(async || Box::new(MemoryStore::new()));
-rookery_storage_suite::store_suite! { @ async || Box::new(MemoryStore::new()), claims:
+rookery_storage_suite::store_suite! { @ #[cfg(test)] async || Box::new(MemoryStore::new()), claims:
     the_first_claim_wins
     a_released_claim_is_free
     an_announcement_holds_until_it_is_replaced_or_expires

@@ -1,6 +1,6 @@
 //! Lists all kinds of account record, so that the tests of backup, deletion and upgrade must cover each new kind.
 //!
-//! A debug build of the embedded store refuses to write a kind that is not listed, and `crates/server/tests/all_data`
+//! A debug build of the embedded store refuses to write a kind that is not listed, and `crates/server/tests/server/all_data`
 //! fails until its fixture has a record of each listed kind.
 
 /// Every kind of record that the server stores.

@@ -3,12 +3,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use rookery_testkit::{
     ClientError, Cluster, NamespacedTestNetwork, Postgres, Server, ServerOptions, SharedStore,
+    previous_release,
 };
 use tokio::time::{Instant, sleep};
 
@@ -27,7 +28,7 @@ const CRASH_FAILOVER: Duration = Duration::from_secs(10);
 /// Duration of normal traffic before and after the fault.
 const STEADY_PERIOD: Duration = Duration::from_secs(3);
 
-/// Pause between two node restarts in a rolling upgrade.
+/// Pause between two node restarts in a rollout.
 const ROLLOUT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The kinds of recipient that use stream management.
@@ -46,7 +47,9 @@ enum NodeFault {
     Freeze(u64),
     /// The node is partitioned from the other nodes, and optionally from the store.
     Partition { seconds: u64, from_store: bool },
-    /// Rolling upgrade: each node in turn shuts down gracefully and restarts on its data with another binary.
+    /// Rolling restart: each node in turn shuts down gracefully and restarts on its data.
+    Restart,
+    /// The nodes start on the previous release, are upgraded in turn, and are then rolled back in turn.
     Upgrade,
     /// The PostgreSQL primary is killed, and its synchronous standby is promoted.
     DatabaseFailover,
@@ -93,37 +96,20 @@ impl NodeFault {
                 new_standby = Some(standby.add_synchronous_standby().unwrap());
                 sleep(STEADY_PERIOD).await;
             }
+            Self::Restart => roll(cluster, None, round).await,
             Self::Upgrade => {
-                for program in binaries() {
-                    roll(cluster, program.as_deref(), round).await;
-                }
+                roll(cluster, None, round).await;
+                roll(cluster, Some(&previous_release().unwrap()), round).await;
             }
         }
         println!("{self:?} of node {node} took {:?}", begin.elapsed());
         new_standby
     }
 
-    /// Creates the private network that the fault needs, if any. The outer `None` means that the test must be skipped.
-    #[expect(clippy::option_option, reason = "most faults take no network")]
-    fn network(self) -> Option<Option<NamespacedTestNetwork>> {
-        if !matches!(self, Self::Partition { .. }) {
-            return Some(None);
-        }
-        match NamespacedTestNetwork::new() {
-            Ok(network) => Some(Some(network)),
-            Err(error) => {
-                eprintln!("skipped: a private network needs root and Linux: {error}");
-                None
-            }
-        }
-    }
-
     /// Starts three nodes on the store that the fault needs, and waits until all are voters.
-    async fn cluster(
-        self,
-        network: Option<NamespacedTestNetwork>,
-        options: ServerOptions,
-    ) -> Cluster {
+    async fn cluster(self, options: ServerOptions) -> Cluster {
+        let is_partition = matches!(self, Self::Partition { .. });
+        let network = is_partition.then(|| NamespacedTestNetwork::new().unwrap());
         let cluster = if self == NodeFault::DatabaseFailover {
             let store = SharedStore::replicated_postgres().unwrap();
             Cluster::start_on(store, network, 3, options).await.unwrap()
@@ -141,31 +127,35 @@ impl NodeFault {
     fn is_long(self) -> bool {
         match self {
             Self::Crash => true,
-            Self::Upgrade | Self::DatabaseFailover => false,
+            Self::Restart | Self::Upgrade | Self::DatabaseFailover => false,
             Self::Freeze(seconds) | Self::Partition { seconds, .. } => seconds > 10,
         }
     }
 }
 
-/// The older binary named by `LEDGER_FORMER`, if set.
-fn older_binary() -> Option<PathBuf> {
-    std::env::var_os("LEDGER_FORMER").map(PathBuf::from)
+/// The version that a node reports in its metrics.
+async fn version(server: &Server) -> String {
+    let (_, metrics) = server.get("/metrics").await.unwrap();
+    let (_, info) = metrics.split_once("\nrookery_build_info{").unwrap();
+    let labels = info.split_once('}').unwrap().0;
+    let version = labels.split(',').find_map(|it| it.strip_prefix("version="));
+    version.unwrap().trim_matches('"').to_owned()
 }
 
-/// The binaries to roll out in order: this workspace's (`None`), then the older one again if there is one.
-fn binaries() -> Vec<Option<PathBuf>> {
-    let back = older_binary().map(Some);
-    std::iter::once(None).chain(back).collect()
-}
-
-/// Restarts the nodes in turn with this binary, as a `StatefulSet` does.
+/// Restarts the nodes in turn with this binary (by default this workspace's), as a `StatefulSet` does.
 async fn roll(cluster: &Cluster, program: Option<&Path>, round: &Round<'_>) {
     for (node, server) in cluster.nodes.iter().enumerate().rev() {
         let begin = Instant::now();
         round.excluded.set(Some(node));
         server.replace(program).await.unwrap();
         round.excluded.set(None);
-        println!("node {node} runs {program:?} after {:?}", begin.elapsed());
+        let version = version(server).await;
+        println!("node {node} runs {version} after {:?}", begin.elapsed());
+        assert_eq!(
+            version == env!("CARGO_PKG_VERSION"),
+            program.is_none(),
+            "{version}"
+        );
         sleep(ROLLOUT_PAUSE).await;
     }
 }
@@ -187,13 +177,10 @@ async fn survives(fault: NodeFault, node: usize) {
         // Raise the offline message limit: clients of a frozen node stay offline for long, and
         // messages beyond the limit would only be archived.
         extra: "[auth]\niterations = 4096\n[router]\noffline_messages = 100000\n".to_owned(),
-        program: older_binary(),
+        program: (fault == NodeFault::Upgrade).then(|| previous_release().unwrap()),
         ..ServerOptions::default()
     };
-    let Some(network) = fault.network() else {
-        return;
-    };
-    let cluster = fault.cluster(network, options).await;
+    let cluster = fault.cluster(options).await;
     let round = Round {
         servers: cluster.nodes.iter().collect(),
         next: Cell::new(0),
@@ -238,27 +225,32 @@ async fn survives(fault: NodeFault, node: usize) {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn acknowledged_messages_survive_the_loss_of_a_follower() {
     survives(NodeFault::Crash, 2).await;
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn acknowledged_messages_survive_the_loss_of_the_leader() {
     survives(NodeFault::Crash, 0).await;
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn acknowledged_messages_survive_a_short_leader_freeze() {
     survives(NodeFault::Freeze(5), 0).await;
 }
 
 /// Set `LEDGER_FREEZE=60` for a longer freeze.
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn acknowledged_messages_survive_a_long_leader_freeze() {
     survives(NodeFault::Freeze(env_number("LEDGER_FREEZE", 20) as u64), 0).await;
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn acknowledged_messages_survive_a_leader_partitioned_from_its_peers() {
     let (seconds, from_store) = (20, false);
     survives(
@@ -272,6 +264,7 @@ async fn acknowledged_messages_survive_a_leader_partitioned_from_its_peers() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn acknowledged_messages_survive_a_leader_partitioned_from_peers_and_store() {
     let (seconds, from_store) = (20, true);
     survives(
@@ -285,12 +278,19 @@ async fn acknowledged_messages_survive_a_leader_partitioned_from_peers_and_store
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn acknowledged_messages_survive_a_postgresql_failover() {
     survives(NodeFault::DatabaseFailover, 0).await;
 }
 
-/// With `LEDGER_FORMER=/path/to/rookery`, the nodes start on that binary, upgrade to this one, and roll back.
 #[tokio::test]
-async fn acknowledged_messages_survive_a_rolling_upgrade_to_a_new_version() {
+#[ignore = "cluster tier"]
+async fn acknowledged_messages_survive_a_rolling_restart() {
+    survives(NodeFault::Restart, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "upgrade tier"]
+async fn acknowledged_messages_survive_a_rolling_upgrade_and_its_rollback() {
     survives(NodeFault::Upgrade, 0).await;
 }

@@ -269,11 +269,13 @@ fn assert_complete(pairs: &[PairLedger]) -> (u64, u64) {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn acknowledged_messages_survive_kill_9() {
     assert_survived_kills(&play(LedgerPlan::default()).await);
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn messages_and_streams_survive_a_graceful_restart() {
     let plan = LedgerPlan {
         signal: "TERM",
@@ -286,6 +288,7 @@ async fn messages_and_streams_survive_a_graceful_restart() {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn acknowledged_messages_survive_power_loss() {
     let plan = LedgerPlan {
         disk: Some(SimulatedDisk::new().unwrap()),
@@ -295,6 +298,7 @@ async fn acknowledged_messages_survive_power_loss() {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn acknowledged_messages_survive_power_loss_without_an_archive() {
     let plan = LedgerPlan {
         extra: "[archive]\nenabled = false\n",
@@ -306,6 +310,7 @@ async fn acknowledged_messages_survive_power_loss_without_an_archive() {
 
 /// Without an archive and stream management, a message is stored only if its recipient does not take it.
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn unstored_messages_keep_their_order_when_the_recipient_logs_out() {
     let plan = LedgerPlan {
         extra: "[archive]\nenabled = false\n",
@@ -319,6 +324,7 @@ async fn unstored_messages_keep_their_order_when_the_recipient_logs_out() {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn acknowledged_messages_survive_on_a_slow_disk() {
     let plan = LedgerPlan {
         disk: Some(
@@ -332,6 +338,7 @@ async fn acknowledged_messages_survive_on_a_slow_disk() {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn acknowledged_messages_survive_a_temporarily_full_disk() {
     let plan = LedgerPlan {
         disk: Some(SimulatedDisk::new().unwrap()),
@@ -345,6 +352,7 @@ async fn acknowledged_messages_survive_a_temporarily_full_disk() {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn acknowledged_messages_survive_frequent_disconnects() {
     let plan = LedgerPlan {
         disk: Some(SimulatedDisk::new().unwrap()),
@@ -355,6 +363,7 @@ async fn acknowledged_messages_survive_frequent_disconnects() {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn acknowledged_messages_reach_recipients_that_never_acknowledge() {
     let plan = LedgerPlan {
         kind: |_| RecipientKind::NeverAcks,
@@ -365,6 +374,7 @@ async fn acknowledged_messages_reach_recipients_that_never_acknowledge() {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn the_ledger_detects_message_loss_on_a_disk_that_does_not_sync() {
     let plan = LedgerPlan {
         rounds: 3,

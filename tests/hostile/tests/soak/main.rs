@@ -4,8 +4,7 @@
 //! stream resumption (XEP-0198), the archive, carbons and push.
 //!
 //! The default run takes 75 seconds. For a long run, use
-//! `SOAK_MINUTES=30 cargo test --release --package rookery-hostile --test soak -- --nocapture`, after
-//! `cargo build --release --package rookery-server`.
+//! `SOAK_MINUTES=30 cargo test --release --package rookery-hostile --test soak -- --ignored --nocapture`.
 
 #![cfg(test)]
 
@@ -118,6 +117,7 @@ async fn assert_no_leaks(soak: &SoakContext, descriptors: usize) {
 }
 
 #[tokio::test]
+#[ignore = "stress tier"]
 async fn memory_descriptors_and_latency_stay_stable_under_mixed_load() {
     let server = server().await;
     server

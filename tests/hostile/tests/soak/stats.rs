@@ -3,12 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use rookery_testkit::Server;
+use rookery_testkit::{Server, exceeds_benchmark_limit};
 
 /// Factor by which memory use may grow after the warm-up. `GROWTH_KIB` is allowed on top.
 const GROWTH: f64 = 1.05;
 const GROWTH_KIB: f64 = 6.0 * 1024.0;
-/// Factor by which latency may grow. `SLOWER_MS` is allowed on top. Both are generous, because the machine may be busy.
+/// Factor by which latency may grow in a benchmark run. `SLOWER_MS` is allowed on top.
 const SLOWER: f64 = 3.0;
 const SLOWER_MS: f64 = 200.0;
 
@@ -106,8 +106,10 @@ impl SoakStats {
         );
         let p99 = |windows: &[WindowSample]| median(windows, |it| it.p99_ms);
         let (before, after) = (p99(early), p99(late));
+        let [latency, limit] =
+            [after, before * SLOWER + SLOWER_MS].map(|ms| Duration::from_secs_f64(ms / 1000.0));
         assert!(
-            after <= before * SLOWER + SLOWER_MS,
+            !exceeds_benchmark_limit(latency, limit),
             "{before} ms became {after} ms"
         );
     }

@@ -10,8 +10,8 @@ use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;
 use crate::{env_number, run};
 
-/// Number of seeds that each scenario runs with.
-const SEEDS_PER_SCENARIO: u64 = 50;
+/// Number of seeds that each scenario runs with in `make test`. The stress tier sets `SIMULATION_SEEDS` to 50.
+const SEEDS_PER_SCENARIO: u64 = 10;
 
 const CHAT: SimulationSetup = SimulationSetup {
     nodes: 3,

@@ -25,6 +25,7 @@ impl Drop for Process {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn an_absent_server_gives_temporary_errors_until_it_returns() {
     let mut server = Postgres::start().unwrap();
     server.stop();
@@ -49,6 +50,7 @@ async fn an_absent_server_gives_temporary_errors_until_it_returns() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn appends_keep_their_order_while_the_queue_is_full_and_closing_writes_them() {
     let fixture = Fixture::new().await;
     let config = PostgresConfig {
@@ -77,6 +79,7 @@ async fn appends_keep_their_order_while_the_queue_is_full_and_closing_writes_the
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn a_rotated_password_is_read_from_its_file_and_never_shown() {
     let mut server = Postgres::start().unwrap();
     server
@@ -140,6 +143,7 @@ fn require_tls(server: &mut Postgres, authority: &TestCertificateAuthority) {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn tls_verifies_the_authority_and_the_name_and_never_falls_back() {
     let mut server = Postgres::start().unwrap();
     let (directory, port) = (tempfile::tempdir().unwrap(), server.address.port());
@@ -198,6 +202,7 @@ async fn tls_verifies_the_authority_and_the_name_and_never_falls_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn everything_works_through_pgbouncer_in_transaction_mode() {
     let (server, port) = (Postgres::start().unwrap(), free_address().unwrap().port());
     server
@@ -215,7 +220,7 @@ async fn everything_works_through_pgbouncer_in_transaction_mode() {
         users.display()
     );
     fs::write(&settings, text).unwrap();
-    let mut command = Postgres::command("/usr/sbin/pgbouncer").unwrap();
+    let mut command = Postgres::command(rookery_testkit::program("pgbouncer").unwrap()).unwrap();
     let _pooler = Process(command.arg(settings).stderr(Stdio::null()).spawn().unwrap());
     let config = PostgresConfig {
         url: format!("postgresql://rookery@127.0.0.1:{port}/rookery"),

@@ -36,6 +36,7 @@ async fn replicated() -> (Postgres, Postgres, Arc<PostgresStore>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn without_a_standby_writes_are_refused_and_reads_continue() {
     let fixture = Fixture::new().await;
     let config = PostgresConfig {
@@ -62,6 +63,7 @@ async fn without_a_standby_writes_are_refused_and_reads_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_stalled_commit_is_a_fault_and_is_not_acknowledged_when_the_standby_is_unlisted() {
     let (primary, standby, store) = replicated().await;
     store.append(vec![message(&romeo(), START)]).await.unwrap();
@@ -92,6 +94,7 @@ async fn a_stalled_commit_is_a_fault_and_is_not_acknowledged_when_the_standby_is
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn the_retry_of_a_cancelled_commit_waits_for_the_standby_too() {
     let (primary, standby, store) = replicated().await;
     store.append(vec![message(&romeo(), START)]).await.unwrap();
@@ -162,11 +165,13 @@ async fn survives_failover(signal: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn no_message_is_lost_or_repeated_when_the_primary_is_killed() {
     survives_failover("KILL").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn no_message_is_lost_or_repeated_when_the_primary_freezes() {
     survives_failover("STOP").await;
 }

@@ -156,6 +156,7 @@ pub(crate) async fn compare_with_memory(store: &PostgresStore, seed: u8, dedup_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn random_operations_match_the_in_memory_log_while_maintenance_runs() {
     let fixture = Fixture::new().await;
     // Maintenance expires the deduplication ids of these old messages, so use no duplicates.

@@ -35,6 +35,7 @@ async fn expire_before(fixture: &Fixture, account: &BareJid, now: u64) {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn a_login_and_a_page_do_not_touch_other_partitions() {
     let fixture = Fixture::new().await;
     fill(&fixture, &romeo(), 6).await;
@@ -71,6 +72,7 @@ async fn a_login_and_a_page_do_not_touch_other_partitions() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn expired_partitions_are_dropped_and_undelivered_messages_survive() {
     let fixture = Fixture::new().await;
     let mut waiting = message(&romeo(), START - 1);
@@ -97,6 +99,7 @@ async fn expired_partitions_are_dropped_and_undelivered_messages_survive() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn a_host_with_longer_retention_keeps_its_messages_and_no_others() {
     let (fixture, juliet) = (
         Fixture::new().await,
@@ -113,6 +116,7 @@ async fn a_host_with_longer_retention_keeps_its_messages_and_no_others() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn erasure_deletes_every_row_even_if_it_is_expired_or_interrupted() {
     let fixture = Fixture::new().await;
     let rows = "SELECT (SELECT count(*) FROM rookery.archive) + (SELECT count(*) FROM rookery.deduplication_ids)
@@ -133,6 +137,7 @@ async fn erasure_deletes_every_row_even_if_it_is_expired_or_interrupted() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn the_length_of_partitions_can_be_changed() {
     let (fixture, mut expected) = (Fixture::new().await, Vec::new());
     for (days, day) in [(7, 10), (30, 20), (30, 29), (1, 31), (255, 33), (7, 400)] {
@@ -148,6 +153,7 @@ async fn the_length_of_partitions_can_be_changed() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn a_search_reads_only_likely_matches_and_messages_without_a_word_filter() {
     let fixture = Fixture::new().await;
     fill(&fixture, &romeo(), 3).await;

@@ -8,6 +8,7 @@ use rookery_testkit::Postgres;
 use crate::fixture::{DAY, Fixture, START, archived, config, message, open, romeo, until_healthy};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn nodes_that_start_together_migrate_once() {
     let server = Postgres::start().unwrap();
     server
@@ -24,6 +25,7 @@ async fn nodes_that_start_together_migrate_once() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn a_role_that_owns_nothing_works_once_an_administrator_has_applied_the_schema() {
     let server = Postgres::start().unwrap();
     server
@@ -55,6 +57,7 @@ async fn a_role_that_owns_nothing_works_once_an_administrator_has_applied_the_sc
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn a_newer_schema_stops_a_starting_node_but_not_a_running_one() {
     let mut fixture = Fixture::new().await;
     fixture.sql("INSERT INTO rookery.schema_versions VALUES (1000)");
@@ -68,6 +71,7 @@ async fn a_newer_schema_stops_a_starting_node_but_not_a_running_one() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn a_running_node_creates_a_dropped_schema_again() {
     let fixture = Fixture::new().await;
     fixture.sql("DROP SCHEMA rookery CASCADE");

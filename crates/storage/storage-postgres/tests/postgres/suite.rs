@@ -21,10 +21,10 @@ impl Fixture {
     }
 }
 
-rookery_storage_suite::message_log_suite!(Fixture::new);
-rookery_storage_suite::store_suite!(Fixture::new);
-rookery_storage_suite::backup_suite!(Fixture::new);
-rookery_storage_suite::store_suite! { @ Fixture::new, claims:
+rookery_storage_suite::message_log_suite! { #[ignore = "cluster tier"] Fixture::new }
+rookery_storage_suite::store_suite! { #[ignore = "cluster tier"] Fixture::new }
+rookery_storage_suite::backup_suite! { #[ignore = "cluster tier"] Fixture::new }
+rookery_storage_suite::store_suite! { @ #[ignore = "cluster tier"] Fixture::new, claims:
     the_first_claim_wins
     a_released_claim_is_free
     an_announcement_holds_until_it_is_replaced_or_expires
@@ -45,6 +45,7 @@ fn put(name: &str, terms: Vec<SearchTerm>) -> AccountRecordUpdate {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn a_fenced_writer_changes_neither_records_nor_the_roster() {
     let store = Fixture::new().await;
     store
@@ -78,6 +79,7 @@ async fn a_fenced_writer_changes_neither_records_nor_the_roster() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn names_and_terms_may_be_long_and_hold_any_character() {
     let store = Fixture::new().await;
     store

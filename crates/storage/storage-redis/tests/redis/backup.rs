@@ -18,9 +18,10 @@ impl RedisFixture {
     }
 }
 
-rookery_storage_suite::backup_suite!(async || RedisFixture::standalone().await);
+rookery_storage_suite::backup_suite! { #[ignore = "cluster tier"] async || RedisFixture::standalone().await }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn backup_and_restore_work_on_redis_cluster() -> Result<(), StoreError> {
     let servers = cluster(&[]).await;
     let urls = vec![servers[1].url()];

@@ -24,6 +24,7 @@ fn config(servers: &[RedisProcess]) -> RedisConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn conformance_cases_pass_on_redis_cluster() -> Result<(), StoreError> {
     let servers = cluster(&[]).await;
     let config = config(&servers);
@@ -58,6 +59,7 @@ async fn conformance_cases_pass_on_redis_cluster() -> Result<(), StoreError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn accounts_are_spread_over_all_primaries() {
     let servers = cluster(&[]).await;
     let fixture = RedisFixture::open(&config(&servers), servers).await;
@@ -74,6 +76,7 @@ async fn accounts_are_spread_over_all_primaries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn appends_continue_during_a_slot_migration() {
     let servers = cluster(&[]).await;
     let fixture = RedisFixture::open(&config(&servers), servers).await;
@@ -96,6 +99,7 @@ async fn appends_continue_during_a_slot_migration() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn appends_to_a_migrated_slot_wait_for_the_new_replica() {
     let servers = replicated_cluster().await;
     let config = RedisConfig {
@@ -131,6 +135,7 @@ async fn appends_to_a_migrated_slot_wait_for_the_new_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn writes_continue_when_the_slot_of_a_marker_key_migrates() {
     let servers = replicated_cluster().await;
     let config = RedisConfig {

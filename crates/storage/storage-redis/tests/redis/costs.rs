@@ -80,6 +80,7 @@ async fn cost(records: usize) -> [u64; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn record_operations_cost_the_same_with_ten_times_as_many_records() {
     let (usual, large) = (cost(100).await, cost(1000).await);
     // Allow up to twice the cost, because the store's periodic health checks also send commands to Redis.

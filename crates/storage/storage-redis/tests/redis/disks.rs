@@ -1,32 +1,17 @@
-//! Tests that with `RedisDurability::WaitAof` confirmed writes are on disk. They need a server that supports `WAITAOF`.
+//! Tests that with `RedisDurability::WaitAof` confirmed writes are on disk. They use Valkey,
+//! because Redis before 7.2 lacks `WAITAOF`.
 
-use std::path::{Path, PathBuf};
-
-use redis::Value;
 use rookery_storage_redis::{RedisConfig, RedisDurability};
-use rookery_testkit::Redis;
+use rookery_testkit::program;
 
 use crate::messages::{account, append, message, owed};
 use crate::servers::{RedisFixture, RedisProcess};
 
 const SYNCED: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
-/// A primary that supports `WAITAOF`: either the default test binary or the one that `.ci/setup test` unpacks.
-fn primary() -> Option<RedisProcess> {
-    let unpacked = "../../target/valkey/usr/bin/valkey-server";
-    let unpacked = Path::new(env!("CARGO_MANIFEST_DIR")).join(unpacked);
-    let programs: [PathBuf; 2] = [Redis::program(), unpacked];
-    let there = programs.iter().filter(|program| program.exists());
-    let mut servers = there.map(|program| RedisProcess::start_program(program, &SYNCED));
-    servers.find(|server| server.ask("COMMAND INFO WAITAOF") != Value::Array(vec![Value::Nil]))
-}
-
 /// A primary and a replica, and a store that waits for both to sync to disk.
-async fn pair() -> Option<RedisFixture> {
-    let Some(primary) = primary() else {
-        eprintln!("skipped: no server here knows WAITAOF (docs/development/testing.md)");
-        return None;
-    };
+async fn pair() -> RedisFixture {
+    let primary = RedisProcess::start_program(&program("valkey-server").unwrap(), &SYNCED);
     let replica = RedisProcess::replica_of(&primary).await;
     replica.ask("CONFIG SET appendfsync always");
     let config = RedisConfig {
@@ -36,14 +21,13 @@ async fn pair() -> Option<RedisFixture> {
     };
     let fixture = RedisFixture::open(&config, vec![primary, replica]).await;
     assert_eq!(fixture.health(), Ok(()));
-    Some(fixture)
+    fixture
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn confirmed_writes_survive_killing_both_primary_and_replica() {
-    let Some(mut fixture) = pair().await else {
-        return;
-    };
+    let mut fixture = pair().await;
     let romeo = account("romeo@montague.example");
     for nth in 0..20 {
         append(&*fixture.store, message(&romeo, nth)).await.unwrap();
@@ -54,10 +38,9 @@ async fn confirmed_writes_survive_killing_both_primary_and_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_write_that_the_replica_has_not_synced_is_not_confirmed() {
-    let Some(fixture) = pair().await else {
-        return;
-    };
+    let fixture = pair().await;
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
     let replica = &fixture.servers[1];

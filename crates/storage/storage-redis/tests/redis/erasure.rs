@@ -51,6 +51,7 @@ fn dump(server: &RedisProcess) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_deleted_account_leaves_no_data_in_any_key() {
     let fixture = RedisFixture::standalone().await;
     let [romeo, juliet] = ["romeo@montague.example", "juliet@montague.example"].map(account);
@@ -81,6 +82,7 @@ async fn a_deleted_account_leaves_no_data_in_any_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn an_interrupted_deletion_is_finished_by_a_retry() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");

@@ -46,6 +46,7 @@ fn metric(fixture: &RedisFixture, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn killing_redis_during_appends_loses_and_duplicates_nothing() {
     let server = RedisProcess::durable(&[]);
     let config = RedisConfig {
@@ -82,6 +83,7 @@ async fn killing_redis_during_appends_loses_and_duplicates_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn an_append_fails_without_the_replica_and_its_retry_is_deduplicated() {
     let mut fixture = pair(|config| config.retry_timeout_ms = millis(5000)).await;
     let romeo = account("romeo@montague.example");
@@ -102,6 +104,7 @@ async fn an_append_fails_without_the_replica_and_its_retry_is_deduplicated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn slow_replicas_are_awaited_without_reconnecting() {
     let fixture = pair(|config| config.wait_ms = millis(2000)).await;
     let romeo = account("romeo@montague.example");
@@ -120,6 +123,7 @@ async fn slow_replicas_are_awaited_without_reconnecting() {
 
 /// Since Redis 7.2, `WAIT` covers another connection's write only if the waiting connection has written after it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_duplicate_waits_for_replicas_even_if_memory_is_full() {
     let fixture = pair(|config| config.retry_timeout_ms = millis(1000)).await;
     let romeo = account("romeo@montague.example");
@@ -139,6 +143,7 @@ async fn a_duplicate_waits_for_replicas_even_if_memory_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_retry_on_a_new_connection_still_waits_for_replicas() {
     let fixture = pair(|_| {}).await;
     let romeo = account("romeo@montague.example");
@@ -163,6 +168,7 @@ async fn a_retry_on_a_new_connection_still_waits_for_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn commands_resent_after_a_timeout_take_effect_once() {
     let server = RedisProcess::start(&[]);
     let config = RedisConfig {
@@ -200,6 +206,7 @@ async fn commands_resent_after_a_timeout_take_effect_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_reply_may_exceed_the_client_librarys_default_timeout() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
@@ -216,6 +223,7 @@ async fn a_reply_may_exceed_the_client_librarys_default_timeout() {
 }
 
 #[tokio::test]
+#[ignore = "cluster tier"]
 async fn reads_of_a_busy_thread_do_not_hold_up_other_reads() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
@@ -231,6 +239,7 @@ async fn reads_of_a_busy_thread_do_not_hold_up_other_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_full_queue_delays_appends_and_rejects_other_writes() {
     let server = RedisProcess::start(&[]);
     let config = RedisConfig {
@@ -272,6 +281,7 @@ async fn a_full_queue_delays_appends_and_rejects_other_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn scripts_are_reloaded_after_a_script_flush() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
@@ -283,6 +293,7 @@ async fn scripts_are_reloaded_after_a_script_flush() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn closing_the_store_finishes_queued_writes_and_rejects_new_ones() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");

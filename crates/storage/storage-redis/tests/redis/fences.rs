@@ -15,6 +15,7 @@ use crate::messages::{account, credentials};
 use crate::servers::RedisFixture;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_fenced_home_changes_neither_records_nor_the_roster() {
     let store = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");

@@ -53,6 +53,7 @@ fn received(rows: &[MessageRow]) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_correspondent_query_indexes_any_backlog_of_rows() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
@@ -71,6 +72,7 @@ async fn a_correspondent_query_indexes_any_backlog_of_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn rows_trimmed_before_indexing_never_enter_the_index() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
@@ -106,6 +108,7 @@ async fn rows_trimmed_before_indexing_never_enter_the_index() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn rows_of_an_earlier_version_are_found_among_new_ones() {
     let fixture = RedisFixture::standalone().await;
     let server = &fixture.servers[0];
@@ -134,6 +137,7 @@ async fn rows_of_an_earlier_version_are_found_among_new_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn rows_are_found_by_correspondent_though_memory_is_full() {
     let fixture = RedisFixture::standalone().await;
     append(&*fixture.store, with_either(0)).await.unwrap();

@@ -1,9 +1,9 @@
 //! Tests with a Danish locale. Lua in Redis compares strings by the process's locale.
 //! In Danish and Norwegian `aa` sorts after `z`, so `00aa` sorts after `00b0`.
 
+use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
 
 use rookery_storage::message_log::{MessageLog, MessageLogOpenOutcome};
 use rookery_testkit::Redis;
@@ -11,32 +11,32 @@ use rookery_testkit::Redis;
 use crate::messages::{START, account, append, message, owed};
 use crate::servers::{RedisFixture, RedisProcess};
 
-/// Directory of the compiled locale, built once. `None` if the locale sources are missing (Debian: `locales`).
-fn locales() -> Option<&'static PathBuf> {
-    static LOCALES: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let make = || {
-        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("locales");
+/// Compiles the Danish locale once, and returns its folder.
+fn locales() -> PathBuf {
+    let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("locales");
+    let lock = File::create(folder.with_extension("lock")).unwrap();
+    lock.lock().unwrap();
+    let done = folder.join("done");
+    if !done.exists() {
         std::fs::create_dir_all(&folder).unwrap();
-        let danish = folder.join("da_DK.UTF-8");
         let mut command = Command::new("localedef");
-        command.args(["-i", "da_DK", "-f", "UTF-8"]).arg(&danish);
-        let made = danish.exists() || command.status().is_ok_and(|status| status.success());
-        made.then_some(folder)
-    };
-    LOCALES.get_or_init(make).as_ref()
+        command
+            .args(["-i", "da_DK", "-f", "UTF-8"])
+            .arg(folder.join("da_DK.UTF-8"));
+        assert!(
+            command.status().unwrap().success(),
+            "the locale sources are missing (Debian: locales)"
+        );
+        File::create(done).unwrap();
+    }
+    lock.unlock().unwrap();
+    folder
 }
 
 /// A store on a server with the Danish locale.
 async fn danish() -> RedisFixture {
-    let Some(locales) = locales() else {
-        eprintln!("Danish locale not used: the locale sources are missing (Debian: locales)");
-        return RedisFixture::standalone().await;
-    };
-    let environment = [
-        ("LOCPATH", locales.clone()),
-        ("LC_ALL", "da_DK.UTF-8".into()),
-    ];
-    let server = RedisProcess::start_in(&Redis::program(), &[], &environment);
+    let environment = [("LOCPATH", locales()), ("LC_ALL", "da_DK.UTF-8".into())];
+    let server = RedisProcess::start_in(&Redis::program().unwrap(), &[], &environment);
     let sorts = server.ask("EVAL return('00b0'<'00aa') 0");
     assert_eq!(
         sorts,
@@ -47,6 +47,7 @@ async fn danish() -> RedisFixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn epochs_compare_correctly_in_a_danish_locale() {
     let fixture = danish().await;
     let romeo = account("romeo@montague.example");
@@ -85,6 +86,7 @@ async fn epochs_compare_correctly_in_a_danish_locale() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn duplicates_are_detected_in_a_danish_locale() {
     let fixture = danish().await;
     let romeo = account("romeo@montague.example");
@@ -101,5 +103,5 @@ async fn duplicates_are_detected_in_a_danish_locale() {
     assert_eq!(owed(&*fixture.store, &romeo).await, 500);
 }
 
-rookery_storage_suite::message_log_suite!(async || danish().await);
-rookery_storage_suite::store_suite!(async || danish().await);
+rookery_storage_suite::message_log_suite! { #[ignore = "cluster tier"] async || danish().await }
+rookery_storage_suite::store_suite! { #[ignore = "cluster tier"] async || danish().await }

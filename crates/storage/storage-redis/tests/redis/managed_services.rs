@@ -19,6 +19,7 @@ async fn open(server: RedisProcess, durability: RedisDurability) -> RedisFixture
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_server_without_role_and_wait_supports_only_reply_durability() {
     let arguments = [
         "--rename-command",
@@ -50,6 +51,7 @@ async fn a_server_without_role_and_wait_supports_only_reply_durability() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn waitmemory_accepts_replica_confirmation_without_aof() {
     let server = RedisProcess::start(&[]);
     let mut replica = RedisProcess::replica_of(&server).await;

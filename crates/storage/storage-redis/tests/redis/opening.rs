@@ -22,6 +22,7 @@ async fn error_text(arguments: &[&str], change: impl FnOnce(&mut RedisConfig)) -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_server_that_evicts_data_is_refused() {
     let arguments = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
     let error_text = error_text(&arguments, |config| {
@@ -35,6 +36,7 @@ async fn a_server_that_evicts_data_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn wait_durability_rejects_a_server_without_replicas_or_aof() {
     let error_text = error_text(&[], |_| {}).await;
     assert!(
@@ -45,6 +47,7 @@ async fn wait_durability_rejects_a_server_without_replicas_or_aof() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn waitaof_durability_rejects_appendfsync_everysec() {
     let arguments = ["--appendonly", "yes", "--appendfsync", "everysec"];
     let error_text = error_text(&arguments, |config| {
@@ -59,6 +62,7 @@ async fn waitaof_durability_rejects_appendfsync_everysec() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn redis_may_start_after_the_store_opens() {
     let mut server = RedisProcess::start(&[]);
     server.kill();
@@ -80,6 +84,7 @@ async fn redis_may_start_after_the_store_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_replica_is_rejected_as_the_primary() {
     let primary = RedisProcess::durable(&[]);
     let replica = RedisProcess::replica_of(&primary).await;
@@ -95,6 +100,7 @@ async fn a_replica_is_rejected_as_the_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn unusable_files_and_settings_fail_the_startup() {
     let open = async |change: fn(&mut RedisConfig)| {
         let mut config = RedisConfig::default();

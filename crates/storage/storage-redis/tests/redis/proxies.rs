@@ -84,6 +84,7 @@ async fn after_failover(replicated: bool) -> (RedisFixture, FailoverProxy) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn writes_and_later_reads_go_to_the_new_primary() {
     let (fixture, _proxy) = after_failover(true).await;
     let romeo = account("romeo@montague.example");
@@ -97,6 +98,7 @@ async fn writes_and_later_reads_go_to_the_new_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn unreplicated_rows_of_a_former_primary_are_written_again() {
     let (fixture, _proxy) = after_failover(false).await;
     let romeo = account("romeo@montague.example");
@@ -112,6 +114,7 @@ async fn unreplicated_rows_of_a_former_primary_are_written_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_read_only_client_notices_a_failover() {
     let (fixture, _proxy) = after_failover(true).await;
     let romeo = account("romeo@montague.example");

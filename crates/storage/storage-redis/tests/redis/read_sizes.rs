@@ -19,6 +19,7 @@ fn sent(fixture: &RedisFixture) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn paging_reads_one_page_and_count_and_trim_read_no_payloads() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");

@@ -39,6 +39,7 @@ fn allow(server: &RedisProcess, rights: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn the_minimal_acl_is_sufficient() {
     // Also test the rights that Redis 6.2 would grant: there, `@connection` lacks `WAIT`, `SELECT` and `ASKING`.
     let former = MINIMAL_ACL.replace("+@connection", "+@connection -wait -select -asking");
@@ -58,6 +59,7 @@ async fn the_minimal_acl_is_sufficient() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_wrong_redis_password_is_reported() {
     let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());
     allow(&server, MINIMAL_ACL);
@@ -73,6 +75,7 @@ async fn a_wrong_redis_password_is_reported() {
 
 /// Errors never contain the password, even if the server echoes it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_password_echoed_by_the_server_is_redacted() {
     let echo_server = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = echo_server.local_addr().unwrap().port();
@@ -102,6 +105,7 @@ async fn a_password_echoed_by_the_server_is_redacted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_connection_refused_by_maxclients_is_retried() {
     let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());
     allow(&server, MINIMAL_ACL);
@@ -180,6 +184,7 @@ fn server(tls: &RedisTlsConfig) -> (RedisProcess, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn the_store_connects_with_mutual_tls() {
     let directory = tempfile::tempdir().unwrap();
     let tls = certificates(&directory);
@@ -198,6 +203,7 @@ async fn the_store_connects_with_mutual_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn a_certificate_of_another_authority_is_refused() {
     let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (server, url) = server(&certificates(&directory));
@@ -214,6 +220,7 @@ async fn a_certificate_of_another_authority_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn an_invalid_pem_file_is_named_without_quoting_its_content() {
     let directory = tempfile::tempdir().unwrap();
     let good = certificates(&directory);

@@ -12,6 +12,7 @@ use crate::servers::{RedisFixture, RedisProcess};
 const CONFIRMED: u64 = 100;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn confirmed_rows_survive_a_sentinel_failover() {
     let primary = RedisProcess::durable(&[]);
     let replicas = [
@@ -61,6 +62,7 @@ async fn confirmed_rows_survive_a_sentinel_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn an_unknown_sentinel_master_name_is_reported() {
     let primary = RedisProcess::durable(&[]);
     let sentinel = RedisProcess::sentinel_of(&primary);

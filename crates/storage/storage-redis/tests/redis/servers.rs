@@ -1,7 +1,6 @@
 //! Test fixtures: Redis processes that are started per test and killed on drop.
 
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -23,6 +22,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct RedisProcess {
     program: PathBuf,
     pub(crate) port: u16,
+    /// The port on which a node of a Redis Cluster talks to the others.
+    bus_port: u16,
     pub(crate) directory: TempDir,
     arguments: Vec<String>,
     environment: Vec<(&'static str, PathBuf)>,
@@ -38,13 +39,7 @@ pub(crate) struct RedisFixture {
 
 /// A currently unused port.
 pub(crate) fn free_port() -> u16 {
-    loop {
-        let port = rookery_testkit::free_address().unwrap().port();
-        // A Redis Cluster node also listens on its port + 10000.
-        if TcpListener::bind(("127.0.0.1", port + 10_000)).is_ok() {
-            return port;
-        }
-    }
+    rookery_testkit::free_address().unwrap().port()
 }
 
 // === impl RedisProcess ===
@@ -52,7 +47,7 @@ pub(crate) fn free_port() -> u16 {
 impl RedisProcess {
     /// Starts a server with extra arguments.
     pub(crate) fn start(arguments: &[&str]) -> Self {
-        Self::start_program(&Redis::program(), arguments)
+        Self::start_program(&Redis::program().unwrap(), arguments)
     }
 
     /// Starts the given server binary.
@@ -67,20 +62,22 @@ impl RedisProcess {
         environment: &[(&'static str, PathBuf)],
     ) -> Self {
         let arguments: Vec<String> = arguments.iter().map(|it| (*it).to_owned()).collect();
-        for _ in 0..5 {
-            let mut server = Self {
-                program: program.to_owned(),
-                port: free_port(),
-                directory: tempfile::tempdir().unwrap(),
-                arguments: arguments.clone(),
-                environment: environment.to_vec(),
-                child: None,
-            };
-            if server.run() {
-                return server;
-            }
-        }
-        panic!("{} does not start with {arguments:?}", program.display());
+        let mut server = Self {
+            program: program.to_owned(),
+            port: free_port(),
+            bus_port: free_port(),
+            directory: tempfile::tempdir().unwrap(),
+            arguments,
+            environment: environment.to_vec(),
+            child: None,
+        };
+        assert!(
+            server.run(),
+            "{} does not start with {:?}",
+            program.display(),
+            server.arguments
+        );
+        server
     }
 
     /// Starts a server that keeps an append-only file.
@@ -104,8 +101,9 @@ impl RedisProcess {
     /// Starts a Sentinel that watches a primary.
     pub(crate) fn sentinel_of(primary: &Self) -> Self {
         let mut sentinel = Self {
-            program: Redis::program(),
+            program: Redis::program().unwrap(),
             port: free_port(),
+            bus_port: free_port(),
             directory: tempfile::tempdir().unwrap(),
             arguments: Vec::new(),
             environment: Vec::new(),
@@ -130,6 +128,9 @@ impl RedisProcess {
             command.arg(&sentinel).arg("--sentinel");
         } else {
             command.args(["--save", "", "--repl-diskless-sync-delay", "0"]);
+        }
+        if self.arguments.iter().any(|it| it == "--cluster-enabled") {
+            command.args(["--cluster-port", &self.bus_port.to_string()]);
         }
         if !self
             .arguments
@@ -177,6 +178,14 @@ impl RedisProcess {
                 .unwrap()
                 .success()
         );
+    }
+
+    /// Joins the Redis Cluster of another node.
+    fn meet(&self, other: &Self) {
+        self.ask(&format!(
+            "CLUSTER MEET 127.0.0.1 {} {}",
+            other.port, other.bus_port
+        ));
     }
 
     pub(crate) fn url(&self) -> String {
@@ -286,7 +295,7 @@ pub(crate) async fn cluster(arguments: &[&str]) -> Vec<RedisProcess> {
         server.ask(&format!("CLUSTER SET-CONFIG-EPOCH {epoch}"));
     }
     for server in servers.iter().skip(1) {
-        servers[0].ask(&format!("CLUSTER MEET 127.0.0.1 {}", server.port));
+        servers[0].meet(server);
     }
     for server in &servers {
         server
@@ -305,7 +314,7 @@ pub(crate) async fn replicated_cluster() -> Vec<RedisProcess> {
         let replica = RedisProcess::durable(&["--cluster-enabled", "yes"]);
         let primary = &servers[nth];
         let id = primary.id();
-        replica.ask(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port));
+        replica.meet(primary);
         replica
             .until("CLUSTER NODES", |nodes| nodes.contains(&id))
             .await;

@@ -25,6 +25,7 @@ const ACCOUNTS: [&str; 8] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn accounts_with_special_characters_are_isolated_and_listed() {
     let fixture = RedisFixture::standalone().await;
     let accounts: Vec<_> = ACCOUNTS.iter().map(|text| account(text)).collect();
@@ -66,6 +67,7 @@ async fn accounts_with_special_characters_are_isolated_and_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn every_byte_of_a_row_survives() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
@@ -105,6 +107,7 @@ async fn every_byte_of_a_row_survives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn record_names_and_terms_may_contain_special_characters() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");

@@ -99,6 +99,7 @@ fn matches(filter: &ArchiveFilter, row: &MessageRow) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn pages_and_counts_filter_by_receive_time() {
     let fixture = RedisFixture::standalone().await;
     let (romeo, all) = (account("romeo@montague.example"), fill(&fixture).await);
@@ -140,6 +141,7 @@ async fn pages_and_counts_filter_by_receive_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "cluster tier"]
 async fn retention_uses_the_receive_time() {
     let fixture = RedisFixture::standalone().await;
     let (romeo, all) = (account("romeo@montague.example"), fill(&fixture).await);

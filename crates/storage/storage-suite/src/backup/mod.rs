@@ -46,10 +46,12 @@ pub struct BackupStoreUnderTest<'a> {
 ///
 /// The argument is an async closure that creates an empty store. Its result must have a method `ports` that
 /// returns [`BackupStoreUnderTest`].
+///
+/// An attribute before the argument, such as `#[ignore]`, applies to each test.
 #[macro_export]
 macro_rules! backup_suite {
-    ($make:expr) => {
-        $crate::backup_suite! { @ $make,
+    (#[$attribute:meta] $make:expr) => {
+        $crate::backup_suite! { @ #[$attribute] $make,
             an_account_is_restored_unchanged
             a_restore_skips_an_existing_account
             entities_without_keys_or_localpart_are_exported_and_restored
@@ -60,13 +62,17 @@ macro_rules! backup_suite {
             export_lists_all_hosts_and_accounts
         }
     };
-    (@ $make:expr, $($rule:ident)+) => {$(
+    (@ #[$attribute:meta] $make:expr, $($rule:ident)+) => {$(
         #[tokio::test]
+        #[$attribute]
         async fn $rule() {
             let (from, into) = (($make)().await, ($make)().await);
             $crate::backup::$rule(from.ports(), into.ports()).await.unwrap();
         }
     )+};
+    ($make:expr) => {
+        $crate::backup_suite!(#[cfg(test)] $make);
+    };
 }
 
 fn romeo() -> BareJid {

@@ -25,10 +25,12 @@ use rookery_storage::message_log::{
 ///
 /// The argument is an async closure that creates an empty log. Its result must dereference to a
 /// [`MessageLog`], so it can also own resources such as a temporary directory.
+///
+/// An attribute before the argument, such as `#[ignore]`, applies to each test.
 #[macro_export]
 macro_rules! message_log_suite {
-    ($make:expr) => {
-        $crate::message_log_suite! { @ $make,
+    (#[$attribute:meta] $make:expr) => {
+        $crate::message_log_suite! { @ #[$attribute] $make,
             appended_rows_are_read_back_unchanged
             row_ids_increase_when_the_clock_goes_back
             a_duplicate_append_returns_the_first_row_id
@@ -78,13 +80,17 @@ macro_rules! message_log_suite {
             logs_are_listed_by_host_in_pages
         }
     };
-    (@ $make:expr, $($rule:ident)+) => {$(
+    (@ #[$attribute:meta] $make:expr, $($rule:ident)+) => {$(
         #[tokio::test]
+        #[$attribute]
         async fn $rule() {
             let log = ($make)().await;
             $crate::message_log::$rule(&*log).await.unwrap();
         }
     )+};
+    ($make:expr) => {
+        $crate::message_log_suite!(#[cfg(test)] $make);
+    };
 }
 
 /// Receive time of the first message in each test case.

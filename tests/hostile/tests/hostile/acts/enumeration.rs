@@ -23,6 +23,8 @@ const MAX_SAMPLES: usize = 250;
 /// Maximum relative difference between the two timings. Password hashing dominates a login, so a server that
 /// skipped it for unknown users would far exceed this.
 const MAX_DIFFERENCE: f64 = 0.5;
+/// Number of users for which the work of one action is counted.
+const WORK_SAMPLES: usize = 3;
 /// Metrics that count the server's work.
 const WORK_METRICS: [&str; 4] = [
     "rookery_store_operations_total",
@@ -131,7 +133,7 @@ pub(super) async fn the_same_work_is_done_for_who_does_not_exist(
     source: IpAddr,
 ) -> ActResult {
     let named = |user: &str| {
-        (0..REQUESTS.len())
+        (0..REQUESTS.len() * WORK_SAMPLES)
             .map(|number| format!("{user}{number}"))
             .collect()
     };
@@ -141,21 +143,46 @@ pub(super) async fn the_same_work_is_done_for_who_does_not_exist(
     let server = TestServers::dedicated("[auth]\nfailures_per_address = 1000\n", &accounts).await?;
     let mut asker = super::bound(&server, servers::source(99, 3), "asker").await?;
     wait_for_last_login_write(&server).await?;
-    let mut costs = Vec::new();
-    for users in [&known, &unknown] {
-        let before = work(&server).await?;
-        for user in users {
-            log_in_wrongly(&server, source, user).await?;
+    let mut costs = [Vec::new(), Vec::new()];
+    for (users, costs) in [&known, &unknown].into_iter().zip(&mut costs) {
+        let log_in = async |user: &str| log_in_wrongly(&server, source, user).await;
+        costs.push(least_work(&server, &users[..WORK_SAMPLES], log_in).await?);
+        for (users, request) in users.chunks(WORK_SAMPLES).zip(REQUESTS) {
+            let ask = async |user: &str| {
+                let iq = format!("<iq type='get' id='a' to='{user}@localhost'>{request}</iq>");
+                asker.ask("a", iq).await.map(drop)
+            };
+            costs.push(least_work(&server, users, ask).await?);
         }
-        let logged_in = work(&server).await?;
-        for (user, request) in users.iter().zip(REQUESTS) {
-            let iq = format!("<iq type='get' id='a' to='{user}@localhost'>{request}</iq>");
-            asker.ask("a", iq).await?;
-        }
-        let asked = work(&server).await?;
-        costs.push((since(&before, &logged_in), since(&logged_in, &asked)));
     }
-    check(costs[0] == costs[1], format!("{costs:?}"))
+    check(
+        !costs[0][0].is_empty() && costs[0] == costs[1],
+        format!("{costs:?}"),
+    )
+}
+
+/// Repeats an action for each user, and returns each counter's smallest increase. That leaves out the server's periodic
+/// reads of the store.
+async fn least_work(
+    server: &Server,
+    users: &[String],
+    mut action: impl AsyncFnMut(&str) -> Result<(), ClientError>,
+) -> Result<BTreeMap<String, f64>, Box<dyn Error>> {
+    let (mut before, mut increases) = (work(server).await?, Vec::new());
+    for user in users {
+        action(user).await?;
+        let after = work(server).await?;
+        increases.push(since(&before, &after));
+        before = after;
+    }
+    let least = increases.into_iter().reduce(|one, other| {
+        let smaller = |(name, count): (String, f64)| {
+            let count = count.min(*other.get(&name)?);
+            Some((name, count))
+        };
+        one.into_iter().filter_map(smaller).collect()
+    });
+    Ok(least.unwrap_or_default())
 }
 
 /// IQ payloads that an unrelated user may send to an account.

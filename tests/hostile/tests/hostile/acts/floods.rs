@@ -267,5 +267,8 @@ pub(super) async fn a_storm_of_logins_leaves_others_in_peace(
         login?;
     }
     let longest = longest?;
-    check(longest < MAX_LATENCY, format!("a message took {longest:?}"))
+    check(
+        !rookery_testkit::exceeds_benchmark_limit(longest, MAX_LATENCY),
+        format!("a message took {longest:?}"),
+    )
 }

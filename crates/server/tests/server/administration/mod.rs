@@ -1,0 +1,14 @@
+//! Day-to-day administration of running servers: through the API, the commands and the console.
+
+mod access;
+mod ad_hoc;
+mod console;
+mod files;
+mod fixture;
+mod host_data;
+mod hosts;
+mod links;
+mod manual;
+mod messages;
+mod sessions;
+mod users;

@@ -1,0 +1,22 @@
+//! End-to-end tests of the binary: its commands, its administration and its operation.
+
+#![cfg(test)]
+
+mod administration;
+mod all_data;
+mod backup;
+mod bench;
+mod check;
+mod cluster;
+mod command;
+mod files;
+mod metrics;
+mod operators;
+mod rooms;
+mod running;
+mod secrets;
+mod settings;
+mod shared_stores;
+mod surroundings;
+mod webhooks;
+mod workload_identity;

@@ -1,0 +1,12 @@
+//! Tests of the embedded store on real files.
+
+#![cfg(test)]
+
+mod backup;
+mod earlier;
+mod faults;
+mod log_model;
+mod message_log;
+mod open;
+mod starts;
+mod suite;
