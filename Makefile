@@ -1,9 +1,9 @@
 # What one does with this repository. `make` alone lists it.
 
-.PHONY: help run cluster test test-all test-cluster test-interop test-deploy test-stress test-upgrade test-kubernetes \
+.PHONY: help run cluster test test-all test-cluster test-interop test-deploy test-simulation test-stress test-upgrade test-kubernetes \
 	test-prosody test-openapi simulate check lint audit bench bench-latency micro docs clean
 
-TIERS = test-cluster test-interop test-deploy test-stress test-upgrade test-kubernetes test-prosody test-openapi
+TIERS = test-cluster test-interop test-deploy test-simulation test-stress test-upgrade test-kubernetes test-prosody test-openapi
 # `.ci/setup` puts the programs here that it does not install with apt.
 export PATH := $(PATH):$(CURDIR)/target/tools
 
@@ -34,7 +34,10 @@ test-interop: ## test with third-party clients, XMPP servers and SIP software
 test-deploy: ## test the chart, the alerts, the dashboards and the packages, as root
 	.ci/tier deploy
 
-test-stress: ## run 5000 simulation seeds, the soak test, full disks, the fuzzers and the instruction counts
+test-simulation: ## run the simulation with 5000 seeds, its mutants, and each scenario with 50 seeds
+	.ci/tier simulation $(ARGS)
+
+test-stress: ## test one node with kills under load, full disks and a soak; run the fuzzers and count instructions
 	.ci/tier stress $(ARGS)
 
 test-upgrade: ## build the previous release, and upgrade from it under load

@@ -49,7 +49,7 @@ use crate::mutant::Mutant;
 use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;
 
-/// Number of generated runs in `make test`, and in the stress tier.
+/// Number of generated runs in `make test`, and in the simulation tier.
 const QUICK_RUNS: u64 = 300;
 const DEFAULT_RUNS: u64 = 5_000;
 
@@ -167,7 +167,7 @@ fn the_first_seeds_violate_no_guarantee() {
 }
 
 #[test]
-#[ignore = "stress tier"]
+#[ignore = "simulation tier"]
 fn guarantees_hold_under_random_faults() {
     if let Some(seed) = env_number("SIMULATION_SEED") {
         return assert_eq!(run_seed(seed, None, true).violation, None);
@@ -196,7 +196,7 @@ fn guarantees_hold_under_random_faults() {
 }
 
 #[test]
-#[ignore = "stress tier"]
+#[ignore = "simulation tier"]
 fn every_mutant_is_detected() {
     let find = |mutant: Mutant| {
         (0..MAX_RUNS_PER_MUTANT).find_map(|seed| run_seed(seed, Some(mutant), false).violation)

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use rookery_testkit::{Client, Cluster, Postgres, Server, ServerOptions};
+use rookery_testkit::{Client, Cluster, Postgres, Redis, Server, ServerOptions, SharedStore};
 
 /// Limit on the number of series per node.
 const MAX_SERIES: usize = 8_000;
@@ -246,7 +246,10 @@ fn listed(labels: &str) -> impl Iterator<Item = String> {
 #[ignore = "cluster tier"]
 async fn every_documented_series_exists_from_startup() {
     let mut families = exposed(&server(&[]).await).await;
-    let cluster = Cluster::start(2, options(&[])).await.unwrap();
+    let redis = SharedStore::Redis(Redis::start().unwrap());
+    let cluster = Cluster::start_on(redis, None, 2, options(&[]))
+        .await
+        .unwrap();
     let knows_the_other = "rookery_cluster_peer_state";
     let node = &cluster.nodes[1];
     node.until_metric(knows_the_other, 1.0).await.unwrap();

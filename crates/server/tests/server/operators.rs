@@ -1,9 +1,5 @@
 //! Tests of cluster administration against real servers.
-#![expect(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "a test may panic"
-)]
+#![expect(clippy::disallowed_methods, reason = "a test may panic")]
 
 use std::process::Output;
 use std::time::{Duration, Instant};
@@ -127,7 +123,6 @@ async fn decommissioning_removes_a_dead_node_and_never_loses_the_quorum() {
 }
 
 /// Waits until there is only one voter, and returns its id.
-#[expect(clippy::indexing_slicing, reason = "a missing JSON key yields null")]
 async fn until_one_votes(server: &Server) -> String {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {

@@ -133,14 +133,14 @@ fn build() -> Result<PathBuf, InstructionCountError> {
     cargo.args([
         "build",
         "--quiet",
-        "--release",
+        "--profile=instructions",
         "--package",
         "rookery-instructions",
     ]);
     run(cargo, "cargo")?;
     let target =
         std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
-    Ok(target.join("release/rookery-instructions"))
+    Ok(target.join("instructions/rookery-instructions"))
 }
 
 /// Runs a program and returns its standard output.

@@ -10,7 +10,7 @@ use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;
 use crate::{env_number, run};
 
-/// Number of seeds that each scenario runs with in `make test`. The stress tier sets `SIMULATION_SEEDS` to 50.
+/// Number of seeds that each scenario runs with in `make test`. The simulation tier sets `SIMULATION_SEEDS` to 50.
 const SEEDS_PER_SCENARIO: u64 = 10;
 
 const CHAT: SimulationSetup = SimulationSetup {
