@@ -262,6 +262,11 @@ async fn all_data_of_version_0_0_2_is_readable() {
     check_recorded(include_str!("0.0.2.hex")).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn all_data_of_version_0_1_0_is_readable() {
+    check_recorded(include_str!("0.1.0.hex")).await;
+}
+
 /// Fills a data directory with the previous release, and saves it to `target/tmp/all_data.hex`.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "upgrade tier"]
