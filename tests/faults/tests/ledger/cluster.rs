@@ -25,8 +25,11 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for the other nodes to take over from a crashed node.
 const CRASH_FAILOVER: Duration = Duration::from_secs(10);
 
-/// Duration of normal traffic before and after the fault.
+/// Minimum duration of normal traffic before and after the fault.
 const STEADY_PERIOD: Duration = Duration::from_secs(3);
+
+/// Minimum number of messages that are acknowledged before the fault, and again after it.
+const STEADY_MESSAGES: u64 = 300;
 
 /// Pause between two node restarts in a rollout.
 const ROLLOUT_PAUSE: Duration = Duration::from_secs(1);
@@ -168,6 +171,23 @@ async fn retry<F: Future<Output = Result<(), ClientError>>>(act: impl Fn(u64) ->
     }
 }
 
+/// Lets the clients work until the cluster has carried real traffic, however long their logins take.
+async fn steady_traffic(ledgers: &[RefCell<PairLedger>], cluster: &Cluster) {
+    let acknowledged = || -> u64 { ledgers.iter().map(|pair| pair.borrow().counts()[0]).sum() };
+    let goal = acknowledged() + STEADY_MESSAGES;
+    sleep(STEADY_PERIOD).await;
+    let deadline = Instant::now() + FAILOVER_TIMEOUT;
+    while acknowledged() < goal {
+        let (missing, log) = (goal - acknowledged(), || cluster.nodes[1].log());
+        assert!(
+            Instant::now() < deadline,
+            "{missing} messages short\n{}",
+            log()
+        );
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
 /// Injects a fault while clients use all nodes, and asserts that every acknowledged message is delivered.
 async fn survives(fault: NodeFault, node: usize) {
     let pairs = env_number("LEDGER_CLIENTS", 60) / 2;
@@ -203,12 +223,12 @@ async fn survives(fault: NodeFault, node: usize) {
         join(sending, receiving).await;
     });
     let scenario = async {
-        sleep(STEADY_PERIOD).await;
+        steady_traffic(&ledgers, &cluster).await;
         let standby = fault.inject(&cluster, node, &round).await;
         if !fault.is_long() {
             round.excluded.set(None);
         }
-        sleep(STEADY_PERIOD).await;
+        steady_traffic(&ledgers, &cluster).await;
         standby
     };
     let _standby = tokio::select! {
