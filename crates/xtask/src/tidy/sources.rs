@@ -1,4 +1,4 @@
-//! Rules for Rust sources: a module doc line, a size limit, and a descriptive name.
+//! Rules for Rust sources: a module doc line, a size limit, a descriptive name, and no doc tests.
 
 use crate::finding::CheckViolation;
 
@@ -46,7 +46,24 @@ pub(super) fn check(path: &str, text: &str) -> Vec<CheckViolation> {
         }
     }
     findings.extend(check_size(path, text));
+    findings.extend(check_doc_tests(path, text));
     findings
+}
+
+/// Reports code blocks in doc comments that are doc tests. No tier runs them, because that takes a rustdoc run per crate.
+fn check_doc_tests(path: &str, text: &str) -> Vec<CheckViolation> {
+    let fences = text.lines().enumerate().filter_map(|(index, line)| {
+        let line = line.trim_start();
+        let comment = line.strip_prefix("///").or(line.strip_prefix("//!"))?;
+        Some((index, comment.trim().strip_prefix("```")?))
+    });
+    let message = "no tier runs doc tests; write a unit test, or mark the block as `text`";
+    // Every second fence closes a block.
+    fences
+        .step_by(2)
+        .filter(|(_, language)| *language != "text")
+        .map(|(index, _)| CheckViolation::line(path, index, message))
+        .collect()
 }
 
 fn check_size(path: &str, text: &str) -> Option<CheckViolation> {
@@ -197,5 +214,20 @@ mod tests {
         for path in ["crates/a/src/outbox.rs", "docs/misc/a.md", "Makefile"] {
             assert!(check_name(path).is_none(), "{path}");
         }
+    }
+
+    #[test]
+    fn a_code_block_in_a_doc_comment_must_be_text() {
+        let found = |language: &str| {
+            let text = format!(
+                "//! A.
+//! ```{language}
+//! a
+//! ```
+"
+            );
+            super::check_doc_tests("a.rs", &text).len()
+        };
+        assert_eq!(["text", "", "rust"].map(found), [0, 1, 1]);
     }
 }
