@@ -15,8 +15,7 @@ run: ## start a development server on loopback
 
 cluster: ## start three nodes and a Redis on loopback, which are one server; STORE=postgres for PostgreSQL
 	.ci/setup $(or $(STORE),redis)
-	cargo build --release
-	STORE=$(STORE) deploy/cluster/run
+	binary=$$(.ci/build release) && ROOKERY=$$binary STORE=$(STORE) deploy/cluster/run
 
 test: ## run the tests that need only Rust and a C compiler
 	@# Twice as many tests as CPUs, because many of them wait for a server or the disk.
@@ -73,7 +72,7 @@ bench: ## the same load on the server, its peers and a relay, and one table: 15 
 	benches/peers/run.py
 
 bench-latency: ## run the tests that have latency limits on a release build, one at a time, and enforce those limits
-	ROOKERY=$$(.ci/build release) BENCH_LATENCY=1 cargo test --workspace --test faults --test hostile --test soak -- \
+	binary=$$(.ci/build release) && ROOKERY=$$binary BENCH_LATENCY=1 cargo test --workspace --test faults --test hostile --test soak -- \
 		--include-ignored --test-threads=1 slow_reader hostile_inputs under_mixed_load
 
 micro: ## time the parts of the server alone

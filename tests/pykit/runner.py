@@ -1,6 +1,7 @@
 """The runner of the Python suites. A suite passes only if it ran tests, and all of them passed: a skip fails it."""
 
 import argparse
+import os
 import sys
 import time
 import unittest
@@ -41,6 +42,8 @@ def main(suite: Suite) -> int:
     if missing := _unmet_requirements(suite):
         print(*(f"{name}: FAILED: {message}" for message in missing), sep="\n", file=sys.stderr)
         return 1
+    # The server is built by now, and the tests talk only to this machine.
+    os.environ["no_proxy"] = "*"
     if suite.private_network:
         namespaces.restart_inside()
 

@@ -16,6 +16,7 @@ pub(crate) fn scene(fixture: &InteropFixture, script: &str, scene: &str) -> Comm
         .arg(manifest.join("clients").join(script))
         .arg(scene)
         .env("PYTHONDONTWRITEBYTECODE", "1")
+        .env("no_proxy", "*")
         .env("TEST_PASSWORD", Server::PASSWORD)
         .env("TEST_C2S", fixture.server.c2s.to_string())
         .env("TEST_C2S_TLS", fixture.server.c2s_tls.to_string())

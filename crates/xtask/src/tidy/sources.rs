@@ -219,13 +219,7 @@ mod tests {
     #[test]
     fn a_code_block_in_a_doc_comment_must_be_text() {
         let found = |language: &str| {
-            let text = format!(
-                "//! A.
-//! ```{language}
-//! a
-//! ```
-"
-            );
+            let text = format!("//! A.\n//! ```{language}\n//! a\n//! ```\n");
             super::check_doc_tests("a.rs", &text).len()
         };
         assert_eq!(["text", "", "rust"].map(found), [0, 1, 1]);
