@@ -249,6 +249,10 @@ impl RaftMember {
         let admitted = (1..=applied).contains(&about) && !members.is_empty();
         let removed = admitted && members.get(MemberId(about)).is_none();
         let metrics = self.raft.metrics().borrow().clone();
+        let group = &metrics.membership_config;
+        let demoted = removed
+            && metrics.last_applied >= *group.log_id()
+            && group.voter_ids().all(|id| id != about);
         // Use Raft's applied index if it is higher: some Raft entries do not advance the routing table's index.
         let applied = metrics
             .last_applied
@@ -272,6 +276,7 @@ impl RaftMember {
             leaving: self.rebalancing.left(),
             closed_gates: readiness.closed_gates,
             stopping: readiness.is_stopping,
+            demoted,
         })
     }
 

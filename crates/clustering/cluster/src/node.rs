@@ -445,7 +445,10 @@ impl ClusterNode {
         if let RoutingCommandResult::Refused(refusal) = self.member.remove(member).await? {
             return Err(ClusterError::Refused(refusal));
         }
-        self.until(|node| !node.has_vote(member)).await
+        tokio::select! {
+            demoted = self.until(|node| !node.has_vote(member)) => demoted,
+            () = self.await_demotion_report(), if member == self.id() => Ok(()),
+        }
     }
 
     fn has_vote(&self, member: MemberId) -> bool {

@@ -157,8 +157,18 @@ impl PeerChannels {
 
     /// Requests the status of the node at a member's address.
     pub(crate) async fn status(&self, member: u64, known: &str) -> Option<StatusResponse> {
+        self.status_about(member, known, 0).await
+    }
+
+    /// Like [`status`](Self::status), and also asks whether the member `about` was removed.
+    pub(crate) async fn status_about(
+        &self,
+        member: u64,
+        known: &str,
+        about: u64,
+    ) -> Option<StatusResponse> {
         let mut client = DirectoryClient::new(self.channel(member, known));
-        let mut request = Request::new(StatusRequest { about: 0 });
+        let mut request = Request::new(StatusRequest { about });
         request.set_timeout(ATTEMPT_TIMEOUT);
         let asked = client.status(request);
         let answer = self.calls.measure(RpcMethod::Status, known, asked).await;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
 
 use crate::autopilot::voters::{VoterAvailability, VoterCandidates};
 use crate::node::ClusterNode;
@@ -12,6 +13,9 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a draining node waits for the leader to choose voters that have a quorum without it.
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How often a removed node asks its former peers whether it still votes.
+const DEMOTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 // === impl ClusterNode ===
 
@@ -50,6 +54,23 @@ impl ClusterNode {
         };
         if let Err(error) = self.member.transfer_leadership(successor).await {
             tracing::info!(%error, "Raft leadership transfer failed; the other nodes will elect a leader");
+        }
+    }
+
+    /// Returns when a peer reports that this removed node has lost its vote.
+    ///
+    /// The node's own Raft log may never show that, because the leader stops replicating to a removed member.
+    pub(crate) async fn await_demotion_report(&self) {
+        let (own, peers) = (self.id(), &self.member.peers);
+        loop {
+            sleep(DEMOTION_POLL_INTERVAL).await;
+            let members = self.table().members();
+            let others = members.iter().filter(|(id, _)| *id != own);
+            let asked = others.map(|(id, other)| peers.status_about(id.0, &other.address, own.0));
+            let statuses = join_all(asked).await;
+            if statuses.iter().flatten().any(|status| status.demoted) {
+                return;
+            }
         }
     }
 

@@ -1,9 +1,11 @@
 //! Tests of nodes that leave the cluster permanently.
 
+use std::time::Duration;
+
 use rookery_cluster::ClusterError;
 use rookery_routing::{RouteChangeOutcome, RoutingCommand};
 
-use crate::running::{ClusterTestNode, new, start, wait_for_voters};
+use crate::running::{ClusterTestNode, NodeBuilder, new, start, wait_for_voters};
 
 /// Leaves the cluster, then stops.
 async fn leave(running: ClusterTestNode) -> tempfile::TempDir {
@@ -36,6 +38,31 @@ async fn a_cluster_shrinks_to_one_node_even_if_the_leader_leaves() {
     let refused = third.node.leave().await;
     assert!(matches!(refused, Err(ClusterError::OnlyNode)));
     third.stop().await;
+}
+
+/// The leader stops replicating to a removed member, perhaps before that member has received its own demotion.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_leaves_although_it_receives_no_more_raft_entries() {
+    let first = new(&[]).await;
+    let second = new(&[&first.address]).await;
+    let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
+    let wire = plan.behind_a_wire().await;
+    let third = plan.start().await.unwrap();
+    wait_for_voters(&[&first, &second, &third]).await;
+    let down = RoutingCommand::Down(third.node.run_id());
+    third.node.propose(&down).await.unwrap();
+    wire.block(true);
+    wire.cut();
+
+    let id = third.node.id();
+    let left = tokio::time::timeout(Duration::from_secs(30), third.node.leave()).await;
+    left.unwrap().unwrap();
+    assert!(third.node.voters().contains(&id), "the entries arrived");
+    let knows = |other: &ClusterTestNode| !other.node.voters().contains(&id);
+    assert!(knows(&first) || knows(&second), "it left too early");
+    for running in [first, second, third] {
+        running.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

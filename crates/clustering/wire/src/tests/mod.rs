@@ -158,8 +158,13 @@ fn directory(lines: &mut GoldenBytesChecker) {
         leaving: 0,
         closed_gates: Vec::new(),
         stopping: false,
+        demoted: false,
     };
     lines.add(status.clone());
+    lines.add(StatusResponse {
+        demoted: true,
+        ..status.clone()
+    });
     lines.add(StatusResponse {
         leaving: 12,
         ..status.clone()
