@@ -171,7 +171,7 @@ async fn retry<F: Future<Output = Result<(), ClientError>>>(act: impl Fn(u64) ->
     }
 }
 
-/// Lets the clients work until the cluster has carried real traffic, however long their logins take.
+/// Waits for `STEADY_PERIOD`, and until `STEADY_MESSAGES` more messages are acknowledged. Panics if traffic stalls.
 async fn steady_traffic(ledgers: &[RefCell<PairLedger>], cluster: &Cluster) {
     let acknowledged = || -> u64 { ledgers.iter().map(|pair| pair.borrow().counts()[0]).sum() };
     let goal = acknowledged() + STEADY_MESSAGES;
