@@ -14,7 +14,9 @@ use tokio::time::MissedTickBehavior;
 use tonic::Code;
 
 use super::timeout::FailureTimeout;
-use super::{LeaseMember, LeasePeer, RENEW_INTERVAL, UNREACHABLE_AFTER, is_declared_dead};
+use super::{
+    LeaseMember, LeasePeer, RENEW_INTERVAL, RPC_TIMEOUT, UNREACHABLE_AFTER, is_declared_dead,
+};
 
 /// Another node that this node asks to renew its lease (its time-limited permission to serve clients).
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +49,7 @@ struct LeaseRenewalReplies {
     last_answered: BTreeMap<NodeProcessId, Duration>,
     /// The last reply from each peer process.
     last: BTreeMap<NodeProcessId, LeaseRenewalReply>,
+    last_tick: Option<Duration>,
 }
 
 /// Keeps renewing the lease of this node process (`own`), until the process is declared dead.
@@ -82,6 +85,7 @@ pub async fn run(
                 }
                 let members = member.members();
                 answers.retain(&members);
+                answers.tick(member.now());
                 if member.leases().grant_own_lease(own, timeout, member.now()) {
                     answers.granted.insert(member.id().0, member.now());
                 }
@@ -185,6 +189,17 @@ impl LeaseRenewalReplies {
         (self.granted).retain(|id, _| members.get(MemberId(*id)).is_some());
         self.last_answered.retain(|run, _| members.is_alive(*run));
         self.last.retain(|run, _| members.is_alive(*run));
+    }
+
+    /// Does not count the time for which this process was stalled as its peers' silence. Its calls have timed out
+    /// whatever they did, and two starved nodes would otherwise report a partition.
+    fn tick(&mut self, now: Duration) {
+        let pause = now.saturating_sub(self.last_tick.replace(now).unwrap_or(now));
+        if pause > RPC_TIMEOUT {
+            for last in self.last_answered.values_mut() {
+                *last = now.min(*last + pause);
+            }
+        }
     }
 
     fn record(&mut self, peer: LeaseRenewalPeer, sent: Duration, reply: LeaseRenewalReply) {
