@@ -100,6 +100,10 @@ impl AccountRecordStore for FaultyStore {
         update: AccountRecordUpdate,
         fence: WriteFencingToken,
     ) -> StoreReturn<RecordUpdateOutcome> {
+        let outage = self.context.outage_left();
+        if !outage.is_zero() {
+            tokio::time::sleep(outage).await;
+        }
         self.process.until_running().await;
         self.pass_fence(&update.account, fence).await?;
         self.memory

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{FullJidBindStatus, NodeId};
+use rookery_delivery::{
+    FullJidBindStatus, InFlightCounter, NodeId, PeerEnvelope, PeerMessage, RoutedPayload,
+};
 use rookery_homes::StoredServiceState;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
@@ -14,10 +16,17 @@ use super::RoomContext;
 use crate::home::{LoadedRoom, RoomWritesAndActions};
 use crate::room::Room;
 
-/// How long to wait for another running node to unload a room that has moved to this node.
+/// How long to wait for another running node to unload a room that has moved to this node. Time in which that node or
+/// the store is stalled does not count, because the room cannot be unloaded then.
 ///
 /// After the timeout, the store rejects the other node's writes, and this node resends the room's last messages.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How often the other node must answer a probe for the time to count.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Bounds the wait for a node that answers no probe and keeps its lease. The polls take at least 30 seconds.
+const MAX_POLLS: usize = 3000;
 
 /// How often to check the store while waiting for another node to unload a room that has moved to this node.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -30,11 +39,25 @@ pub(super) async fn await_former_home(
     let Some(nodes) = &context.nodes else {
         return Ok(());
     };
-    let deadline = context.shared.clock.now() + HANDOVER_TIMEOUT;
-    while context.shared.clock.now() < deadline {
+    let (clock, probes) = (&context.shared.clock, InFlightCounter::default());
+    let (mut waited, mut probed_at) = (Duration::ZERO, clock.now());
+    for _ in 0..MAX_POLLS {
         let holder = NodeId(context.store.holder(&room).await?);
         if holder == nodes.own_id() || !nodes.is_alive(holder) || nodes.home(&room).is_some() {
             break;
+        }
+        if clock.now() - probed_at >= PROBE_INTERVAL && probes.is_drained() {
+            context.store.until_writable(&room).await?;
+            (waited, probed_at) = (waited + PROBE_INTERVAL, clock.now());
+            if waited >= HANDOVER_TIMEOUT {
+                break;
+            }
+            // A presence probe without recipients is only acknowledged. If the queue refuses it, the time counts.
+            let probe = PeerEnvelope {
+                permit: Some(context.shared.permit().counted_on(&probes)),
+                ..PeerMessage::Stanzas(RoutedPayload::Probe(room.to_jid(), Vec::new())).into()
+            };
+            drop(nodes.post(holder, probe));
         }
         sleep(POLL_INTERVAL).await;
     }

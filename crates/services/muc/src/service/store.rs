@@ -9,7 +9,8 @@ use rookery_storage::message_log::{
 };
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{
-    AccountDataStore, AccountRecordWrite, FencedStoreWriter, RecordUpdateOutcome, StoreError,
+    AccountDataStore, AccountRecordUpdate, AccountRecordWrite, FencedStoreWriter,
+    RecordUpdateOutcome, StoreError, WriteFencingToken,
 };
 
 use crate::home::{PendingArchiveMessage, RoomStoreWrite, StoredRoomState};
@@ -48,6 +49,18 @@ impl RoomStore {
             .first()
             .map(|it| RoomDeliveryProgressRecord::from_record(&it.value));
         Ok(record.transpose()?.map_or(0, |it| it.holder))
+    }
+
+    /// Waits until the store commits writes for this room, by one that changes nothing. It may answer reads while it
+    /// waits for a replica.
+    pub(super) async fn until_writable(&self, room: &BareJid) -> Result<(), StoreError> {
+        let update = AccountRecordUpdate {
+            account: room.clone(),
+            writes: Vec::new(),
+            limit: MAX_RECORD_BYTES,
+        };
+        let written = self.store.update_data(update, WriteFencingToken::NONE);
+        written.await.map(drop)
     }
 
     /// Reads the newest archived messages of a room, oldest first.
