@@ -14,6 +14,7 @@ mod power_loss;
 mod proxies;
 mod read_only;
 mod rooms;
+mod second_device;
 mod shutdown;
 mod slow_reader;
 mod support;

@@ -13,6 +13,8 @@ use crate::support::{available, number, text, with_accounts};
 /// Enough messages to overflow the kernel's and the server's buffers for one client.
 const MESSAGES: u64 = 160;
 const BYTES: usize = 64 * 1024;
+/// Archived messages do not overflow a session's queue, because it keeps only their ids.
+const UNARCHIVED: &str = "<no-permanent-store xmlns='urn:xmpp:hints'/>";
 /// Maximum message latency between clients that do read.
 const MAX_LATENCY: Duration = Duration::from_secs(5);
 
@@ -40,10 +42,13 @@ async fn slow_reader(server: &Server, priority: i8) -> Client {
 }
 
 /// Overflows the queue of Juliet's client. A ping after each message waits until the server has processed it.
-async fn flood(romeo: &mut Client) {
+async fn flood(romeo: &mut Client, hint: &str) {
     for number in 1..=MESSAGES {
         let text = text(number, BYTES);
-        romeo.tell("juliet@localhost", &text).await.unwrap();
+        let message = format!(
+            "<message type='chat' to='juliet@localhost'><body>{text}</body>{hint}</message>"
+        );
+        romeo.send(message).await.unwrap();
         romeo.ping("juliet@localhost").await.unwrap();
     }
 }
@@ -103,7 +108,11 @@ async fn a_slow_reader_gets_its_backlog_on_relogin_and_delays_no_other_client() 
     let mut benvolio = available(&server, "benvolio", 0).await;
     let mut mercutio = available(&server, "mercutio", 0).await;
 
-    let ((), longest) = join(flood(&mut romeo), talk(&mut benvolio, &mut mercutio)).await;
+    let ((), longest) = join(
+        flood(&mut romeo, UNARCHIVED),
+        talk(&mut benvolio, &mut mercutio),
+    )
+    .await;
     assert!(
         !rookery_testkit::exceeds_benchmark_limit(longest, MAX_LATENCY),
         "a message took {longest:?}"
@@ -126,7 +135,7 @@ async fn the_backlog_of_a_slow_reader_is_rerouted_to_another_resource() {
     desk.become_available(1).await.unwrap();
     let mut romeo = available(&server, "romeo", 0).await;
 
-    let ((), other) = join(flood(&mut romeo), until_last(&mut desk)).await;
+    let ((), other) = join(flood(&mut romeo, UNARCHIVED), until_last(&mut desk)).await;
     assert_nothing_missing(&rest(&mut slow).await, &other);
 }
 
@@ -161,7 +170,7 @@ async fn a_client_that_pauses_stays_connected_and_catches_up() {
         .await
         .unwrap();
     let mut slow = slow_reader(&server, 0).await;
-    flood(&mut available(&server, "romeo", 0).await).await;
+    flood(&mut available(&server, "romeo", 0).await, "").await;
     assert!(until_last(&mut slow).await.into_iter().eq(1..=MESSAGES));
 }
 
@@ -174,7 +183,7 @@ async fn a_client_that_reads_nothing_is_disconnected_and_loses_nothing() {
     };
     let server = Server::start(options).await.unwrap();
     let mut slow = slow_reader(&server, 0).await;
-    flood(&mut available(&server, "romeo", 0).await).await;
+    flood(&mut available(&server, "romeo", 0).await, "").await;
     let closed = "rookery_connections_closed_total{listener=\"c2s\",reason=\"slow_consumer\"}";
     server.until_metric(closed, 1.0).await.unwrap();
     let slow = rest(&mut slow).await;

@@ -75,6 +75,12 @@ pub trait AccountActors: Send + Sync + fmt::Debug {
         false
     }
 
+    /// Whether the accounts of this host have archives (XEP-0313).
+    fn has_archive(&self, host: &str) -> bool {
+        let _ = host;
+        false
+    }
+
     /// Binds a resource. Resolves once no other session holds it.
     fn bind(&self, request: BindRequest) -> BoxFuture<'static, Result<BoundResource, BindRefused>>;
 

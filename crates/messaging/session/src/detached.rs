@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Addr, AsyncContext, Context, Handler, SpawnHandle};
+use actix::fut::wrap_future;
+use actix::{ActorFutureExt as _, Addr, AsyncContext, Context, Handler, SpawnHandle};
 use rookery_delivery::{SessionCloseReason, SessionDelivery};
 use rookery_stanza::{Condition, StanzaType};
 
@@ -159,6 +160,11 @@ impl SessionActor {
         let waiting = waiting.chain(self.catch_up.iter().flat_map(|it| it.deferred.copies()));
         let waiting = waiting.filter(|one| is_message(one)).cloned().collect();
         self.report_messages(waiting, ctx);
+        if let Some(read) = self.read_for_push() {
+            ctx.spawn(wrap_future(read).map(|messages, act: &mut Self, ctx| {
+                act.report_queued_messages(messages, ctx);
+            }));
+        }
     }
 
     /// Whether the session has no connection, and [`Self::report_detached`] has yet to report its messages.

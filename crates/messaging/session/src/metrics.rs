@@ -90,7 +90,7 @@ pub struct SessionMetrics {
     /// Duplicate stanzas that were dropped instead of being sent to a client.
     pub duplicates: Counter,
     pub(crate) behind: Gauge,
-    pub(crate) room_messages_read: Counter,
+    pub(crate) catch_up_messages: Counter,
     /// The delivery metrics that sessions update together with other parts of the server.
     pub shared: rookery_delivery::DeliveryMetrics,
     clock: Clock,
@@ -125,11 +125,11 @@ impl SessionMetrics {
             ),
             behind: registry.gauge(
                 "sessions_behind",
-                "Sessions whose room messages or presence wait for a slow or sleeping client.",
+                "Sessions whose messages or presence wait for a slow or sleeping client.",
             ),
-            room_messages_read: registry.counter(
+            catch_up_messages: registry.counter(
                 "session_catch_up_messages_total",
-                "Room messages read from the store for clients that were behind.",
+                "Messages read from the store for clients that were behind.",
             ),
             shared: rookery_delivery::DeliveryMetrics::of(registry),
             clock,

@@ -8,7 +8,7 @@ use rookery_delivery::{SessionDelivery, SessionId, SessionKey};
 use rookery_stanza::{Jid, StoredMessageId};
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 
-use crate::catch_up::{DeferredStanzas, SenderQueueProto};
+use crate::catch_up::{AccountEntryProto, DeferredStanzas, SenderQueueProto};
 use crate::positions::LastDeliveredMessageIds;
 use crate::recent_messages::RecentMessages;
 use crate::requests::RecentIqRequests;
@@ -24,7 +24,7 @@ pub struct SavedSession {
     pub management: StreamManagement,
     /// The stanzas held for an inactive client (XEP-0352), in order; `None` if the client is active.
     pub inactive: Option<Vec<SessionDelivery>>,
-    /// The room messages and presence that wait for the client to catch up.
+    /// The messages and presence that wait for the client to catch up.
     pub deferred: DeferredStanzas,
     /// Whether the account's actor has been told that the session lost its connection.
     pub is_away: bool,
@@ -75,6 +75,8 @@ struct SavedSessionProto {
     /// instead of dropping its stanzas unnoticed.
     #[prost(bool, tag = "13")]
     is_only_behind: bool,
+    #[prost(message, repeated, tag = "14")]
+    deferred_of_account: Vec<AccountEntryProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -145,6 +147,7 @@ impl VersionedRecord for SavedSession {
             positions: write_positions(&self.positions),
             unordered_until: Some(0),
             deferred: self.deferred.to_proto(),
+            deferred_of_account: self.deferred.account_to_proto(),
             requests: self.requests.to_numbers(),
             repeats: self
                 .recent_messages
@@ -179,7 +182,7 @@ impl VersionedRecord for SavedSession {
             },
             management,
             inactive: message.inactive.map(read).transpose()?,
-            deferred: DeferredStanzas::from_proto(message.deferred)?,
+            deferred: DeferredStanzas::from_proto(message.deferred, message.deferred_of_account)?,
             is_away: message.is_away,
             ends_on_arrival: message.is_over && !message.is_only_behind,
             state: message.state,
@@ -196,7 +199,7 @@ impl SavedSession {
         let sent = self.management.unacknowledged().map(|one| &one.delivery);
         let waiting = self.inactive.iter().flatten();
         let rows = sent.chain(waiting).filter_map(|it| it.recovery.row());
-        rows.collect()
+        rows.chain(self.deferred.owed_rows()).collect()
     }
 }
 
@@ -306,7 +309,7 @@ mod tests {
         let queue = b"\x0a\x03a@b\x12\x04\x10\x05\x18\x09\x1a\x09\x0a\x05a@b/c\x10\x08";
         let queues = vec![SenderQueueProto::decode(&queue[..]).unwrap()];
         let session = SavedSession {
-            deferred: DeferredStanzas::from_proto(queues).unwrap(),
+            deferred: DeferredStanzas::from_proto(queues, Vec::new()).unwrap(),
             ..saved(0, None)
         };
         let body = session.encode_body();

@@ -29,8 +29,8 @@ use crate::metrics::{FullQueueLabel, QueueKindLabel, RouterMetrics};
 use crate::shard::{
     AccountRemovalNotifier, AccountWorkerActor, AccountWorkerAddresses, AccountWorkerDeps,
     BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions, CountSessions,
-    HasPendingClusterWork, SessionConnected, SessionDetached, SubmitStanzas, SuspendSession,
-    UnbindSession,
+    HasPendingClusterWork, ListSessions, SessionConnected, SessionDetached, SubmitStanzas,
+    SuspendSession, UnbindSession,
 };
 
 /// The mailbox capacity of a shard (the actor that runs one thread's accounts), in actor messages. One actor message
@@ -198,6 +198,13 @@ impl AccountRouter {
         counts.into_iter().filter_map(Result::ok).sum()
     }
 
+    /// The JIDs of the bound sessions.
+    pub(crate) async fn session_jids(&self) -> Vec<Jid> {
+        let shards = self.shards.all();
+        let lists = join_all(shards.iter().map(|shard| shard.send(ListSessions))).await;
+        lists.into_iter().flatten().flatten().collect()
+    }
+
     /// Whether an account is about to move to another node, or stanzas are held back for another node.
     pub async fn waits_for_nodes(&self) -> bool {
         let shards = self.shards.all();
@@ -270,6 +277,14 @@ fn service_router(
 }
 
 impl AccountActors for AccountRouter {
+    fn has_archive(&self, host: &str) -> bool {
+        self.shards
+            .hosts
+            .get()
+            .get(host)
+            .is_some_and(|it| it.archive)
+    }
+
     fn has_rooms(&self, domain: &str) -> bool {
         self.shards.services.has_rooms(domain)
     }

@@ -138,6 +138,10 @@ fn unowned_permit() -> FlowControlPermit {
 }
 
 impl rookery_delivery::AccountActors for InstrumentedAccountActors {
+    fn has_archive(&self, host: &str) -> bool {
+        self.inner.has_archive(host)
+    }
+
     fn has_rooms(&self, domain: &str) -> bool {
         self.inner.has_rooms(domain)
     }

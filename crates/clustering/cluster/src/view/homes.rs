@@ -177,6 +177,10 @@ fn random_resource(account: &BareJid) -> Result<Jid, StanzaError> {
 }
 
 impl AccountActors for ClusterSessionBinder {
+    fn has_archive(&self, host: &str) -> bool {
+        self.shards.has_archive(host)
+    }
+
     fn has_rooms(&self, domain: &str) -> bool {
         self.shards.has_rooms(domain)
     }

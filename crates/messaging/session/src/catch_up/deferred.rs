@@ -6,17 +6,20 @@ use std::ops::{Bound, Range};
 
 use rookery_delivery::SessionDelivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{BareJid, MessageType, PresenceType, StanzaType, ns};
+use rookery_stanza::{BareJid, MessageType, PresenceType, StanzaType, StoredMessageId, ns};
 
+use super::account_queue::{AccountLogPage, AccountQueue, ArchivedMessage};
 use super::sender_queue::{ReleasedStanzas, RoomLogPage, SenderQueue};
 use super::window::Volume;
 use crate::client_state::is_chat_state;
 use crate::stream_management::UnacknowledgedStanza;
 
-/// The room messages, presence and chat states that a session has yet to send to its client.
+/// The messages, presence and chat states that a session has yet to send to its client.
 #[derive(Clone, Debug, Default)]
 pub struct DeferredStanzas {
     pub(super) queues: BTreeMap<BareJid, SenderQueue>,
+    /// Served before the other queues.
+    pub(super) account: AccountQueue,
     /// The sender whose queue had the last turn.
     served: Option<BareJid>,
     bytes: usize,
@@ -26,6 +29,10 @@ pub struct DeferredStanzas {
 pub(super) struct Deferral<'a> {
     /// Whether the client's window is full.
     pub(super) is_full: bool,
+    /// Whether it has so much unread that one-to-one messages wait too.
+    pub(super) is_far_behind: bool,
+    /// Whether archived one-to-one messages may be left in the account's log.
+    pub(super) has_archive: bool,
     /// In unix milliseconds.
     pub(super) now: u64,
     /// Whether the stored messages of this domain's rooms may be left in their logs.
@@ -38,29 +45,82 @@ pub(super) enum CatchUpStep {
     Send(Vec<SessionDelivery>),
     /// Read the room's messages with these sort keys, for [`DeferredStanzas::take_page`].
     Read(BareJid, Range<u64>),
+    /// The same for these messages of the account's archive.
+    ReadAccount(Vec<ArchivedMessage>),
+}
+
+/// The result of a step that reads.
+#[derive(Debug)]
+pub(super) enum LogPage {
+    Room(BareJid, RoomLogPage),
+    Account(AccountLogPage),
+}
+
+impl LogPage {
+    pub(super) fn messages(&self) -> usize {
+        match self {
+            Self::Room(_, page) => page.messages.len(),
+            Self::Account(page) => page.0.len(),
+        }
+    }
 }
 
 impl DeferredStanzas {
-    pub(super) fn from_queues(queues: BTreeMap<BareJid, SenderQueue>) -> Self {
+    pub(super) fn from_queues(
+        queues: BTreeMap<BareJid, SenderQueue>,
+        account: AccountQueue,
+    ) -> Self {
         Self {
             bytes: queues.values().map(SenderQueue::bytes).sum(),
             served: None,
             queues,
+            account,
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.queues.is_empty()
+        self.queues.is_empty() && self.account.is_empty()
     }
 
     /// The approximate size of the stanzas and positions.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.account.bytes()
     }
 
     /// The deferred stanzas that are in no log.
     pub(crate) fn copies(&self) -> impl Iterator<Item = &SessionDelivery> {
-        self.queues.values().flat_map(SenderQueue::copies)
+        let of_senders = self.queues.values().flat_map(SenderQueue::copies);
+        self.account.copies().chain(of_senders)
+    }
+
+    /// The stored one-to-one messages that the client has to confirm.
+    pub(crate) fn owed_rows(&self) -> impl Iterator<Item = StoredMessageId> {
+        self.account.owed_rows()
+    }
+
+    /// Defers the one-to-one messages and carbons that [`offer`](Self::offer) has `passed`, if they must wait, and
+    /// returns them.
+    pub(super) fn offer_to_account(
+        &mut self,
+        passed: &mut Vec<SessionDelivery>,
+        deferral: &Deferral<'_>,
+    ) -> Vec<SessionDelivery> {
+        // Copies alone would save no memory.
+        let is_archived = |it| deferral.has_archive && ArchivedMessage::of(it).is_some();
+        if self.account.is_empty() && !(deferral.is_far_behind && passed.iter().any(is_archived)) {
+            return Vec::new();
+        }
+        let taken: Vec<_> = passed
+            .extract_if(.., |it| AccountQueue::takes(it))
+            .collect();
+        for delivery in taken.iter().cloned() {
+            let sent = deferral.now;
+            (self.account).offer(
+                UnacknowledgedStanza { delivery, sent },
+                deferral.has_archive,
+            );
+        }
+        taken
     }
 
     /// Defers a stanza and returns true, or adds it to `passed`.
@@ -108,6 +168,15 @@ impl DeferredStanzas {
     /// Gives the queues their turns until `limit` is reached or one needs its room's log. `None` if all are empty.
     pub(super) fn next_step(&mut self, limit: Volume) -> Option<CatchUpStep> {
         let mut released = ReleasedStanzas::up_to(limit);
+        self.account
+            .release(AccountLogPage::default(), &mut released);
+        if !self.account.is_empty() {
+            return Some(if released.batch.is_empty() {
+                CatchUpStep::ReadAccount(self.account.next_read(limit.stanzas))
+            } else {
+                CatchUpStep::Send(released.batch)
+            });
+        }
         while let Some((sender, queue)) = self.next_queue().filter(|_| !released.is_full()) {
             let sender = sender.clone();
             match queue.next_read() {
@@ -125,15 +194,13 @@ impl DeferredStanzas {
         (!released.batch.is_empty()).then_some(CatchUpStep::Send(released.batch))
     }
 
-    /// Returns the next stanzas of a room, given a page of its log.
-    pub(super) fn take_page(
-        &mut self,
-        room: &BareJid,
-        page: RoomLogPage,
-        limit: Volume,
-    ) -> Vec<SessionDelivery> {
+    /// Returns the next stanzas of a room or of the account, given a page of its log.
+    pub(super) fn take_page(&mut self, page: LogPage, limit: Volume) -> Vec<SessionDelivery> {
         let mut released = ReleasedStanzas::up_to(limit);
-        self.change(room, |queue| queue.release(page, &mut released));
+        match page {
+            LogPage::Room(room, page) => self.change(&room, |it| it.release(page, &mut released)),
+            LogPage::Account(page) => self.account.release(page, &mut released),
+        }
         released.batch
     }
 

@@ -4,8 +4,10 @@
 //! [`DeferredStanzas`], before stream management numbers them. Of the messages that a room of this server has stored, it
 //! keeps only their position, and reads them from the room's log when the client is ready.
 //!
-//! One-to-one messages have a window of their own, in the account's home.
+//! One-to-one messages have a window of their own, in the account's home. For what that does not cover, see
+//! `account_queue`.
 
+mod account_queue;
 mod deferred;
 mod record;
 mod sender_queue;
@@ -13,19 +15,20 @@ mod sender_queue;
 mod tests;
 mod window;
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt as _, AsyncContext as _, Context};
 use rookery_delivery::SessionDelivery;
-use rookery_stanza::{BareJid, StanzaType};
+use rookery_stanza::StanzaType;
+use rookery_storage::StoreError;
 use rookery_telemetry::Gauge;
 
+use self::account_queue::AccountLogPage;
 pub use self::deferred::DeferredStanzas;
-use self::deferred::{CatchUpStep, Deferral};
-pub(crate) use self::record::SenderQueueProto;
+use self::deferred::{CatchUpStep, Deferral, LogPage};
+pub(crate) use self::record::{AccountEntryProto, SenderQueueProto};
 use self::sender_queue::RoomLogPage;
 use self::window::Volume;
 use crate::actor::{SessionActor, SessionConnectionState, total_bytes};
@@ -40,7 +43,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct CatchUp {
     pub(crate) deferred: DeferredStanzas,
-    /// Whether a read of a room's log, or the pause after a failed one, is under way.
+    /// Whether a read of a log, or the pause after a failed one, is under way.
     is_reading: bool,
     has_timer: bool,
     sessions_behind: Gauge,
@@ -68,6 +71,24 @@ impl SessionActor {
     /// The bytes that the deferred stanzas and positions take of `session.max_outgoing_bytes`.
     pub(crate) fn deferred_bytes(&self) -> usize {
         self.catch_up.as_ref().map_or(0, |it| it.deferred.bytes())
+    }
+
+    /// Reads the latest one-to-one messages of which only the ids are kept. The home needs them for push notifications
+    /// when the client is gone. `None` if there are none.
+    pub(crate) fn read_for_push(
+        &self,
+    ) -> Option<impl Future<Output = Vec<SessionDelivery>> + use<>> {
+        let wanted = self.catch_up.as_ref()?.deferred.account.latest_originals();
+        let (log, account) = (Arc::clone(&self.shared.log), self.session.key()?.jid.bare());
+        let bytes = self.shared.config.get().max_outgoing_bytes;
+        (!wanted.is_empty()).then_some(async move {
+            let page = AccountLogPage::read(&*log, &account, wanted, bytes).await;
+            let page = page.unwrap_or_else(|error| {
+                tracing::warn!(%account, %error, "push notifications may be missing: cannot read the messages of a client that is behind");
+                AccountLogPage::default()
+            });
+            page.0.into_iter().flatten().rev().map(|it| it.delivery).collect()
+        })
     }
 
     /// The stanzas that the client has yet to read or acknowledge, without a `batch` that has just arrived.
@@ -104,8 +125,13 @@ impl SessionActor {
         let needs_copies = self.is_detach_report_due();
         let (shared, before) = (Arc::clone(&self.shared), self.deferred_bytes());
         let has_log = |domain: &str| !needs_copies && shared.homes.has_rooms(domain);
+        let key = self.session.key().filter(|_| !needs_copies);
         let deferral = Deferral {
             is_full,
+            is_far_behind: self
+                .unread(&batch)
+                .fills(shared.config.get().account_window()),
+            has_archive: key.is_some_and(|it| shared.homes.has_archive(it.jid.domain())),
             now: shared.clock.unix_millis(),
             has_log: &has_log,
         };
@@ -125,6 +151,7 @@ impl SessionActor {
                 messages.push(delivery);
             }
         }
+        messages.extend(deferred.offer_to_account(&mut passed, &deferral));
         let needed = deferred.bytes() + total_bytes(&passed);
         self.budget.resize(reserved, needed);
         self.release_detached_bytes(reserved.saturating_sub(needed));
@@ -147,12 +174,27 @@ impl SessionActor {
                 };
                 return self.catch_up_after(pause, ctx);
             }
-            let before = self.deferred_bytes();
+            let Some(account) = self.session.key().map(|it| it.jid.bare()) else {
+                return;
+            };
+            let (before, limit) = (self.deferred_bytes(), window.half());
+            let log = Arc::clone(&self.shared.log);
             let deferred = self.catch_up.as_mut().map(|it| &mut it.deferred);
-            match deferred.and_then(|it| it.next_step(window.half())) {
+            match deferred.and_then(|it| it.next_step(limit)) {
                 Some(CatchUpStep::Send(batch)) => self.send_deferred(batch, before, ctx),
                 Some(CatchUpStep::Read(room, orders)) => {
-                    self.read_room_log(room, orders, window.half(), ctx);
+                    let read = async move {
+                        let page = RoomLogPage::read(&*log, &room, orders, limit).await?;
+                        Ok(LogPage::Room(room, page))
+                    };
+                    self.read_log(read, limit, ctx);
+                }
+                Some(CatchUpStep::ReadAccount(wanted)) => {
+                    let read = async move {
+                        let page = AccountLogPage::read(&*log, &account, wanted, limit.bytes);
+                        page.await.map(LogPage::Account)
+                    };
+                    self.read_log(read, limit, ctx);
                 }
                 None => self.catch_up = None,
             }
@@ -187,21 +229,18 @@ impl SessionActor {
         });
     }
 
-    fn read_room_log(
+    fn read_log(
         &mut self,
-        room: BareJid,
-        orders: Range<u64>,
+        read: impl Future<Output = Result<LogPage, StoreError>> + 'static,
         limit: Volume,
         ctx: &mut Context<Self>,
     ) {
         self.set_reading(true);
-        let log = Arc::clone(&self.shared.log);
-        let read = async move { (RoomLogPage::read(&*log, &room, orders, limit).await, room) };
         ctx.spawn(
-            wrap_future(read).map(move |(page, room), act: &mut Self, ctx| match page {
-                Ok(page) => act.send_page(&room, page, limit, ctx),
+            wrap_future(read).map(move |page, act: &mut Self, ctx| match page {
+                Ok(page) => act.send_page(page, limit, ctx),
                 Err(error) => {
-                    tracing::debug!(%room, %error, "cannot read a room's messages for a client that is behind; retrying");
+                    tracing::debug!(%error, "cannot read stored messages for a client that is behind; retrying");
                     ctx.run_later(RETRY_INTERVAL, |act, ctx| {
                         act.set_reading(false);
                         act.catch_up(ctx);
@@ -218,21 +257,15 @@ impl SessionActor {
     }
 
     /// Drops the page if the client has left meanwhile. It is then read again.
-    fn send_page(
-        &mut self,
-        room: &BareJid,
-        page: RoomLogPage,
-        limit: Volume,
-        ctx: &mut Context<Self>,
-    ) {
+    fn send_page(&mut self, page: LogPage, limit: Volume, ctx: &mut Context<Self>) {
         self.set_reading(false);
         let (before, is_due) = (self.deferred_bytes(), self.window_to_feed().is_some());
         let Some(state) = self.catch_up.as_mut().filter(|_| is_due) else {
             return;
         };
-        let read = &self.shared.metrics.room_messages_read;
-        read.add(page.messages.len() as u64);
-        let batch = state.deferred.take_page(room, page, limit);
+        let read = &self.shared.metrics.catch_up_messages;
+        read.add(page.messages() as u64);
+        let batch = state.deferred.take_page(page, limit);
         self.send_deferred(batch, before, ctx);
         self.catch_up(ctx);
     }

@@ -18,8 +18,8 @@ use crate::stream_management::UnacknowledgedStanza;
 /// The bytes that a span or an author's entry counts against the session's limit, without the author's address.
 const ENTRY_BYTES: usize = 48;
 
-/// Maximum messages in one read of a room's log.
-const PAGE_ROWS: usize = 256;
+/// Maximum messages in one read of a log.
+pub(super) const PAGE_ROWS: usize = 256;
 
 #[derive(Clone, Debug)]
 pub(super) enum QueueEntry {
@@ -313,7 +313,7 @@ impl ReleasedStanzas {
     }
 
     /// Adds a stanza; a message with a delay stamp (XEP-0203).
-    fn push(&mut self, stanza: &UnacknowledgedStanza) {
+    pub(super) fn push(&mut self, stanza: &UnacknowledgedStanza) {
         let mut delivery = stanza.for_resend();
         delivery.since = None;
         self.volume.add(delivery.stanza.size());

@@ -5,7 +5,7 @@ use rookery_delivery::SessionDelivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId, ns};
 
-use super::deferred::{CatchUpStep, Deferral, DeferredStanzas};
+use super::deferred::{CatchUpStep, Deferral, DeferredStanzas, LogPage};
 use super::sender_queue::RoomLogPage;
 use super::window::Volume;
 use crate::stream_management::UnacknowledgedStanza;
@@ -32,6 +32,8 @@ impl Fixture {
     fn offer(&mut self, stanza: Stanza) {
         let deferral = Deferral {
             is_full: true,
+            is_far_behind: false,
+            has_archive: true,
             now: 1,
             has_log: &|domain| domain == "rooms.example",
         };
@@ -87,8 +89,9 @@ impl Fixture {
             Some(CatchUpStep::Read(room, orders)) => {
                 let page = self.page(&room, &orders);
                 meanwhile(self);
-                self.deferred.take_page(&room, page, LIMIT)
+                self.deferred.take_page(LogPage::Room(room, page), LIMIT)
             }
+            Some(CatchUpStep::ReadAccount(_)) => panic!("no one-to-one message was deferred"),
         };
         assert!(batch.len() <= LIMIT.stanzas);
         self.sent.extend(batch);
@@ -226,7 +229,7 @@ proptest! {
                 3 => client.chat_state(nick, id),
                 4 => drop(client.step(|client| client.write(nick, id))),
                 _ => {
-                    let restored = DeferredStanzas::from_proto(client.deferred.to_proto()).unwrap();
+                    let restored = DeferredStanzas::from_proto(client.deferred.to_proto(), Vec::new()).unwrap();
                     prop_assert_eq!(restored.to_proto(), client.deferred.to_proto());
                     client.deferred = restored;
                 }

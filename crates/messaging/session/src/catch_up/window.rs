@@ -40,6 +40,15 @@ impl SessionConfig {
         }
     }
 
+    /// What a client has unread when one-to-one messages and carbons are deferred too. It lies above the default window
+    /// of the account's home, which needs no memory for each message.
+    pub(super) fn account_window(&self) -> Volume {
+        Volume {
+            stanzas: self.max_unacknowledged_stanzas / 8 * 5,
+            bytes: self.max_outgoing_bytes / 8 * 5,
+        }
+    }
+
     /// The window of a client without a connection. It is small, because a node has very many of them.
     pub(super) fn detached_window(&self) -> Volume {
         Volume {

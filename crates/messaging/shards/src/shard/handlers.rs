@@ -7,7 +7,7 @@ use actix::{Actor, AsyncContext, Context, Handler};
 use bytes::Bytes;
 use rookery_accounts::{self as account, AccountInput, InputSourceAndPermit};
 use rookery_delivery::{ClientStanza, SessionId};
-use rookery_stanza::Condition;
+use rookery_stanza::{Condition, Jid};
 use tokio::task::yield_now;
 
 use super::message::{
@@ -16,10 +16,10 @@ use super::message::{
 use super::sessions::{BindReply, BindingSession};
 use super::{
     AccountLeftNode, AccountWorkerActor, BindSession, ClientAcknowledgedMessages, CloseAccount,
-    CloseAllSessions, CountSessions, FindSessionByJid, HasPendingClusterWork, NodeDown,
-    NodesChanged, PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected,
-    SessionDetached, SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas,
-    SuspendSession, TICK_INTERVAL, UnbindSession,
+    CloseAllSessions, CountSessions, FindSessionByJid, HasPendingClusterWork, ListSessions,
+    NodeDown, NodesChanged, PeerMessageBatch, ReportCrashedSession, RestoreSession,
+    SessionConnected, SessionDetached, SessionMovedAway, SessionMovedHere, ShardStanzaBatch,
+    SubmitStanzas, SuspendSession, TICK_INTERVAL, UnbindSession,
 };
 use crate::metrics::QueueKindLabel;
 
@@ -421,6 +421,20 @@ impl Handler<CountSessions> for AccountWorkerActor {
         // Skip sessions on other nodes, because those nodes count them.
         let ports = self.local.sessions.ports.values();
         ports.filter(|port| port.remote_port.is_none()).count()
+    }
+}
+
+impl Handler<ListSessions> for AccountWorkerActor {
+    type Result = Vec<Jid>;
+
+    fn handle(&mut self, _: ListSessions, _: &mut Self::Context) -> Vec<Jid> {
+        let local = self
+            .local
+            .sessions
+            .ports
+            .values()
+            .filter(|it| it.is_local());
+        local.map(|it| it.jid.clone()).collect()
     }
 }
 

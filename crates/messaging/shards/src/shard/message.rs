@@ -186,6 +186,11 @@ pub(crate) struct NodeDown {
 #[rtype(result = "()")]
 pub(crate) struct ReportCrashedSession(pub(crate) Jid);
 
+/// Asks a shard for the JIDs of this node's bound sessions.
+#[derive(Debug, Message)]
+#[rtype(result = "Vec<Jid>")]
+pub(crate) struct ListSessions;
+
 /// Asks a shard for its number of bound sessions.
 #[derive(Debug, Message)]
 #[rtype(result = "usize")]

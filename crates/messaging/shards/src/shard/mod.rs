@@ -56,7 +56,7 @@ use deferred_work::DeferredShardWork;
 use local_homes::WorkerLocalAccounts;
 pub(crate) use message::{
     AccountLeftNode, BindSession, ClientAcknowledgedMessages, CloseAccount, CloseAllSessions,
-    CountSessions, FindSessionByJid, HasPendingClusterWork, NodeDown, NodesChanged,
+    CountSessions, FindSessionByJid, HasPendingClusterWork, ListSessions, NodeDown, NodesChanged,
     PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached,
     SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession,
     UnbindSession,
