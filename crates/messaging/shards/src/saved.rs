@@ -23,6 +23,8 @@ pub struct SavedAccount {
     /// The serialised sessions, in the form that [`rookery_delivery::LocalSessions::restore`] reads. A session that is
     /// not listed has ended.
     pub sessions: Vec<(SessionKey, Bytes)>,
+    /// Sessions that ended in a shutdown that ran out of time. Their unavailable presence may not have arrived.
+    pub unannounced: Vec<Jid>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -34,6 +36,9 @@ struct SavedAccountRecord {
     known: Bytes,
     #[prost(message, repeated, tag = "3")]
     sessions: Vec<SavedSessionRecord>,
+    /// Resourceparts. Version 0.1.0 ignores them.
+    #[prost(string, repeated, tag = "4")]
+    unannounced: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -56,6 +61,7 @@ impl AccountRouter {
             account,
             legacy_state: known,
             sessions,
+            ..
         } = saved_account;
         let home = self.shards.index_of(account.as_jid());
         let mut known = if known.is_empty() {
@@ -80,6 +86,19 @@ impl AccountRouter {
     }
 }
 
+// === impl SavedAccount ===
+
+impl SavedAccount {
+    pub(crate) fn new(account: &BareJid) -> Self {
+        Self {
+            account: account.clone(),
+            legacy_state: Bytes::new(),
+            sessions: Vec::new(),
+            unannounced: Vec::new(),
+        }
+    }
+}
+
 impl VersionedRecord for SavedAccount {
     const NAME: &'static str = "hibernating account";
     /// Version 1 stored the account's data about its sessions in one field, the legacy one. Version
@@ -95,10 +114,12 @@ impl VersionedRecord for SavedAccount {
                 id: key.id.0,
                 written: written.clone(),
             });
+        let resources = self.unannounced.iter().filter_map(Jid::resource);
         let message = SavedAccountRecord {
             account: self.account.to_string(),
             known: self.legacy_state.clone(),
             sessions: sessions.collect(),
+            unannounced: resources.map(str::to_owned).collect(),
         };
         prost::Message::encode_to_vec(&message)
     }
@@ -118,7 +139,12 @@ impl VersionedRecord for SavedAccount {
             let id = SessionId(session.id);
             Ok((SessionKey { jid, id }, session.written))
         });
+        let unannounced = message.unannounced.iter().map(|resource| {
+            let jid = account.to_jid().with_resource(resource);
+            jid.map_err(|_| RecordDecodeError::Field("invalid session JID"))
+        });
         Ok(Self {
+            unannounced: unannounced.collect::<Result<_, _>>()?,
             sessions: sessions.collect::<Result<_, RecordDecodeError>>()?,
             account,
             legacy_state: message.known,
@@ -146,6 +172,7 @@ mod tests {
             account,
             legacy_state: Bytes::from_static(b"known"),
             sessions: vec![(key, Bytes::from_static(b"session"))],
+            unannounced: Vec::new(),
         }
     }
 

@@ -5,7 +5,7 @@
 //! notice nothing. Saved state is used once. After a crash there is none: clients log in again and get their
 //! unconfirmed messages from the message log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,11 +16,11 @@ use futures_util::future::{BoxFuture, join_all, ready};
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterSessionRestore, LocalSessions, NodeId, SessionCloseReason, SessionKey, SessionMoveError,
-    SessionMoveReason, SessionTransfer,
+    ClusterEventHandler as _, ClusterSessionRestore, LocalSessions, NodeId, SessionCloseReason,
+    SessionKey, SessionMoveError, SessionMoveReason, SessionTransfer,
 };
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
-use rookery_stanza::BareJid;
+use rookery_stanza::{BareJid, Jid};
 use rookery_storage::record::VersionedRecord;
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
@@ -115,8 +115,17 @@ impl SessionSaver {
 
     /// Restores the sessions that [`SessionsToSave::finish`] has saved. Must finish before any client is accepted.
     pub async fn restore(&self, contents: Bytes, router: &AccountRouter) {
-        let accounts = stream::iter(SavedSessionsFileReader(contents));
-        let woken = accounts.map(|account| self.restore_account(account, router));
+        let mut accounts: Vec<_> = SavedSessionsFileReader(contents).collect();
+        let unannounced = accounts
+            .iter_mut()
+            .flat_map(|it| mem::take(&mut it.unannounced));
+        let unannounced = unannounced.collect();
+        self.restore_sessions(accounts, router).await;
+        router.sessions_lost(unannounced).await;
+    }
+
+    async fn restore_sessions(&self, accounts: Vec<SavedAccount>, router: &AccountRouter) {
+        let woken = stream::iter(accounts).map(|account| self.restore_account(account, router));
         let count: usize = woken
             .buffer_unordered(RESTORE_CONCURRENCY)
             .fold(0, async |sum, count| sum + count)
@@ -312,7 +321,15 @@ impl SessionsToSave {
     }
 
     /// Serialises the sessions once nothing is in flight. Returns the file contents and the number of sessions.
-    pub async fn finish(self, within: Duration) -> (Vec<u8>, usize) {
+    ///
+    /// `bound` are the sessions that the node had when its shutdown began. If that `is_late`, the next start sends
+    /// unavailable presence for those that are not saved.
+    pub async fn finish(
+        self,
+        within: Duration,
+        bound: Vec<Jid>,
+        mut is_late: bool,
+    ) -> (Vec<u8>, usize) {
         self.saved.state.are_homes_final.set(()).unwrap_or_default();
         if self.saved.state.is_quiet.set(()).is_err() {
             tracing::error!("bug: the sessions of this node were saved twice");
@@ -321,22 +338,30 @@ impl SessionsToSave {
             .await
             .is_err()
         {
+            is_late = true;
             tracing::info!("timed out saving some sessions; their clients must log in again");
         }
         let written = mem::take(&mut *self.saved.state.serialized.lock());
         let count = written.len();
-        let mut sessions: BTreeMap<BareJid, Vec<_>> = BTreeMap::new();
+        let mut unannounced: BTreeSet<_> = bound.into_iter().filter(|_| is_late).collect();
+        let mut accounts = BTreeMap::new();
         for session in written {
-            let account = session.0.jid.bare();
-            sessions.entry(account).or_default().push(session);
+            unannounced.remove(&session.0.jid);
+            let account = accounts.entry(session.0.jid.bare());
+            account
+                .or_insert_with_key(SavedAccount::new)
+                .sessions
+                .push(session);
+        }
+        for jid in unannounced {
+            let account = accounts.entry(jid.bare());
+            account
+                .or_insert_with_key(SavedAccount::new)
+                .unannounced
+                .push(jid);
         }
         let mut contents = Vec::new();
-        for (account, sessions) in sessions {
-            let saved_account = SavedAccount {
-                account,
-                legacy_state: Bytes::new(),
-                sessions,
-            };
+        for saved_account in accounts.into_values() {
             let record = saved_account.to_record();
             contents.extend_from_slice(&(record.len() as u64).to_be_bytes());
             contents.extend_from_slice(&record);

@@ -66,6 +66,7 @@ impl Shutdown<'_> {
     ) -> ShutdownOutcome {
         let mut outcome = ShutdownOutcome::default();
         self.wait.begin("the client streams to close");
+        let bound = self.router.session_jids().await;
         let mut to_save = (!have_moved).then(|| self.saver.begin(Arc::clone(&self.sessions)));
         self.close_sessions().await;
         match &mut to_save {
@@ -86,7 +87,8 @@ impl Shutdown<'_> {
         self.finish_work(have_moved, &mut outcome).await;
         if let Some(to_save) = to_save {
             self.wait.begin("the sessions to be saved");
-            (outcome.saved, outcome.saved_sessions) = to_save.finish(self.step_timeout()).await;
+            let saved = to_save.finish(self.step_timeout(), bound, outcome.late_step.is_some());
+            (outcome.saved, outcome.saved_sessions) = saved.await;
         }
         outcome
     }

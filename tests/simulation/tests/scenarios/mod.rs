@@ -6,6 +6,7 @@ mod ending;
 mod lag;
 mod resending;
 mod shutdown;
+mod stalls;
 
 use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;

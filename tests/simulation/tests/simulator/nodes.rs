@@ -108,7 +108,12 @@ impl Simulator {
     /// Lets a node run for only 50 milliseconds in every two seconds, for up to 40 seconds.
     fn starve(&mut self, node: usize) {
         self.context.record(Hazard::NodeStarved);
-        for period in 0..=u32::try_from(self.random.below(20)).unwrap() {
+        let periods = u32::try_from(self.random.below(20)).unwrap();
+        self.starve_for(node, periods);
+    }
+
+    pub(crate) fn starve_for(&mut self, node: usize, periods: u32) {
+        for period in 0..=periods {
             let start = period * Duration::from_secs(2);
             self.plan(start, node, ScheduledNodeEvent::Freezes);
             let end = start + Duration::from_millis(1950);
@@ -316,7 +321,7 @@ impl Simulator {
         self.context.record_all(hazards);
     }
 
-    pub(super) fn start(&mut self, index: usize) {
+    pub(crate) fn start(&mut self, index: usize) {
         self.context.checker().faults.fail_over(index);
         let shards = 1 + self.random.below(2);
         let cluster = self.cluster.as_deref();

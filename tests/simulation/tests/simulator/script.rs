@@ -36,10 +36,11 @@ impl Simulator {
     }
 
     /// Logs in a client whose stream cannot be resumed.
-    pub(crate) async fn log_in_unmanaged(&mut self, name: &str, node: usize) {
+    pub(crate) async fn log_in_unmanaged(&mut self, name: &str, node: usize) -> usize {
         let at = self.begin_login(name, node);
         self.clients[at].uses_sm = false;
         self.settle(Duration::from_millis(500)).await;
+        at
     }
 
     pub(crate) fn jid(&self, client: usize) -> Jid {
@@ -65,6 +66,15 @@ impl Simulator {
         while !self.planned.is_empty() {
             self.run_for(1).await;
         }
+    }
+
+    /// Drains a node, and leaves it down until [`Self::start`].
+    pub(crate) async fn take_down(&mut self, node: usize) {
+        self.drain(node);
+        while !self.nodes[node].process.is_dead() {
+            self.run_for(1).await;
+        }
+        self.planned.clear();
     }
 
     /// Runs a restart of all nodes until one of them serves again, and returns that node.
@@ -157,6 +167,10 @@ impl Simulator {
     /// Takes the link to the remote domain down for this time.
     pub(crate) fn delay_link(&self, time: Duration) {
         *self.context.link_down_until.lock() = Some(Instant::now() + time);
+    }
+
+    pub(crate) fn take_store_away(&self, time: Duration) {
+        self.context.begin_outage(time);
     }
 
     pub(crate) fn set_store_failing(&self, is_failing: bool) {

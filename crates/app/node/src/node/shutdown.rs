@@ -97,7 +97,7 @@ impl ServerNode {
     /// Saves the resumable sessions for the next start.
     async fn save_sessions(&self, outcome: ShutdownOutcome) {
         let (contents, count) = (outcome.saved, outcome.saved_sessions);
-        if count == 0 {
+        if contents.is_empty() {
             return;
         }
         let directory = self.context.directory.clone();
