@@ -5,9 +5,26 @@ use super::{
 };
 use crate::link::{
     ClientInputBatch, ConnectionClosed, IndexedNonzaOrRejectedStanza, MessagesWrittenToSocket,
-    SessionToConnectionMessage,
+    NonzaOrRejectedStanza, SessionToConnectionMessage,
 };
 use actix::Handler;
+use rookery_stanza::ns;
+
+/// Moves each `<r/>` back to the one that follows it, so that the stanzas between them stay one batch. Most clients send
+/// one after each message. Each still gets its answer (XEP-0198 §4).
+fn postpone_ack_requests(inputs: &mut [IndexedNonzaOrRejectedStanza]) {
+    let mut next = None;
+    for it in inputs.iter_mut().rev() {
+        match &it.input {
+            NonzaOrRejectedStanza::Nonza(nonza)
+                if it.stanzas_before > 0 && nonza.is("r", ns::STREAM_MANAGEMENT) =>
+            {
+                it.stanzas_before = *next.get_or_insert(it.stanzas_before);
+            }
+            _ => next = None,
+        }
+    }
+}
 
 impl Handler<ClientInputBatch> for SessionActor {
     type Result = ();
@@ -27,13 +44,14 @@ impl Handler<ClientInputBatch> for SessionActor {
         self.shared.metrics.received(&batch.stanzas);
         let ClientInputBatch {
             stanzas,
-            other_inputs: asides,
+            other_inputs: mut asides,
             permit,
             ..
         } = batch;
         if asides.is_empty() {
             return self.submit(stanzas, permit, ctx);
         }
+        postpone_ack_requests(&mut asides);
         let (mut rest, mut taken) = (stanzas.into_iter(), 0);
         for IndexedNonzaOrRejectedStanza {
             stanzas_before: behind,
