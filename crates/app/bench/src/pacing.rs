@@ -102,6 +102,15 @@ impl Pacer {
         }
     }
 
+    /// The time from the first to the last of this many operations; zero in a closed loop.
+    pub(crate) fn time_for(&self, operations: u64) -> Duration {
+        let gaps = u32::try_from(operations.saturating_sub(1)).unwrap_or(u32::MAX);
+        match self.schedule {
+            Schedule::Closed { .. } => Duration::ZERO,
+            Schedule::Open { period, .. } => period.saturating_mul(gaps),
+        }
+    }
+
     /// Records that the sender had to wait for the server until `now`.
     pub(crate) fn unblock(&mut self, now: Instant) {
         self.blocked_until = Some(now);

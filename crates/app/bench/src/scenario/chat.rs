@@ -1,5 +1,7 @@
 //! Pairs of accounts: one sends numbered messages, and the other checks their delivery.
 
+use std::time::Duration;
+
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -13,6 +15,13 @@ use crate::pacing::{Pacer, Pacing};
 use crate::payload::{self, BenchStanzaPayload};
 use crate::report::BenchReport;
 use crate::session::BenchSession;
+
+/// How often a sender writes while the server is far behind on it. A write for each message would take CPU time from a
+/// server on the same machine, and bring it nothing sooner.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The server is far behind once this much of a sender's schedule is in flight.
+const FAR_BEHIND: Duration = Duration::from_secs(1);
 
 /// A sending and a receiving client of the chat benchmark.
 struct ChatPair {
@@ -135,17 +144,43 @@ impl ChatPair {
 
     /// Sends messages and records their delivery until the measurement ends.
     async fn send_messages(&mut self, pacer: &mut Pacer) -> Result<(), BenchError> {
+        let mut paused_until = Instant::now();
         loop {
             let now = Instant::now();
-            while let Some(at) = pacer.take(now, self.in_flight()) {
-                self.append_message(at);
+            let is_over = now >= self.window.until;
+            if now >= paused_until || is_over {
+                let is_behind = pacer.time_for(self.in_flight()) > FAR_BEHIND;
+                if is_behind || self.sender.is_blocked() {
+                    paused_until = now + BACKLOG_INTERVAL;
+                    pacer.unblock(paused_until);
+                }
+                self.send_due(pacer, now, is_behind).await?;
             }
-            self.sender.flush().await?;
-            if now >= self.window.until {
+            if is_over {
                 return Ok(());
             }
-            self.read(pacer.wake_at(now)).await?;
+            self.read(pacer.wake_at(now).max(paused_until)).await?;
         }
+    }
+
+    /// Never waits, because the receiver must keep reading while the server does not read the sender.
+    async fn send_due(
+        &mut self,
+        pacer: &mut Pacer,
+        now: Instant,
+        is_behind: bool,
+    ) -> Result<(), BenchError> {
+        if self.sender.is_blocked() {
+            return Ok(());
+        }
+        while let Some(at) = pacer.take(now, self.in_flight()) {
+            self.append_message(at);
+            if is_behind {
+                // The message gets its own ack request, as if it had been written on time.
+                self.sender.start_flush()?;
+            }
+        }
+        self.sender.try_flush().await
     }
 
     fn in_flight(&self) -> u64 {

@@ -2,6 +2,10 @@
 
 mod login;
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll, ready};
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf as _, BytesMut};
@@ -39,8 +43,9 @@ pub(crate) struct BenchSession {
     management: Option<Box<ClientStreamManagement>>,
     /// The WebSocket framing, if used.
     web: Option<Box<ClientWebSocket>>,
-    /// Stream management acks (XEP-0198) that wait to be sent, already encoded for this connection's transport.
-    pending_acks: BytesMut,
+    /// The bytes that wait for the socket, already encoded for this connection's transport.
+    unsent: BytesMut,
+    is_blocked: bool,
     /// The SASL mechanism that was used.
     pub(crate) mechanism: &'static str,
 }
@@ -61,29 +66,62 @@ impl BenchSession {
             limits,
             management: None,
             web: None,
-            pending_acks: BytesMut::new(),
+            unsent: BytesMut::new(),
+            is_blocked: false,
             mechanism: "",
         }
     }
 
     /// Sends `output`, followed by an ack request if stream management is enabled.
     pub(crate) async fn flush(&mut self) -> Result<(), BenchError> {
-        if !self.output.is_empty() {
-            if self.management.is_some() {
-                self.output
-                    .extend_from_slice(stream_management::ACK_REQUEST);
-            }
-            if let Some(web) = &mut self.web {
-                let mut messages = BytesMut::new();
-                web.wrap(&self.output, &mut messages)?;
-                self.transport.write_all(&messages).await?;
-            } else {
-                self.transport.write_all(&self.output).await?;
-            }
-            self.transport.flush().await?;
-            self.output.clear();
+        self.start_flush()?;
+        poll_fn(|cx| self.poll_send(cx)).await
+    }
+
+    /// Like [`flush`](Self::flush), but does not wait for a server that has stopped reading. [`fill`](Self::fill) then
+    /// sends the rest.
+    pub(crate) async fn try_flush(&mut self) -> Result<(), BenchError> {
+        self.start_flush()?;
+        match poll_fn(|cx| Poll::Ready(self.poll_send(cx))).await {
+            Poll::Ready(sent) => sent,
+            Poll::Pending => Ok(()),
         }
+    }
+
+    /// Encodes `output` and its ack request for the next write.
+    pub(crate) fn start_flush(&mut self) -> Result<(), BenchError> {
+        if self.output.is_empty() {
+            return Ok(());
+        }
+        if self.management.is_some() {
+            self.output
+                .extend_from_slice(stream_management::ACK_REQUEST);
+        }
+        match &mut self.web {
+            Some(web) => web.wrap(&self.output, &mut self.unsent)?,
+            None => self.unsent.extend_from_slice(&self.output),
+        }
+        self.output.clear();
         Ok(())
+    }
+
+    /// Whether the socket has not taken all that was flushed.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BenchError>> {
+        self.is_blocked |= !self.unsent.is_empty();
+        while !self.unsent.is_empty() {
+            if ready!(pin!(self.transport.write_buf(&mut self.unsent)).poll(cx))? == 0 {
+                return Poll::Ready(Err(BenchError::Closed));
+            }
+        }
+        if self.is_blocked {
+            ready!(pin!(self.transport.flush()).poll(cx))?;
+            self.is_blocked = false;
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Appends one element to `output`. With stream management, it counts as a stanza that awaits an ack.
@@ -99,23 +137,26 @@ impl BenchSession {
         self.flush().await
     }
 
-    /// Waits for more input. Cancel-safe.
+    /// Waits for more input, and meanwhile sends acks and unsent output. Cancel-safe.
     pub(crate) async fn fill(&mut self) -> Result<(), BenchError> {
         if let Some(management) = &mut self.management
             && !management.pending_acks.is_empty()
         {
             let answers = management.pending_acks.split();
             match &mut self.web {
-                Some(web) => web.wrap(&answers, &mut self.pending_acks)?,
-                None => self.pending_acks.unsplit(answers),
+                Some(web) => web.wrap(&answers, &mut self.unsent)?,
+                None => self.unsent.extend_from_slice(&answers),
             }
         }
-        if !self.pending_acks.is_empty() {
-            while !self.pending_acks.is_empty() {
-                self.transport.write_buf(&mut self.pending_acks).await?;
-            }
-            self.transport.flush().await?;
-        }
+        poll_fn(|cx| match self.poll_send(cx) {
+            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+            _ => pin!(self.read()).poll(cx),
+        })
+        .await
+    }
+
+    /// Reads from the socket once. Cancel-safe.
+    async fn read(&mut self) -> Result<(), BenchError> {
         let read = if let Some(web) = &mut self.web {
             web.fill(&mut self.transport, READ_BYTES, &mut self.input)
                 .await?
@@ -240,7 +281,7 @@ impl BenchSession {
 
     /// Acknowledges and discards incoming stanzas until `end` completes.
     pub(crate) async fn discard_until(&mut self, end: impl Future) -> Result<(), BenchError> {
-        let mut end = std::pin::pin!(end);
+        let mut end = pin!(end);
         loop {
             self.stanzas(|_| Ok(()))?;
             tokio::select! {
