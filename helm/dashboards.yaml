@@ -452,7 +452,7 @@ node:
           '{{age}}': sum by (age) (rookery_admission_in_flight_stanzas)
           limit: sum(rookery_admission_limit_stanzas)
       - title: Clients that are behind
-        question: For how many slow or sleeping clients do room messages or presence wait, and how fast do they catch up?
+        question: For how many slow or sleeping clients do messages or presence wait, and how fast do they catch up?
         unit: short
         queries:
           sessions: sum(rookery_sessions_behind)

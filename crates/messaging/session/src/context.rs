@@ -18,7 +18,7 @@ use crate::stream_management;
 pub struct SessionContext {
     /// Access to the actors of all accounts, which bind sessions and route their stanzas.
     pub homes: Arc<dyn AccountActors>,
-    /// The logs of rooms, from which a client that is behind gets their messages.
+    /// The logs of rooms and accounts, from which a client that is behind gets their messages.
     pub log: Arc<dyn MessageLog>,
     /// Moves sessions to other nodes, or saves them in the store when this node stops. `None` if neither is available.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,

@@ -5,11 +5,15 @@ use std::process::Output;
 use rookery_testkit::{Server, ServerOptions};
 use serde_json::Value;
 
-/// A run ends when all stanzas have arrived, so only an overloaded machine uses the long `--settle`.
-const SHORT_RUN: &str = "--users 4 --contacts 2 --seconds 1 --warm-up 0 --settle 60 --json -";
+const SHORT_RUN: &str = "--users 4 --contacts 2 --seconds 1 --warm-up 0 --json -";
 
 async fn start() -> Server {
+    start_with("").await
+}
+
+async fn start_with(settings: &str) -> Server {
     let options = ServerOptions {
+        extra: settings.to_owned(),
         accounts: (0..4).map(|number| format!("user{number}")).collect(),
         ..ServerOptions::default()
     };
@@ -22,6 +26,10 @@ fn bench(server: &Server, scenario: &str) -> Output {
     let pid = server.pid().to_string();
     let mut arguments = vec!["bench"];
     arguments.extend(scenario.split(' ').chain(SHORT_RUN.split(' ')));
+    if !scenario.contains("--settle") {
+        // A run ends when all stanzas have arrived, so only an overloaded machine uses this time.
+        arguments.extend(["--settle", "60"]);
+    }
     arguments.extend(["--password", Server::PASSWORD, "--ca", &authority]);
     arguments.extend(["--server", &address, "--pid", &pid]);
     server.command(&arguments).unwrap()
@@ -51,6 +59,15 @@ async fn a_short_chat_benchmark_has_no_lost_duplicate_or_reordered_message() {
         assert_eq!(report["balance"][fault], 0, "{report}");
     }
     assert_ne!(report["balance"]["received"], 0, "{report}");
+}
+
+#[tokio::test]
+async fn chat_ends_although_the_server_hardly_reads() {
+    let server = start_with("[limits]\nbytes_per_second = 10000\n").await;
+    let output = bench(&server, "chat --rate 1000 --body 60000 --settle 1");
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(report["balance"]["lost"].as_u64().unwrap() > 0, "{report}");
+    assert_eq!(report["balance"]["refused"], 0, "{report}");
 }
 
 #[tokio::test]

@@ -140,3 +140,28 @@ impl Handler<SessionHandleDropped> for SessionActor {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rookery_xml::Element;
+
+    use super::*;
+
+    #[test]
+    fn an_ack_request_passes_stanzas_but_no_other_nonza() {
+        let inputs = [
+            (0, "r"),
+            (1, "r"),
+            (2, "r"),
+            (3, "enable"),
+            (4, "r"),
+            (6, "r"),
+        ];
+        let mut inputs = inputs.map(|(stanzas_before, name)| IndexedNonzaOrRejectedStanza {
+            stanzas_before,
+            input: NonzaOrRejectedStanza::Nonza(Element::new(name, ns::STREAM_MANAGEMENT)),
+        });
+        postpone_ack_requests(&mut inputs);
+        assert_eq!(inputs.map(|it| it.stanzas_before), [0, 2, 2, 3, 6, 6]);
+    }
+}

@@ -63,7 +63,7 @@ pub struct SessionActor {
     pub(crate) managed: Option<Box<StreamManagementDriver>>,
     /// Stanzas held back while the client is inactive (XEP-0352).
     pub(crate) gate: InactiveClientFilter,
-    /// Set while room messages or presence wait for the client to read or resume.
+    /// Set while messages or presence wait for the client to read or resume.
     pub(crate) catch_up: Option<Box<CatchUp>>,
     /// Stanzas that could not be sent because the connection or session had ended, or the session was moving.
     pub(crate) undelivered: Vec<SessionDelivery>,
