@@ -39,7 +39,7 @@ impl SmClient {
         Self::enable(client).await
     }
 
-    async fn enable(mut client: Client) -> Result<Self, ClientError> {
+    pub(crate) async fn enable(mut client: Client) -> Result<Self, ClientError> {
         client
             .send(format!("<enable xmlns='{SM}' resume='true'/>"))
             .await?;

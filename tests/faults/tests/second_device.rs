@@ -35,6 +35,15 @@ async fn chat(server: &Server, bytes: usize) {
     let mut romeo = available(server, "romeo", 0).await;
     let mut desk = server.log_in("juliet", "desk").await.unwrap();
     desk.become_available(0).await.unwrap();
+    // Their carbons alone would fill the other client's queue.
+    let state = format!(
+        "<message type='chat' to='juliet@localhost/desk' id='{}'><paused xmlns='http://jabber.org/protocol/chatstates'/></message>",
+        "x".repeat(900)
+    );
+    for _ in 0..500 {
+        romeo.send(&state).await.unwrap();
+        desk.until(|it| it.name() == "message").await.unwrap();
+    }
     for number in 1..=MESSAGES {
         let (sender, recipient, to) = match form(number) {
             "message" => (&mut romeo, &mut desk, "juliet@localhost"),

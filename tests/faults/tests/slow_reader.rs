@@ -174,6 +174,49 @@ async fn a_client_that_pauses_stays_connected_and_catches_up() {
     assert!(until_last(&mut slow).await.into_iter().eq(1..=MESSAGES));
 }
 
+/// Each client needs several timeouts for its backlog. The second backlog exceeds the kernel's buffers.
+#[tokio::test]
+async fn a_client_that_reads_steadily_is_not_timed_out_xep_0198_s4() {
+    let options = ServerOptions {
+        extra: "[session]\nacknowledge_timeout_seconds = 5\nmax_outgoing_bytes = 33554432\n\
+                [router]\nwindow_bytes = 16777216\n"
+            .to_owned(),
+        ..with_accounts(&["romeo", "juliet"])
+    };
+    let server = Server::start(options).await.unwrap();
+    let trust = server.trust(&[]).unwrap();
+    let read = async |name: &str, messages: u64| {
+        let mut sender = server.log_in("romeo", name).await.unwrap();
+        let mut slow = Client::connect_narrow(server.c2s, 64 * 1024).await.unwrap();
+        slow.secure_and_bind(&trust, "juliet", "localhost", Server::PASSWORD, name)
+            .await
+            .unwrap();
+        let mut slow = SmClient::enable(slow).await.unwrap();
+        let write = async {
+            for number in 1..=messages {
+                let (to, text) = (format!("juliet@localhost/{name}"), text(number, BYTES));
+                sender.tell(&to, &text).await.unwrap();
+            }
+        };
+        let read = async {
+            for expected in 1..=messages {
+                let mut element = slow.next().await.unwrap();
+                while element.is("r", SM) {
+                    slow.acknowledge().await.unwrap();
+                    element = slow.next().await.unwrap();
+                }
+                assert_eq!(number(&element), expected);
+                if expected <= 30 {
+                    tokio::time::sleep(Duration::from_millis(400)).await;
+                }
+            }
+            slow.client.ping("localhost").await.unwrap();
+        };
+        join(write, read).await;
+    };
+    join(read("few", 30), read("many", 120)).await;
+}
+
 #[tokio::test]
 async fn a_client_that_reads_nothing_is_disconnected_and_loses_nothing() {
     let options = ServerOptions {

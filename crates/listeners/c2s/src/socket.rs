@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -76,7 +77,15 @@ impl ClientSocket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         match self {
-            Self::Tcp(socket) => Pin::new(socket).poll_write(cx, bytes),
+            Self::Tcp(socket) => match Pin::new(&mut *socket).poll_write(cx, bytes) {
+                // Linux reports a socket as writable only once a third of its buffer is free, which takes a slow client
+                // minutes. A write succeeds earlier, and shows that the client reads.
+                Poll::Pending => match SockRef::from(&*socket).send(bytes) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
+                    sent => Poll::Ready(sent),
+                },
+                written @ Poll::Ready(_) => written,
+            },
             Self::Pipe(pipe) => Pin::new(&mut pipe.stream).poll_write(cx, bytes),
         }
     }

@@ -186,7 +186,11 @@ impl ClientSocketIoLoop {
                 continue;
             }
             if self.read_deadline.take_if(|it| *it <= now).is_some() {
-                connection.abandon(ConnectionCloseReason::SlowConsumer);
+                if connection.poll_write(ctx, cx) {
+                    cx.waker().wake_by_ref();
+                } else {
+                    connection.abandon(ConnectionCloseReason::SlowConsumer);
+                }
                 continue;
             }
             match connection.phase {

@@ -168,9 +168,9 @@ impl C2sConnection {
             has_room
         };
         let limiter = if self.is_backpressured() {
-            // The client causes this pause itself.
+            // Its acknowledgements wait too. The I/O loop disconnects a client that reads nothing.
             if let Some(attached) = &self.attached {
-                attached.budget.set_reading_paused(false);
+                attached.budget.set_reading_paused(true);
             }
             SessionLimitLabel::UnreadBytes
         } else if self.attached.as_ref().is_none_or(has_credit) {

@@ -83,11 +83,10 @@ impl AccountQueue {
         })
     }
 
-    /// Queues a message. Drops the carbon of a chat state, which would be outdated on arrival.
+    /// Queues a message.
     pub(super) fn offer(&mut self, message: UnacknowledgedStanza, has_archive: bool) {
         match ArchivedMessage::of(&message.delivery).filter(|_| has_archive) {
             Some(archived) => self.push(AccountEntry::Archived(archived)),
-            None if is_copied_chat_state(&message.delivery) => {}
             None => self.push(AccountEntry::Copy(Box::new(message))),
         }
     }
@@ -135,7 +134,7 @@ fn carbon_direction(stanza: &Stanza) -> Option<CarbonDirection> {
     directions.find(|it| stanza.has(it.as_str(), ns::CARBONS))
 }
 
-fn is_copied_chat_state(delivery: &SessionDelivery) -> bool {
+pub(super) fn is_copied_chat_state(delivery: &SessionDelivery) -> bool {
     let original = || {
         let name = carbon_direction(&delivery.stanza)?.as_str();
         let carbon = delivery.stanza.child(name, ns::CARBONS).ok()??;

@@ -8,7 +8,7 @@ use rookery_delivery::SessionDelivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, MessageType, PresenceType, StanzaType, StoredMessageId, ns};
 
-use super::account_queue::{AccountLogPage, AccountQueue, ArchivedMessage};
+use super::account_queue::{AccountLogPage, AccountQueue, ArchivedMessage, is_copied_chat_state};
 use super::sender_queue::{ReleasedStanzas, RoomLogPage, SenderQueue};
 use super::window::Volume;
 use crate::client_state::is_chat_state;
@@ -105,9 +105,14 @@ impl DeferredStanzas {
         passed: &mut Vec<SessionDelivery>,
         deferral: &Deferral<'_>,
     ) -> Vec<SessionDelivery> {
+        if self.account.is_empty() && !deferral.is_far_behind {
+            return Vec::new();
+        }
+        // They would be outdated on arrival.
+        passed.retain(|it| !is_copied_chat_state(it));
         // Copies alone would save no memory.
         let is_archived = |it| deferral.has_archive && ArchivedMessage::of(it).is_some();
-        if self.account.is_empty() && !(deferral.is_far_behind && passed.iter().any(is_archived)) {
+        if self.account.is_empty() && !passed.iter().any(is_archived) {
             return Vec::new();
         }
         let taken: Vec<_> = passed

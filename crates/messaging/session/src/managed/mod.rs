@@ -321,9 +321,16 @@ impl SessionActor {
     /// Sends stanzas that are already in the unacknowledged queue, followed by `<r/>` if one is due.
     pub(crate) fn send_retained(
         &mut self,
-        batch: Vec<SessionDelivery>,
+        mut batch: Vec<SessionDelivery>,
         ctx: &mut SessionActixContext,
     ) {
+        while let Some(managed) = &mut self.managed
+            && let Some(at) = managed.core.next_progress_request(&batch)
+        {
+            let first = batch.drain(..at).collect();
+            self.send_to_connection(SessionToConnectionMessage::DeliverRetained(first));
+            self.reply(&SmServerElement::AckRequest);
+        }
         let now = self.shared.clock.now();
         let managed = self.managed.as_mut();
         let request = managed.and_then(|managed| managed.core.flushed(now));

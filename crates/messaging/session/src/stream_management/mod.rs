@@ -277,6 +277,11 @@ impl StreamManagement {
             .then_some(SmServerElement::AckRequest)
     }
 
+    /// Counts a batch as written up to the place where a further `<r/>` belongs, and returns that place.
+    pub fn next_progress_request(&mut self, batch: &[SessionDelivery]) -> Option<usize> {
+        self.managed.as_mut()?.outbound.next_progress_request(batch)
+    }
+
     /// When to call [`due`](Self::due) next.
     pub fn deadline(&self) -> Option<Instant> {
         self.managed.as_ref()?.outbound.deadline(&self.limits)

@@ -12,6 +12,10 @@ use tokio::time::Instant;
 
 use super::inbound::wire_count;
 
+/// The output after which the server sends another `<r/>`, although one is open. A slow client would otherwise have to
+/// read all that is queued for it within the timeout.
+const PROGRESS_BYTES: usize = 32 * 1024;
+
 /// Limits on the queue of unacknowledged stanzas, and thresholds for requesting an acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamManagementLimits {
@@ -52,6 +56,8 @@ pub struct UnacknowledgedQueue {
     acknowledged: u64,
     /// The last `<r/>` that was sent to the client.
     last_ack_request: Option<SentAckRequest>,
+    /// The size of the stanzas that were written since the last `<r/>` of any kind.
+    bytes_since_request: usize,
 }
 
 /// An `<r/>` that was sent to the client.
@@ -200,12 +206,27 @@ impl UnacknowledgedQueue {
         if open || !reason {
             return false;
         }
+        self.bytes_since_request = 0;
         self.last_ack_request = Some(SentAckRequest {
             at: now,
             sent: self.total(),
             answered: false,
         });
         true
+    }
+
+    /// Counts stanzas as written, up to the place where an `<r/>` must let the client show its progress. Returns that
+    /// place, if the batch has one.
+    pub fn next_progress_request(&mut self, batch: &[SessionDelivery]) -> Option<usize> {
+        batch.iter().position(|delivery| {
+            let is_due = self.bytes_since_request >= PROGRESS_BYTES;
+            self.bytes_since_request = if is_due {
+                0
+            } else {
+                self.bytes_since_request + size(delivery)
+            };
+            is_due
+        })
     }
 
     /// Whether the server needs an `<a/>` from the client, either to mark a stored message as
@@ -274,7 +295,7 @@ impl UnacknowledgedQueue {
 
     /// Forgets the pending `<r/>` of a lost connection.
     pub fn detach(&mut self) {
-        self.last_ack_request = None;
+        (self.last_ack_request, self.bytes_since_request) = (None, 0);
         self.queue.shrink_to_fit();
     }
 
