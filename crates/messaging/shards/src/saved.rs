@@ -23,7 +23,7 @@ pub struct SavedAccount {
     /// The serialised sessions, in the form that [`rookery_delivery::LocalSessions::restore`] reads. A session that is
     /// not listed has ended.
     pub sessions: Vec<(SessionKey, Bytes)>,
-    /// Sessions that ended in a shutdown that ran out of time. Their unavailable presence may not have arrived.
+    /// Sessions that ended in the shutdown, and whose unavailable presence may not have reached saved sessions.
     pub unannounced: Vec<Jid>,
 }
 

@@ -115,24 +115,22 @@ impl SessionSaver {
 
     /// Restores the sessions that [`SessionsToSave::finish`] has saved. Must finish before any client is accepted.
     pub async fn restore(&self, contents: Bytes, router: &AccountRouter) {
-        let mut accounts: Vec<_> = SavedSessionsFileReader(contents).collect();
-        let unannounced = accounts
-            .iter_mut()
-            .flat_map(|it| mem::take(&mut it.unannounced));
-        let unannounced = unannounced.collect();
-        self.restore_sessions(accounts, router).await;
+        let accounts = stream::iter(SavedSessionsFileReader(contents));
+        let restoring = accounts.map(|account| self.restore_account(account, router));
+        let mut restoring = restoring.buffer_unordered(RESTORE_CONCURRENCY);
+        let (mut count, mut unannounced) = (0, Vec::new());
+        while let Some((restored, mut ended)) = restoring.next().await {
+            count += restored;
+            unannounced.append(&mut ended);
+        }
+        if count > 0 {
+            Self::until_registered(router).await;
+            tracing::info!(count, "restored saved sessions; their clients can resume");
+        }
         router.sessions_lost(unannounced).await;
     }
 
-    async fn restore_sessions(&self, accounts: Vec<SavedAccount>, router: &AccountRouter) {
-        let woken = stream::iter(accounts).map(|account| self.restore_account(account, router));
-        let count: usize = woken
-            .buffer_unordered(RESTORE_CONCURRENCY)
-            .fold(0, async |sum, count| sum + count)
-            .await;
-        if count == 0 {
-            return;
-        }
+    async fn until_registered(router: &AccountRouter) {
         // Wait until the restored sessions are registered with the nodes that own their accounts.
         // Rooms resume sending once this node starts to serve, and a room message to an
         // unregistered session would bounce.
@@ -146,7 +144,6 @@ impl SessionSaver {
                 "some restored sessions are not yet known to the nodes that handle their accounts; room messages to these sessions may bounce"
             );
         }
-        tracing::info!(count, "restored saved sessions; their clients can resume");
     }
 
     /// Spawns a task that holds the guard `expected` until the other nodes have restored their
@@ -167,22 +164,30 @@ impl SessionSaver {
         })
     }
 
-    /// Restores those saved sessions of an account whose resource is still free, and returns how
-    /// many were restored.
-    async fn restore_account(&self, mut account: SavedAccount, router: &AccountRouter) -> usize {
+    /// Restores those saved sessions of an account whose resource is still free. Returns how many were restored, and
+    /// the sessions whose contacts still need their unavailable presence.
+    async fn restore_account(
+        &self,
+        mut account: SavedAccount,
+        router: &AccountRouter,
+    ) -> (usize, Vec<Jid>) {
+        let mut ended = mem::take(&mut account.unannounced);
         if let Some(others) = &self.peers {
             let asked = account
                 .sessions
                 .iter()
                 .map(|(key, _)| others.claim_restored(key));
             let mut here = join_all(asked).await.into_iter();
-            account.sessions.retain(|_| here.next().unwrap_or(false));
+            let replaced = account
+                .sessions
+                .extract_if(.., |_| !here.next().unwrap_or(false));
+            ended.extend(replaced.map(|(key, _)| key.jid));
         }
         let count = account.sessions.len();
         if count > 0 {
             router.restore_account(account).await;
         }
-        count
+        (count, ended)
     }
 }
 
@@ -343,31 +348,37 @@ impl SessionsToSave {
         }
         let written = mem::take(&mut *self.saved.state.serialized.lock());
         let count = written.len();
-        let mut unannounced: BTreeSet<_> = bound.into_iter().filter(|_| is_late).collect();
-        let mut accounts = BTreeMap::new();
-        for session in written {
-            unannounced.remove(&session.0.jid);
-            let account = accounts.entry(session.0.jid.bare());
-            account
-                .or_insert_with_key(SavedAccount::new)
-                .sessions
-                .push(session);
-        }
-        for jid in unannounced {
-            let account = accounts.entry(jid.bare());
-            account
-                .or_insert_with_key(SavedAccount::new)
-                .unannounced
-                .push(jid);
-        }
-        let mut contents = Vec::new();
-        for saved_account in accounts.into_values() {
-            let record = saved_account.to_record();
-            contents.extend_from_slice(&(record.len() as u64).to_be_bytes());
-            contents.extend_from_slice(&record);
-        }
-        (contents, count)
+        let bound = if is_late { bound } else { Vec::new() };
+        (encode(written, bound), count)
     }
+}
+
+/// Encodes the file of saved sessions. The next start sends unavailable presence for the rest of the `bound` sessions.
+pub(crate) fn encode(written: Vec<(SessionKey, Bytes)>, bound: Vec<Jid>) -> Vec<u8> {
+    let mut unannounced: BTreeSet<_> = bound.into_iter().collect();
+    let mut accounts = BTreeMap::new();
+    for session in written {
+        unannounced.remove(&session.0.jid);
+        let account = accounts.entry(session.0.jid.bare());
+        account
+            .or_insert_with_key(SavedAccount::new)
+            .sessions
+            .push(session);
+    }
+    for jid in unannounced {
+        let account = accounts.entry(jid.bare());
+        account
+            .or_insert_with_key(SavedAccount::new)
+            .unannounced
+            .push(jid);
+    }
+    let mut contents = Vec::new();
+    for saved_account in accounts.into_values() {
+        let record = saved_account.to_record();
+        contents.extend_from_slice(&(record.len() as u64).to_be_bytes());
+        contents.extend_from_slice(&record);
+    }
+    contents
 }
 
 // === impl SavedSessionsFileReader ===

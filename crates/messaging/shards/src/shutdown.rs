@@ -8,7 +8,7 @@ use rookery_lifecycle::{StartStopProgressReporter, TaskScope};
 use tokio::time::{sleep, timeout};
 
 use crate::quiet::until_idle;
-use crate::{AccountRouter, SessionSaver};
+use crate::{AccountRouter, SessionSaver, saving};
 
 /// How often to check whether all sessions have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -89,6 +89,9 @@ impl Shutdown<'_> {
             self.wait.begin("the sessions to be saved");
             let saved = to_save.finish(self.step_timeout(), bound, outcome.late_step.is_some());
             (outcome.saved, outcome.saved_sessions) = saved.await;
+        } else if (self.router.shards.nodes.as_ref()).is_some_and(|it| !it.is_any_serving()) {
+            // The other nodes have stopped meanwhile, and may have saved sessions before these had ended.
+            outcome.saved = saving::encode(Vec::new(), bound);
         }
         outcome
     }

@@ -25,6 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct ShutdownOutcome {
     /// The serialised sessions.
     pub(crate) saved: Bytes,
+    pub(crate) saved_sessions: usize,
     pub(crate) began: Instant,
     /// The first step that ran out of time. The node then drops unfinished work, as in a crash.
     pub(crate) late_step: Option<&'static str>,
@@ -52,12 +53,17 @@ impl Node {
             sleep(EXIT_TIME).await;
             outcome
         };
-        let (saved, late_step) = match timeout(TIMEOUT, stop).await {
-            Ok(outcome) => (outcome.saved.into(), outcome.late_step),
-            Err(_) => (Bytes::new(), wait.current().map(|it| it.target)),
+        let (saved, saved_sessions, late_step) = match timeout(TIMEOUT, stop).await {
+            Ok(outcome) => (
+                outcome.saved.into(),
+                outcome.saved_sessions,
+                outcome.late_step,
+            ),
+            Err(_) => (Bytes::new(), 0, wait.current().map(|it| it.target)),
         };
         ShutdownOutcome {
             saved,
+            saved_sessions,
             began,
             late_step,
         }

@@ -248,3 +248,23 @@ fn a_client_logs_in_while_its_contacts_are_saved() {
         sim.reconnect();
     });
 }
+
+/// Regression: a new session had taken a saved one's resource, and sent no presence. Contacts saw the saved one as online.
+#[test]
+fn a_saved_session_has_lost_its_resource() {
+    let setup = SimulationSetup {
+        has_contacts: true,
+        ..CHAT
+    };
+    run_scenario(setup, async |sim| {
+        let romeo = sim.log_in("romeo/one", 1).await;
+        let juliet = sim.log_in("juliet/one", 1).await;
+        sim.restart_all();
+        let node = sim.until_first_node_is_back().await;
+        sim.log_in_without_joining(juliet, node);
+        sim.stall(juliet);
+        sim.until_nodes_serve().await;
+        sim.cut(juliet);
+        sim.resume_on(romeo, 1);
+    });
+}

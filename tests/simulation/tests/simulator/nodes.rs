@@ -201,7 +201,7 @@ impl Simulator {
         if let Some(step) = late_step {
             let mut checker = self.context.checker();
             let stopped = self.stops[&node].borrow();
-            if stopped.as_ref().is_some_and(|it| !it.saved.is_empty()) {
+            if stopped.as_ref().is_some_and(|it| it.saved_sessions > 0) {
                 checker.saved_late();
             }
             let began = stopped.as_ref().map(|it| it.began);

@@ -1,5 +1,6 @@
 //! XEP-0198 in the session actor: executes the actions of the stream management state machine and runs its timers.
 
+mod sending;
 mod timer;
 
 use std::ops::Range;
@@ -10,7 +11,7 @@ use actix::{AsyncContext, Context, SpawnHandle, StreamHandler};
 use futures_util::stream;
 use rookery_delivery::{FlowControlPermit, HandledStanzaNotifier, SessionDelivery};
 use rookery_stanza::payload::delay::DelayedDelivery;
-use rookery_stanza::{BareJid, Condition, Jid, StanzaType, StreamCondition, StreamError, ns};
+use rookery_stanza::{BareJid, Condition, Jid, StanzaType, ns};
 use rookery_telemetry::Gauge;
 use rookery_xml::Element;
 use tokio::time::Instant;
@@ -20,9 +21,9 @@ use crate::detached::DetachedSessionState;
 use crate::link::{ResumeRefusal, SessionTakeoverRequest, SessionToConnectionMessage};
 use crate::room_push::RoomPushTracker;
 use crate::stream_management::{
-    DetachedSessionEndReason, ResumeResult, ResumedSessionOrigin, ResumptionId, SmClientElement,
-    SmEnableRequest, SmFailure, SmResumptionOffer, SmServerElement, StreamManagement,
-    StreamManagementEffect, StreamManagementMode, UnacknowledgedStanza,
+    ResumeResult, ResumedSessionOrigin, ResumptionId, SmClientElement, SmEnableRequest, SmFailure,
+    SmResumptionOffer, SmServerElement, StreamManagement, StreamManagementEffect,
+    StreamManagementMode, UnacknowledgedStanza,
 };
 use crate::transfer::OutgoingSessionMove;
 
@@ -278,68 +279,6 @@ impl SessionActor {
         let number = managed.core.received();
         if let Some(reply) = number.and_then(|number| managed.core.settled(number)) {
             self.reply(&reply);
-        }
-    }
-
-    /// Sends stanzas, and keeps them until the client acknowledges them. Without a connection, only queues them.
-    pub(crate) fn send_and_retain(
-        &mut self,
-        batch: Vec<SessionDelivery>,
-        ctx: &mut SessionActixContext,
-    ) {
-        let Some(managed) = &mut self.managed else {
-            return;
-        };
-        let now = self.shared.clock.unix_millis();
-        let has_room = managed.core.has_room(&batch);
-        let (before, _) = managed.core.unacknowledged_size();
-        for delivery in &batch {
-            managed.core.sent(delivery, now);
-        }
-        let metrics = &self.shared.stream_management;
-        metrics.unacknowledged_changed(before, before + batch.len());
-        match self.attachment {
-            SessionConnectionState::Detached if has_room => self.report_queued_messages(batch, ctx),
-            SessionConnectionState::Detached => {
-                self.end_detached(DetachedSessionEndReason::Full, ctx);
-            }
-            _ if has_room => self.send_retained(batch, ctx),
-            _ => self.end_for_queue_limit(ctx),
-        }
-    }
-
-    /// Ends a session whose client has too many unacknowledged stanzas. They are then rerouted. The
-    /// session cannot just drop some of them, because the client's and the server's XEP-0198 counts
-    /// would then disagree on resumption.
-    fn end_for_queue_limit(&mut self, ctx: &mut SessionActixContext) {
-        self.shared.stream_management.queue_limit.increment();
-        let error = StreamError::new(StreamCondition::PolicyViolation)
-            .with_text("too many stanzas sent to this client are unacknowledged");
-        self.end(SessionToConnectionMessage::Fail(Box::new(error)), ctx);
-    }
-
-    /// Sends stanzas that are already in the unacknowledged queue, followed by `<r/>` if one is due.
-    pub(crate) fn send_retained(
-        &mut self,
-        mut batch: Vec<SessionDelivery>,
-        ctx: &mut SessionActixContext,
-    ) {
-        while let Some(managed) = &mut self.managed
-            && let Some(at) = managed.core.next_progress_request(&batch)
-        {
-            let first = batch.drain(..at).collect();
-            self.send_to_connection(SessionToConnectionMessage::DeliverRetained(first));
-            self.reply(&SmServerElement::AckRequest);
-        }
-        let now = self.shared.clock.now();
-        let managed = self.managed.as_mut();
-        let request = managed.and_then(|managed| managed.core.flushed(now));
-        if !batch.is_empty() {
-            self.send_to_connection(SessionToConnectionMessage::DeliverRetained(batch));
-        }
-        if let Some(request) = request {
-            self.reply(&request);
-            self.set_timer(ctx);
         }
     }
 
