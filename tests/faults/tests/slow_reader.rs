@@ -174,6 +174,22 @@ async fn a_client_that_pauses_stays_connected_and_catches_up() {
     assert!(until_last(&mut slow).await.into_iter().eq(1..=MESSAGES));
 }
 
+/// Takes 12 seconds for the first 30 messages, and answers each `<r/>` when it reaches it.
+async fn read_slowly(slow: &mut SmClient, messages: u64) {
+    for expected in 1..=messages {
+        let mut element = slow.next().await.unwrap();
+        while element.is("r", SM) {
+            slow.acknowledge().await.unwrap();
+            element = slow.next().await.unwrap();
+        }
+        assert_eq!(number(&element), expected);
+        if expected <= 30 {
+            tokio::time::sleep(Duration::from_millis(400)).await;
+        }
+    }
+    slow.client.ping("localhost").await.unwrap();
+}
+
 /// Each client needs several timeouts for its backlog. The second backlog exceeds the kernel's buffers.
 #[tokio::test]
 async fn a_client_that_reads_steadily_is_not_timed_out_xep_0198_s4() {
@@ -198,21 +214,7 @@ async fn a_client_that_reads_steadily_is_not_timed_out_xep_0198_s4() {
                 sender.tell(&to, &text).await.unwrap();
             }
         };
-        let read = async {
-            for expected in 1..=messages {
-                let mut element = slow.next().await.unwrap();
-                while element.is("r", SM) {
-                    slow.acknowledge().await.unwrap();
-                    element = slow.next().await.unwrap();
-                }
-                assert_eq!(number(&element), expected);
-                if expected <= 30 {
-                    tokio::time::sleep(Duration::from_millis(400)).await;
-                }
-            }
-            slow.client.ping("localhost").await.unwrap();
-        };
-        join(write, read).await;
+        join(write, read_slowly(&mut slow, messages)).await;
     };
     join(read("few", 30), read("many", 120)).await;
 }
