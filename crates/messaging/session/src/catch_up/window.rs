@@ -40,8 +40,8 @@ impl SessionConfig {
         }
     }
 
-    /// What a client has unread when one-to-one messages and carbons are deferred too. It lies above the default window
-    /// of the account's home, which needs no memory for each message.
+    /// The unread volume at which the session also defers one-to-one messages and carbons. It exceeds the home's default
+    /// window, so that the home's cheaper backlog applies first.
     pub(super) fn account_window(&self) -> Volume {
         Volume {
             stanzas: self.max_unacknowledged_stanzas / 8 * 5,
