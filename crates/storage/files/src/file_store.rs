@@ -157,7 +157,7 @@ impl FileStore {
     }
 
     pub(crate) fn in_bucket(bucket: &S3BucketConfig) -> Result<Self, FileStoreOpenError> {
-        let store = crate::bucket::client(bucket)?;
+        let store = crate::open_bucket(bucket)?;
         let prefix = Path::from(bucket.prefix.as_str());
         Ok(Self {
             store: Arc::new(PrefixStore::new(store, prefix)),

@@ -14,6 +14,7 @@
 mod address;
 mod administration;
 mod backup;
+#[cfg(feature = "bucket")]
 mod bucket;
 mod config;
 mod deletions;
@@ -42,7 +43,14 @@ pub fn describe(registry: &rookery_telemetry::MetricRegistry) {
 pub fn open_bucket(
     bucket: &S3BucketConfig,
 ) -> Result<std::sync::Arc<dyn object_store::ObjectStore>, FileStoreOpenError> {
-    Ok(std::sync::Arc::new(bucket::client(bucket)?))
+    #[cfg(feature = "bucket")]
+    return Ok(std::sync::Arc::new(bucket::client(bucket)?));
+    #[cfg(not(feature = "bucket"))]
+    Err(FileStoreOpenError::Bucket(
+        object_store::Error::NotSupported {
+            source: format!("this build has no S3 client for {}", bucket.name).into(),
+        },
+    ))
 }
 
 /// Checks that the bucket settings and the environment suffice to build an S3 client. Makes no network requests.
@@ -50,5 +58,5 @@ pub fn open_bucket(
 /// # Errors
 /// When there are no credentials, or the settings are invalid.
 pub fn check_bucket(bucket: &S3BucketConfig) -> Result<(), FileStoreOpenError> {
-    bucket::client(bucket).map(drop)
+    open_bucket(bucket).map(drop)
 }
