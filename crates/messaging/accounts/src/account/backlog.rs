@@ -244,7 +244,8 @@ impl Account {
                     it.after >= Some(row.id) && it.backlog.as_ref().is_some_and(|it| it.inherits)
                 });
                 let is_inherited = |holder: &AccountSession| {
-                    is_newer && holder.is_detached() && !self.is_confirmed_in_backlog(row.id)
+                    let is_away = holder.is_detached() && !holder.is_resuming;
+                    is_newer && is_away && !self.is_confirmed_in_backlog(row.id)
                 };
                 let mut sessions = self.sessions.iter();
                 let is_awaited = sessions.any(|it| {

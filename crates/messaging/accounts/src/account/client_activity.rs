@@ -103,8 +103,16 @@ impl Account {
             ClientState::Inactive => session.attention.reports_state = true,
         }
         (session.detached, session.client_state) = (false, state);
-        session.suspended = false;
+        (session.suspended, session.is_resuming) = (false, false);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
+    }
+
+    /// Notes that a session has resumed, although its report is still queued, so that no new session inherits its
+    /// messages. The client's confirmations of those may be queued too.
+    pub fn expect_resumption(&mut self, id: SessionId) {
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.is_resuming = true;
+        }
     }
 }

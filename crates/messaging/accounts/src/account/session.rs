@@ -48,6 +48,8 @@ pub(crate) struct AccountSession {
     pub(super) held: Option<Box<StanzasToRerouteAfterUnbind>>,
     /// Whether the session has lost its connection, and waits for its client to resume (XEP-0198 §5).
     pub(super) detached: bool,
+    /// Whether the report that the client is connected waits in the account's queue.
+    pub(super) is_resuming: bool,
     /// Whether the connected client is active or inactive (XEP-0352).
     pub(super) client_state: ClientState,
     /// Evidence that the user is actively using the client, such as a recently written message.
@@ -115,6 +117,7 @@ impl AccountSession {
             directed_recipients: BTreeSet::new(),
             held: None,
             detached: false,
+            is_resuming: false,
             client_state: ClientState::Active,
             attention: ClientActivityState::default(),
             suspended: false,

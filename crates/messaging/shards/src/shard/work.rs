@@ -64,8 +64,10 @@ impl WorkerLocalAccounts {
             let permit = cause.permit.as_ref();
             return self.refuse(input, Condition::ResourceConstraint, permit);
         }
-        if let AccountInput::Unbound { session, .. } = &input {
-            slot.home.account.expect_end(session.id);
+        match &input {
+            AccountInput::Unbound { session, .. } => slot.home.account.expect_end(session.id),
+            AccountInput::Connected(session, _) => slot.home.account.expect_resumption(*session),
+            _ => {}
         }
         slot.home.queue.push((input, cause));
         if !slot.home.scheduler.is_busy() {

@@ -1,5 +1,7 @@
 //! A slow session falls behind, and is fed from the message log.
 
+use rookery_delivery::SessionId;
+
 use super::owed::{numbers, owed_count, rows, send, server};
 use super::server::{TestServer, jid};
 use crate::config::RouterConfig;
@@ -90,6 +92,29 @@ fn a_new_session_gets_what_only_a_detached_one_holds() {
     server.disconnect(JULIET, undelivered);
     assert_eq!(catch_up(&mut server, again).0, [0; 0]);
     assert_eq!(owed_count(&server), 0);
+}
+
+#[test]
+fn a_new_session_gets_nothing_from_one_whose_resumption_is_queued() {
+    let (mut server, desk) = (server(), "juliet@example.com/desk");
+    let phone = SessionId(server.connect(JULIET));
+    server.send(JULIET, "<presence/>");
+    let expect_resumption = |server: &mut TestServer| {
+        let juliet = server.accounts.get_mut(&jid(JULIET).bare()).unwrap();
+        juliet.account.expect_resumption(phone);
+    };
+    server.detach(JULIET, Vec::new());
+    send(&mut server, 1);
+    expect_resumption(&mut server);
+    server.login_and_keep(desk);
+    assert_eq!(catch_up(&mut server, desk).0, [0; 0]);
+
+    // Once that resumption is handled, the next loss of the connection counts again.
+    server.disconnect(desk, Vec::new());
+    server.resume(JULIET);
+    server.detach(JULIET, Vec::new());
+    server.login_and_keep(desk);
+    assert_eq!(catch_up(&mut server, desk).0, [1]);
 }
 
 #[test]
