@@ -199,12 +199,17 @@ impl AccountToNodeRouter<'_> {
     /// Completes an account's move to another node: registers this node's sessions there, then
     /// sends the inputs that were queued during the move.
     fn finish_move(&mut self, account: &BareJid) {
-        let remote = self.local.remote.as_mut();
-        let Some(home) = remote.and_then(|remote| remote.homes.remove(account)) else {
+        let Some(remote) = &mut self.local.remote else {
+            return;
+        };
+        let Some(home) = remote.homes.remove(account) else {
             return;
         };
         let (mut ended, waiting) = (home.ended, home.outbox.into_items());
-        ended.retain(|it| waiting.iter().any(|(input, _)| input.ends(it.key.id)));
+        let unbound = ended.extract_if(.., |it| {
+            !waiting.iter().any(|(input, _)| input.ends(it.key.id))
+        });
+        (remote.unbound).extend(unbound.map(|it| (it.key.id, account.clone())));
         self.register_and_send(account, home.sessions, ended, home.sent, waiting);
     }
 

@@ -72,6 +72,8 @@ pub(super) struct ShardClusterState {
     leaving: BTreeSet<BareJid>,
     /// Accounts that have moved to this node and wait for their sessions to register.
     awaiting_registrations: BTreeSet<BareJid>,
+    /// Local sessions whose unbind a former home has handled, until the routing table drops them. They never register.
+    unbound: BTreeMap<SessionId, BareJid>,
     /// Unprocessed stanzas and events for accounts that have moved away. They are sent back to the
     /// nodes that they came from after the current actor message.
     pub(super) returns: PeerMessagesToReturn,
@@ -137,6 +139,7 @@ impl ShardClusterState {
             held_inputs: BTreeMap::new(),
             leaving: BTreeSet::new(),
             awaiting_registrations: BTreeSet::new(),
+            unbound: BTreeMap::new(),
             returns: PeerMessagesToReturn::default(),
             registration_requests: BTreeSet::new(),
             down_nodes: BTreeSet::new(),
@@ -283,6 +286,7 @@ impl AccountToNodeRouter<'_> {
         let nodes = Arc::clone(&remote.nodes);
         remote.homes.retain(|_, home| home.is_needed(&*nodes));
         super::shrink_if_sparse(&mut remote.homes);
+        (remote.unbound).retain(|id, account| nodes.moved_sessions(account).contains(id));
         let closing = std::mem::take(&mut remote.closing);
         // Also retry the failed writes of delivery confirmations that an account has inherited from
         // its previous node.

@@ -47,7 +47,10 @@ impl ShardClusterState {
             // A session that is still moving between nodes is not included when its new node
             // registers its sessions, so wait for it separately.
             let mut moved = self.nodes.moved_sessions(account);
-            moved.retain(|id| slot.home.queue.find(|it| it.ends(*id)).is_none());
+            // An ended session stays listed until its rooms have answered its departure, and those answers may wait here.
+            moved.retain(|id| {
+                !self.unbound.contains_key(id) && slot.home.queue.find(|it| it.ends(*id)).is_none()
+            });
             let Some(awaited) = &mut slot.shared().pending_registrations else {
                 return false;
             };
