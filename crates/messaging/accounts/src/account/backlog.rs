@@ -95,17 +95,20 @@ impl Account {
     /// Lets a session that has just become available take the messages that only detached sessions hold. Its client may
     /// be the same app, started again and unable to resume.
     pub(super) fn inherit_from_detached(&mut self, id: SessionId) {
-        let Some(began_after) = self.sessions.get(id).map(|it| it.after) else {
-            return;
+        let until = match self.sessions.get(id) {
+            // Of the messages that arrived since it was bound, it may have had the carbons.
+            Some(session) if session.follows(ns::CARBONS) => session.after,
+            Some(_) => self.owed.last,
+            None => return,
         };
         let holds_older = |it: &AccountSession| {
-            it.is_detached() && it.unconfirmed_rows().any(|row| Some(row) <= began_after)
+            it.is_detached() && it.unconfirmed_rows().any(|row| Some(row) <= until)
         };
         if self.first_accepting(false) == Some(id)
             && self.sessions.iter().any(holds_older)
             && let Some(session) = self.sessions.get_mut(id)
         {
-            session.backlog.get_or_insert_default().inherits = true;
+            session.backlog.get_or_insert_default().inherits_until = until;
             self.owed.has_unclaimed = true;
         }
     }
@@ -240,9 +243,8 @@ impl Account {
                 !session.has(row.id) && !self.is_confirmed_in_backlog(row.id)
             }
             _ => {
-                let is_newer = self.sessions.get(id).is_some_and(|it| {
-                    it.after >= Some(row.id) && it.backlog.as_ref().is_some_and(|it| it.inherits)
-                });
+                let backlog = self.sessions.get(id).and_then(|it| it.backlog.as_ref());
+                let is_newer = backlog.is_some_and(|it| it.inherits_until >= Some(row.id));
                 let is_inherited = |holder: &AccountSession| {
                     let is_away = holder.is_detached() && !holder.is_resuming;
                     is_newer && is_away && !self.is_confirmed_in_backlog(row.id)

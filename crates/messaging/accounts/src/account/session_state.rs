@@ -38,8 +38,8 @@ pub(super) struct SessionBacklog {
     /// Whether `routed_rows` may be incomplete, so that the session also gets the stored messages that name its
     /// resource. That is so if it was bound before this node took over the account, or is very far behind.
     pub(super) has_registered: bool,
-    /// Whether the session also gets the older messages that only detached sessions hold.
-    pub(super) inherits: bool,
+    /// The session also gets the messages up to this id that only detached sessions hold.
+    pub(super) inherits_until: Option<StoredMessageId>,
     /// Set if the session fell behind because its window was full. It gets a page whenever the window has room.
     pub(super) window: Option<DeliveryWindow>,
     /// The approximate size of the stored messages that have been queued here and not yet delivered.

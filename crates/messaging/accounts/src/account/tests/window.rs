@@ -1,6 +1,7 @@
 //! A slow session falls behind, and is fed from the message log.
 
 use rookery_delivery::SessionId;
+use rookery_stanza::ns;
 
 use super::owed::{numbers, owed_count, rows, send, server};
 use super::server::{TestServer, jid};
@@ -92,6 +93,24 @@ fn a_new_session_gets_what_only_a_detached_one_holds() {
     server.disconnect(JULIET, undelivered);
     assert_eq!(catch_up(&mut server, again).0, [0; 0]);
     assert_eq!(owed_count(&server), 0);
+}
+
+#[test]
+fn a_new_session_gets_what_came_before_its_presence_unless_it_had_the_carbon() {
+    for (has_carbons, expected) in [(false, &[1, 2][..]), (true, &[1])] {
+        let (mut server, again) = (server(), "juliet@example.com/again");
+        server.login(JULIET);
+        server.detach(JULIET, Vec::new());
+        send(&mut server, 1);
+        server.connect(again);
+        if has_carbons {
+            server.follow(again, ns::CARBONS);
+        }
+        send(&mut server, 2);
+        assert_eq!(server.deliveries(again).len(), usize::from(has_carbons));
+        server.send(again, "<presence/>");
+        assert_eq!(catch_up(&mut server, again).0, expected);
+    }
 }
 
 #[test]
