@@ -1,6 +1,7 @@
 //! Reports pending messages to features, so that they can send push notifications (XEP-0357).
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 
 use rookery_archive::{MessageClassification, PushUrgency, SenderOrRecipient};
 use rookery_extension::UndeliveredMessage;
@@ -50,13 +51,15 @@ impl Account {
             row.is_none_or(|row| !self.owed.is_notified(row) && waits(row))
         };
         // Avoid allocating in the usual case: a single message that needs no push notification.
-        let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), SmallVec::<[_; 1]>::new());
+        let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), BTreeSet::new());
         for (stanza, row) in overdue.iter().chain(messages.iter().filter(is_new)) {
-            told.push(UndeliveredMessage {
-                stanza,
-                count: *count,
-            });
-            rows.extend(*row);
+            // A message can be listed twice.
+            if row.is_none_or(|row| rows.insert(row)) {
+                told.push(UndeliveredMessage {
+                    stanza,
+                    count: *count,
+                });
+            }
         }
         if told.is_empty() {
             return;

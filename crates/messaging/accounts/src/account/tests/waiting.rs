@@ -227,6 +227,32 @@ fn each_message_is_reported_if_an_active_client_is_far_behind_and_then_ends() {
 }
 
 #[test]
+fn no_message_is_reported_twice_when_active_clients_end_in_turn() {
+    let (mut server, recorder) = recording_server();
+    let clients = [CHAMBER, JULIET, "juliet@example.com/desk"];
+    let log_in = |server: &mut TestServer, client| {
+        server.login_and_keep(client);
+        server.indicate(client, ClientState::Active);
+    };
+    log_in(&mut server, CHAMBER);
+    for (round, pair) in clients.windows(2).enumerate() {
+        for number in 0..24 {
+            server.send(ROMEO, &message(&format!("m{round}-{number}")));
+        }
+        log_in(&mut server, pair[1]);
+        let unread = server.deliveries(pair[0]);
+        server.disconnect(pair[0], unread);
+    }
+    let reported = recorder.reported().join(" ");
+    let mut ids: Vec<_> = reported.split(' ').filter(|it| it.contains('-')).collect();
+    ids.sort_unstable();
+    assert!(
+        !ids.is_empty() && ids.windows(2).all(|it| it[0] != it[1]),
+        "{reported}"
+    );
+}
+
+#[test]
 fn a_session_that_is_about_to_end_does_not_get_the_backlog() {
     let (mut server, _) = recording_server();
     server.send(ROMEO, &message("1"));
