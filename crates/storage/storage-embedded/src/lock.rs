@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// The lock on a store, held until it is dropped.
 #[derive(Debug)]
 pub struct StoreLock {
-    _file: File,
+    file: File,
 }
 
 /// Why the lock on a store could not be taken.
@@ -41,7 +41,14 @@ impl StoreLock {
             Err(TryLockError::Error(error)) => return Err(StoreLockError::File(error)),
         }
         write_process_id(&mut file).map_err(StoreLockError::File)?;
-        Ok(Self { _file: file })
+        Ok(Self { file })
+    }
+}
+
+impl Drop for StoreLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that another thread is starting has a copy of the descriptor.
+        drop(self.file.unlock());
     }
 }
 
@@ -66,4 +73,20 @@ fn write_process_id(file: &mut File) -> io::Result<()> {
 /// Reads the process id that the lock's holder wrote into the lock file.
 fn read_process_id(path: &Path) -> Option<u32> {
     std::fs::read_to_string(path).ok()?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_although_its_descriptor_was_copied() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = folder.path().join("store");
+        let lock = StoreLock::take(&store).unwrap();
+        let _copy = lock.file.try_clone().unwrap();
+        assert!(StoreLock::take(&store).is_err());
+        drop(lock);
+        StoreLock::take(&store).unwrap();
+    }
 }
