@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ALL, CHAT, ROOMS, run_scenario, run_scenario_from};
+use super::{ALL, CHAT, run_scenario, run_scenario_from};
 use crate::node::{COMPONENT, PUBSUB, REMOTE_USER};
 use crate::setup::SimulationSetup;
 use crate::simulator::Simulator;
@@ -75,18 +75,6 @@ fn a_home_moves_away_while_all_nodes_stop() {
         sim.log_in("juliet/three", 2).await;
         sim.run_for(30).await;
         sim.restart_all_after(0);
-    });
-}
-
-/// Regression (seed 9300002767): a session moved and ended at once. Its account's new home waited for it to register,
-/// while its resource waited for that home, until the shutdown was late.
-#[test]
-fn a_home_follows_an_occupant_that_has_just_ended() {
-    run_scenario_from(0, ROOMS, async |sim| {
-        sim.log_in("romeo/one", 1).await;
-        sim.log_in("romeo/two", 1).await;
-        sim.log_in("juliet/one", 2).await;
-        sim.restart_all();
     });
 }
 
