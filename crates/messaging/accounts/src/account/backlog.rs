@@ -96,7 +96,7 @@ impl Account {
     /// be the same app, started again and unable to resume.
     pub(super) fn inherit_from_detached(&mut self, id: SessionId) {
         let until = match self.sessions.get(id) {
-            // Of the messages that arrived since it was bound, it may have had the carbons.
+            // Skip the messages that arrived after its bind: it may already have their carbons.
             Some(session) if session.follows(ns::CARBONS) => session.after,
             Some(_) => self.owed.last,
             None => return,
@@ -228,7 +228,7 @@ impl Account {
     ///
     /// True if the account's previous node routed the message to this session. Also true if this
     /// session receives the offline messages, and no other session has or expects the message, apart from detached
-    /// ones that had it before this session began.
+    /// ones from which this session inherits it.
     fn is_missing(&self, id: SessionId, row: &MessageRow) -> bool {
         let routed = row.purpose.routed().unwrap_or_default();
         let is_routed = |session: &AccountSession| {

@@ -53,7 +53,7 @@ impl Account {
         // Avoid allocating in the usual case: a single message that needs no push notification.
         let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), BTreeSet::new());
         for (stanza, row) in overdue.iter().chain(messages.iter().filter(is_new)) {
-            // A message can be listed twice.
+            // `expected` can overflow with the same message twice in one call.
             if row.is_none_or(|row| rows.insert(row)) {
                 told.push(UndeliveredMessage {
                     stanza,

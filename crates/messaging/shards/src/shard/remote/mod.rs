@@ -72,7 +72,7 @@ pub(super) struct ShardClusterState {
     leaving: BTreeSet<BareJid>,
     /// Accounts that have moved to this node and wait for their sessions to register.
     awaiting_registrations: BTreeSet<BareJid>,
-    /// Local sessions whose unbind a former home has handled, until the routing table drops them. They never register.
+    /// Ended local sessions that the routing table still lists. Their account's new home must not wait for them.
     unbound: BTreeMap<SessionId, BareJid>,
     /// Unprocessed stanzas and events for accounts that have moved away. They are sent back to the
     /// nodes that they came from after the current actor message.
