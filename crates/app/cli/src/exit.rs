@@ -3,7 +3,7 @@
 use std::io;
 use std::process::ExitCode;
 
-use rookery_admin::{AdminClientError, AdminError};
+use rookery_admin::{AdminClientError, AdminError, ErrorCode};
 
 use rookery_config::ConfigProblems;
 use rookery_node::NodeError;
@@ -87,6 +87,10 @@ impl From<AdminError> for CliError {
     fn from(error: AdminError) -> Self {
         let text = error.to_string();
         match error {
+            AdminError::Refused {
+                code: ErrorCode::InvalidAccount | ErrorCode::InvalidPassword,
+                ..
+            } => Self::Refused(text),
             AdminError::Refused { field: Some(_), .. } => Self::Usage(text),
             AdminError::Refused { .. } | AdminError::Forbidden { .. } => Self::Refused(text),
             AdminError::Unconfirmed { .. } => Self::RefusedWithDetails(vec![

@@ -7,33 +7,12 @@ use rookery_telemetry::MetricRegistry;
 use serde_json::Value;
 
 use crate::access::AdminCaller;
+use crate::audit;
 use crate::error::{AdminError, AdminResult};
 use crate::metrics::AdminMetrics;
 use crate::node_queries;
 use crate::operation::{AnyOperation, JsonFields, Operation, OperationSpec, to_fields};
 use crate::services::{AdminServices, OperationContext};
-
-/// The request fields that the audit log names. All others may hold secrets or users' text.
-const AUDITED_FIELDS: [&str; 16] = [
-    "jid",
-    "host",
-    "domain",
-    "node",
-    "from",
-    "to",
-    "user",
-    "contact",
-    "nick",
-    "affiliation",
-    "days",
-    "id",
-    "reserve",
-    "welcome",
-    "after",
-    "confirmed",
-];
-/// Maximum characters of one field in the audit log.
-const MAX_AUDITED_CHARS: usize = 256;
 
 /// Runs administrative operations. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -61,28 +40,12 @@ impl AdminOperations {
         let (spec, services) = (&operation.spec, &*self.services);
         let cx = OperationContext { services, caller };
         let checked = authorize(&cx, spec, &mut fields).and_then(|()| check_text(&fields));
-        let subject = subject(&fields);
+        let subject = audit::subject(operation, &fields);
         let result = match checked {
             Ok(()) => (operation.run)(&cx, fields).await,
             Err(error) => Err(error),
         };
-        let outcome = match &result {
-            Ok(_) => "done",
-            Err(AdminError::Refused { .. }) => "refused",
-            Err(AdminError::Forbidden { .. }) => "forbidden",
-            Err(AdminError::Unconfirmed { .. }) => "unconfirmed",
-            Err(AdminError::Failed { .. } | AdminError::Busy { .. } | AdminError::NoServer) => {
-                "failed"
-            }
-        };
-        // Reads that a viewer may not make return users' private data, and are audited like changes.
-        let is_private =
-            spec.host_field.is_some() && !spec.roles.contains(&crate::AdminRole::Viewer);
-        if spec.is_mutating || is_private {
-            tracing::info!(actor = %caller, operation = spec.name, subject, outcome, "administration request");
-        } else {
-            tracing::debug!(actor = %caller, operation = spec.name, subject, outcome, "administration request");
-        }
+        audit::write(caller, spec, &subject, &result);
         self.metrics.count(operation, result.as_ref().err());
         result
     }
@@ -156,23 +119,4 @@ fn check_text(fields: &JsonFields) -> AdminResult<()> {
         )),
         None => Ok(()),
     }
-}
-
-/// The subject of a request, for the audit log.
-fn subject(fields: &JsonFields) -> String {
-    let named = AUDITED_FIELDS.iter().filter_map(|name| {
-        let value = fields.get(*name).filter(|it| !it.is_null())?;
-        let text: String = crate::fields::to_text(value)
-            .chars()
-            .take(MAX_AUDITED_CHARS)
-            .collect();
-        Some(if *name == "jid" {
-            text
-        } else {
-            format!("{name} {text}")
-        })
-    });
-    let imported = fields.get("users").and_then(Value::as_array);
-    let imported = imported.map(|users| format!("{} accounts", users.len()));
-    named.chain(imported).collect::<Vec<_>>().join(", ")
 }

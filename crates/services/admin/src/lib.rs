@@ -10,6 +10,7 @@
 
 pub mod access;
 mod ad_hoc;
+mod audit;
 mod client;
 pub mod cluster;
 mod config;
@@ -37,7 +38,7 @@ pub use ad_hoc::ServiceAdministration;
 pub use client::{AdminClient, AdminClientError};
 pub use cluster::ClusterControl;
 pub use config::{AdminConfig, InvalidAdminAccount};
-pub use error::{AdminError, AdminResult};
+pub use error::{AdminError, AdminResult, ErrorCode};
 pub use executor::AdminOperations;
 pub use login_messages::LoginMessageQueue;
 pub use operation::{

@@ -4,15 +4,16 @@ use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-use crate::error::AdminError;
+use crate::error::ErrorResponse;
 use crate::operation::{AnyOperation, JsonFields, PATH_PREFIX};
 
 const ABOUT: &str = "\
 The API that the `rookery` commands and the console use. It is served on the local socket `admin.sock` in `data_dir`, \
 without a token, and on `[listener.ops]`, with a token from `[[admin.token]]`. Every response is an object whose field \
-`answer` names its kind. If a response has the field `next`, repeat the request with that value as `after`.";
+`answer` names its kind. If a response has the field `next`, repeat the request with that value as `after`. \
+Every error has a stable `code`.";
 
-const ERRORS: [(&str, &str); 7] = [
+const ERRORS: [(&str, &str); 10] = [
     ("400", "`refused`: a field is missing or invalid."),
     (
         "401",
@@ -22,7 +23,13 @@ const ERRORS: [(&str, &str); 7] = [
         "403",
         "`forbidden`: the token has another role, or is for another host.",
     ),
+    (
+        "404",
+        "`refused`: this version of the server has no such operation.",
+    ),
+    ("405", "`refused`: the operation needs another method."),
     ("409", "`refused`: a retry will not help."),
+    ("413", "`refused`: the request's body is too large."),
     ("428", "`unconfirmed`: repeat the request with `confirmed`."),
     (
         "429",
@@ -38,7 +45,7 @@ pub fn document() -> Value {
         settings.meta_schema = None;
     });
     let mut generator = settings.into_generator();
-    let error = generator.subschema_for::<AdminError>().to_value();
+    let error = generator.subschema_for::<ErrorResponse<'_>>().to_value();
     let errors = ERRORS.map(|(status, text)| (status.to_owned(), response(text, error.clone())));
     let path = |it: AnyOperation| {
         (

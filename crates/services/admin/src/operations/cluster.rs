@@ -2,6 +2,7 @@
 
 use super::prelude::*;
 use crate::cluster::{Cluster, ClusterControl};
+use crate::error::ErrorCode;
 
 /// How many times a leadership transfer is attempted.
 const MAX_TRANSFER_ATTEMPTS: usize = 5;
@@ -40,7 +41,9 @@ impl Operation for DrainNode {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         let cluster = cx.cluster()?.snapshot().await;
-        cluster.may_drain(self.node).map_err(AdminError::refused)?;
+        cluster
+            .may_drain(self.node)
+            .map_err(|it| ErrorCode::ClusterState.refuse(it))?;
         done(drain(cx.cluster()?, &cluster, self.node).await)
     }
 }
@@ -61,7 +64,7 @@ impl Operation for UndrainNode {
         let cluster = cx.cluster()?.snapshot().await;
         cluster
             .may_undrain(self.node)
-            .map_err(AdminError::refused)?;
+            .map_err(|it| ErrorCode::ClusterState.refuse(it))?;
         done(cx.cluster()?.undrain(self.node).await)
     }
 }
@@ -89,7 +92,7 @@ impl Operation for Rebalance {
             .snapshot()
             .await
             .may_rebalance()
-            .map_err(AdminError::refused)?
+            .map_err(|it| ErrorCode::ClusterState.refuse(it))?
         {
             // Ask every node to rebalance, even if the request to an earlier one has failed.
             result = result.and(nodes.rebalance(node, self.rate, self.min_age).await);
@@ -115,13 +118,15 @@ impl Operation for RemoveNode {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         let cluster = cx.cluster()?.snapshot().await;
-        let consequence = cluster.may_remove(self.node).map_err(AdminError::refused)?;
+        let consequence = cluster
+            .may_remove(self.node)
+            .map_err(|it| ErrorCode::ClusterState.refuse(it))?;
         if !self.confirmed {
             return Err(AdminError::Unconfirmed { consequence });
         }
         cluster
             .check_drained(self.node)
-            .map_err(AdminError::refused)?;
+            .map_err(|it| ErrorCode::ClusterState.refuse(it))?;
         done(remove(cx.cluster()?, &cluster, self.node).await)
     }
 }
@@ -147,7 +152,9 @@ impl Operation for TransferLeader {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Leader> {
         let cluster = cx.cluster()?.snapshot().await;
-        let node = cluster.successor(self.to).map_err(AdminError::refused)?;
+        let node = cluster
+            .successor(self.to)
+            .map_err(|it| ErrorCode::ClusterState.refuse(it))?;
         if cluster.leader != Some(node) {
             done(cx.cluster()?.transfer_leadership(node).await)?;
         }

@@ -3,6 +3,7 @@
 use rookery_files::UploadManager;
 
 use super::prelude::*;
+use crate::error::ErrorCode;
 
 /// List an account's uploaded files, in the order of their tokens.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -94,12 +95,12 @@ impl Operation for DeleteFile {
         let deleted = uploads(cx)?.delete_file(token, owner.as_ref()).await?;
         deleted
             .then_some(Done {})
-            .ok_or_else(|| AdminError::refused("there is no such file"))
+            .ok_or_else(|| ErrorCode::NotFound.refuse("there is no such file"))
     }
 }
 
 fn uploads<'a>(cx: &'a OperationContext<'_>) -> AdminResult<&'a UploadManager> {
     cx.files
         .as_ref()
-        .ok_or_else(|| AdminError::refused("uploads are off: see [uploads]"))
+        .ok_or_else(|| ErrorCode::NotEnabled.refuse("uploads are off: see [uploads]"))
 }

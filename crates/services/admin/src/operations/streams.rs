@@ -1,6 +1,7 @@
 //! Lists and closes server-to-server streams.
 
 use super::prelude::*;
+use crate::error::ErrorCode;
 use crate::streams::{FederationControl, MAX_LISTED_STREAMS, Stream};
 
 /// List the server-to-server streams of all nodes, ordered by domain, at most 512.
@@ -120,9 +121,8 @@ fn federation(node: &LocalNode, wanted: Option<u64>) -> Option<&dyn FederationCo
 
 fn check_federation(cx: &OperationContext<'_>) -> AdminResult<()> {
     let off = || {
-        AdminError::refused(
-            "no server with federation runs here: start it with federation.address set",
-        )
+        ErrorCode::NotEnabled
+            .refuse("no server with federation runs here: start it with federation.address set")
     };
     let node = cx.node.as_ref().filter(|it| it.streams.is_some());
     node.map(drop).ok_or_else(off)

@@ -3,6 +3,7 @@
 use rookery_delivery::MAX_TRACES;
 
 use super::prelude::*;
+use crate::error::ErrorCode;
 
 /// Record the envelopes of an account's stanzas for a time, without their content.
 ///
@@ -40,7 +41,7 @@ impl Operation for StartTrace {
         cx.check_account(&self.jid.0).await?;
         let until = Timestamp::rounded(self.end(cx.now()));
         if cx.on_all_nodes(self).await?.complete()?.contains(&false) {
-            return Err(AdminError::refused(format!(
+            return Err(ErrorCode::LimitReached.refuse(format!(
                 "{MAX_TRACES} traces are running; wait until one has ended"
             )));
         }
