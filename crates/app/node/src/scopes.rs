@@ -12,8 +12,8 @@ const MAX_LISTENER_TASKS: usize = 256;
 const MAX_FEDERATION_TASKS: usize = 65_536;
 /// Maximum number of concurrent tasks for accounts. Each waits for the store or runs an XMPP feature's handler.
 const MAX_ACCOUNT_TASKS: usize = 65_536;
-/// Limit of concurrent administration operations.
-const MAX_ADMIN_TASKS: usize = 128;
+/// Limit of concurrent administration operations. It is above the sum of the callers' shares in `rookery_web`.
+const MAX_ADMIN_TASKS: usize = 1024;
 /// Maximum number of tasks of the PASS proxy (XEP-0003), which serve its ports and send its
 /// replies.
 const MAX_PASS_TASKS: usize = 65_536;

@@ -11,14 +11,17 @@ use actix_web::rt::net::UnixStream;
 use actix_web::{HttpRequest, HttpResponse, web};
 use rookery_admin::console::TextPairs;
 use rookery_admin::{
-    AdminCaller, AdminError, AdminOperations, AdminResult, AdminTokens, AnyOperation, JsonFields,
-    MAX_BODY_BYTES, PATH_PREFIX, openapi,
+    AdminCaller, AdminError, AdminOperations, AdminResult, AdminTokens, AnyOperation, ErrorCode,
+    JsonFields, MAX_BODY_BYTES, PATH_PREFIX, openapi,
 };
 use rookery_lifecycle::{
-    Clock, ReloadableSettings, StartStopProgressReporter, TaskScope, TaskSpawnError,
+    AddressRange, Clock, ReloadableSettings, StartStopProgressReporter, TaskScope, TaskSpawnError,
 };
 use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 use tokio::sync::oneshot;
+
+use crate::clients::RequestOrigin;
+use crate::shares::{RequestPermit, Share, Shares};
 
 /// Timeout for receiving the body of an administration request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,6 +43,10 @@ label! {
 pub struct AdminApi {
     operations: Arc<OnceLock<AdminOperations>>,
     pub(crate) tokens: ReloadableSettings<AdminTokens>,
+    pub(crate) shares: Shares,
+    pub(crate) trusted_proxies: Arc<[AddressRange]>,
+    /// The OpenAPI document. It is built once, because anyone may request it on the thread that answers probes.
+    openapi: Arc<OnceLock<web::Bytes>>,
     clock: Clock,
     /// The task group in which operations run, so that they complete even if the caller
     /// disconnects.
@@ -68,6 +75,9 @@ impl AdminApi {
         Self {
             operations: Arc::default(),
             tokens: ReloadableSettings::new(tokens),
+            shares: Shares::new(registry),
+            trusted_proxies: Arc::default(),
+            openapi: Arc::default(),
             clock: Clock::system(),
             scope,
             denied,
@@ -95,6 +105,13 @@ impl AdminApi {
         }
     }
 
+    /// The caller's IP address, as trusted proxies report it; `None` on the local socket.
+    pub(crate) fn client_address(&self, request: &HttpRequest) -> Option<IpAddr> {
+        request
+            .peer_addr()
+            .map(|_| RequestOrigin::of_request(request.head(), false, &self.trusted_proxies).client)
+    }
+
     /// Authenticates the caller.
     fn authenticate(&self, request: &HttpRequest) -> Result<AdminCaller, HttpResponse> {
         if let Some(user) = request.conn_data::<AdminSocketUids>() {
@@ -107,13 +124,17 @@ impl AdminApi {
                 "only the user that runs the server may use the administration socket",
             ));
         }
-        let from: Option<IpAddr> = request.peer_addr().map(|address| address.ip());
+        let from = self.client_address(request);
         let shown = request.headers().get(header::AUTHORIZATION);
-        let token = shown.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+        let token = shown.and_then(|value| {
+            // RFC 9110 §11.1: the scheme is case-insensitive.
+            let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
+            scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+        });
         let tokens = self.tokens.get();
         let Some(token) = token else {
             let missing = if tokens.is_empty() {
-                "there are no tokens: `rookery admin token` makes one for [[admin.token]]"
+                "there are no tokens: `rookery token create` makes one"
             } else {
                 "missing token: send `Authorization: Bearer ...`"
             };
@@ -123,7 +144,7 @@ impl AdminApi {
         actor.ok_or_else(|| {
             self.deny(
                 AdminDenialReason::UnknownToken,
-                "this token is not known: it matches no [[admin.token]], or has expired",
+                "this token is not known: it is wrong, revoked or expired, or its host is suspended or removed",
             )
         })
     }
@@ -131,7 +152,10 @@ impl AdminApi {
     fn deny(&self, denial: AdminDenialReason, reason: &str) -> HttpResponse {
         self.denied.of(denial).increment();
         let reason = reason.to_owned();
-        let mut response = json_response(401, &AdminError::Forbidden { reason });
+        let mut response = json_response(
+            401,
+            &ErrorCode::Unauthenticated.response(&AdminError::Forbidden { reason }),
+        );
         response.headers_mut().insert(
             header::WWW_AUTHENTICATE,
             header::HeaderValue::from_static("Bearer"),
@@ -139,11 +163,16 @@ impl AdminApi {
         response
     }
 
+    /// The operations, once the node has started.
+    pub(crate) fn operations(&self) -> Option<&AdminOperations> {
+        self.operations.get()
+    }
+
     pub(crate) fn count_unknown_token(&self) {
         self.denied.of(AdminDenialReason::UnknownToken).increment();
     }
 
-    /// Runs `work` in a task of its own, which completes even if the caller disconnects.
+    /// Runs `work` for a caller who has not logged in.
     pub(crate) async fn run<
         T: Send + 'static,
         Work: Future<Output = AdminResult<T>> + Send + 'static,
@@ -151,7 +180,33 @@ impl AdminApi {
         &self,
         work: impl FnOnce(AdminOperations) -> Work,
     ) -> AdminResult<T> {
-        let Some(operations) = self.operations.get().cloned() else {
+        self.run_admitted(self.shares.admit(Share::Anonymous)?, work)
+            .await
+    }
+
+    /// Runs `work` within the share of the caller's token.
+    pub(crate) async fn run_as<
+        T: Send + 'static,
+        Work: Future<Output = AdminResult<T>> + Send + 'static,
+    >(
+        &self,
+        caller: &AdminCaller,
+        work: impl FnOnce(AdminOperations) -> Work,
+    ) -> AdminResult<T> {
+        self.run_admitted(self.shares.admit(Share::of_token(caller))?, work)
+            .await
+    }
+
+    /// Runs `work` in a task of its own, which completes even if the caller disconnects.
+    pub(crate) async fn run_admitted<
+        T: Send + 'static,
+        Work: Future<Output = AdminResult<T>> + Send + 'static,
+    >(
+        &self,
+        permit: RequestPermit,
+        work: impl FnOnce(AdminOperations) -> Work,
+    ) -> AdminResult<T> {
+        let Some(operations) = self.operations().cloned() else {
             let wait = self.wait.current().map(|wait| format!(", {wait}"));
             let wait = wait.unwrap_or_default();
             return Err(AdminError::failed(format!(
@@ -159,7 +214,11 @@ impl AdminApi {
             )));
         };
         let ((done, outcome), work) = (oneshot::channel(), work(operations));
-        let task = async move { drop(done.send(work.await)) };
+        let task = async move {
+            let result = work.await;
+            drop(permit);
+            drop(done.send(result));
+        };
         let stopping = || AdminError::failed("the server is shutting down");
         match self.scope.spawn("administration", task) {
             Ok(()) => outcome.await.map_err(|_| stopping())?,
@@ -187,14 +246,19 @@ pub(crate) fn routes(config: &mut web::ServiceConfig) {
             web::get().to(serve_openapi),
         )
         .route(
-            &format!("{PATH_PREFIX}{{operation}}"),
+            &format!("{PATH_PREFIX}{{operation:.*}}"),
             web::route().to(handle_request),
         );
 }
 
 /// Serves the OpenAPI document, which needs no authentication.
-async fn serve_openapi() -> HttpResponse {
-    HttpResponse::Ok().json(openapi::document())
+async fn serve_openapi(api: web::Data<AdminApi>) -> HttpResponse {
+    let document = api
+        .openapi
+        .get_or_init(|| openapi::document().to_string().into());
+    HttpResponse::Ok()
+        .content_type("application/json")
+        .body(document.clone())
 }
 
 async fn handle_request(
@@ -202,14 +266,22 @@ async fn handle_request(
     http: HttpRequest,
     payload: web::Payload,
 ) -> HttpResponse {
+    let name = http.match_info().query("operation");
+    let operation = AnyOperation::named(name);
     let actor = match administration.authenticate(&http) {
         Ok(actor) => actor,
-        Err(denied) => return denied,
+        Err(denied) => {
+            // Anyone can cause this line, so it has this crate's log target, to which the rate limit applies.
+            let from = administration
+                .client_address(&http)
+                .map_or_else(|| "local".to_owned(), |it| it.to_string());
+            tracing::info!(actor = %format_args!("unknown@{from}"), operation = operation.map(|it| it.spec.name), outcome = "unauthenticated", "administration request");
+            return denied;
+        }
     };
-    let name = http.match_info().query("operation");
-    let Some(operation) = AnyOperation::named(name) else {
+    let Some(operation) = operation else {
         let reason = format!("there is no operation {name}; see {PATH_PREFIX}openapi.json");
-        return json_response(404, &AdminError::refused(reason));
+        return error_response(&ErrorCode::UnknownOperation.refuse(reason));
     };
     let method = if operation.spec.is_mutating {
         "POST"
@@ -217,43 +289,67 @@ async fn handle_request(
         "GET"
     };
     if http.method().as_str() != method {
-        let mut response = json_response(
-            405,
-            &AdminError::refused(format!("{name} requires the method {method}")),
+        let mut response = error_response(
+            &ErrorCode::WrongMethod.refuse(format!("{name} requires the method {method}")),
         );
         response
             .headers_mut()
             .insert(header::ALLOW, header::HeaderValue::from_static(method));
         return response;
     }
-    let answer = async {
+    match perform(&administration, actor, operation, &http, payload).await {
+        Ok(answer) => json_response(200, &answer),
+        Err(error) => error_response(&error),
+    }
+}
+
+async fn perform(
+    api: &AdminApi,
+    actor: AdminCaller,
+    operation: AnyOperation,
+    http: &HttpRequest,
+    payload: web::Payload,
+) -> AdminResult<JsonFields> {
+    let is_local = http.conn_data::<AdminSocketUids>().is_some();
+    let read = async {
+        // A body that is being read counts against the share, which so also limits memory.
+        let permit = api.shares.admit(if is_local {
+            Share::Local
+        } else {
+            Share::of_token(&actor)
+        })?;
         let fields = if operation.spec.is_mutating {
             json_fields(&read_body(payload, MAX_BODY_BYTES).await?)?
         } else {
             operation.fields_from_text(text_pairs(http.query_string())?)?
         };
-        administration
-            .run(|all| async move { all.perform(&actor, operation, fields).await })
-            .await
+        AdminResult::Ok((permit, fields))
     };
-    match answer.await {
-        Ok(answer) => json_response(200, &answer),
-        Err(error) => {
-            let mut response = json_response(error.status(), &error);
-            if let AdminError::Busy { .. } = error {
-                let seconds = header::HeaderValue::from_static("1");
-                response.headers_mut().insert(header::RETRY_AFTER, seconds);
-            }
-            response
-        }
+    let (permit, fields) = read.await.inspect_err(|error| {
+        let code = serde_json::json!(error.code());
+        tracing::info!(%actor, operation = operation.spec.name, outcome = "refused", code = code.as_str(), token_host = actor.host, "administration request");
+    })?;
+    api.run_admitted(permit, |all| async move {
+        all.perform(&actor, operation, fields).await
+    })
+    .await
+}
+
+fn error_response(error: &AdminError) -> HttpResponse {
+    let mut response = json_response(error.status(), &error.code().response(error));
+    if let AdminError::Busy { .. } = error {
+        let seconds = header::HeaderValue::from_static("1");
+        response.headers_mut().insert(header::RETRY_AFTER, seconds);
     }
+    response
 }
 
 pub(crate) async fn read_body(payload: web::Payload, limit: usize) -> AdminResult<web::Bytes> {
     let read = tokio::time::timeout(BODY_TIMEOUT, payload.to_bytes_limited(limit)).await;
     let read = read.map_err(|_| AdminError::invalid("request", "did not arrive in time"))?;
-    let read =
-        read.map_err(|_| AdminError::invalid("request", format!("has more than {limit} bytes")))?;
+    let read = read.map_err(|_| {
+        ErrorCode::TooLarge.refuse_field("request", format!("request: has more than {limit} bytes"))
+    })?;
     read.map_err(|error| AdminError::invalid("request", error))
 }
 

@@ -15,9 +15,11 @@ mod health;
 mod heartbeats;
 mod listening;
 mod ops;
+mod ops_connections;
 mod probes;
 pub mod process;
 mod series;
+mod shares;
 mod socket;
 
 pub use administration::AdminApi;

@@ -2,12 +2,12 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
-use actix_web::dev::ServerHandle;
+use actix_web::dev::{Server, ServerHandle};
 use actix_web::http::header;
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, Route, guard, web};
-use rookery_lifecycle::{Clock, ListenError, TaskScope};
+use futures_util::future::{join_all, try_join_all};
+use rookery_lifecycle::{AddressRange, Clock, ListenError, TaskScope};
 use rookery_telemetry::MetricRegistry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,13 +16,12 @@ use crate::administration::{self, AdminApi};
 use crate::console;
 use crate::health::NodeHealth;
 use crate::listening;
+use crate::ops_connections::{self, KEEP_ALIVE, MAX_CONNECTIONS, OpsConnections, REQUEST_TIMEOUT};
 use crate::probes::{self, ProbeResult};
 use crate::socket::{AdminSocket, SocketFileGuard};
 
-/// Connection limit of the operations listener. It is low because scrapes and probes are few and short.
-const MAX_CONNECTIONS: usize = 256;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const KEEP_ALIVE: Duration = Duration::from_secs(75);
+/// Connection limit of the local socket.
+const MAX_LOCAL_CONNECTIONS: usize = 256;
 const STOP_SECONDS: u64 = 2;
 
 /// `[listener.ops]`: metrics, probes and administration over HTTP.
@@ -34,13 +33,17 @@ const STOP_SECONDS: u64 = 2;
 pub struct OpsListenerConfig {
     /// Addresses to listen on. An empty list turns the listener off.
     pub address: Vec<SocketAddr>,
+    /// Addresses of proxies, such as `10.0.0.0/8`, that are trusted to report a caller's address for the audit log, in
+    /// `Forwarded` or `X-Forwarded-For`.
+    #[schemars(with = "Vec<String>")]
+    pub trusted_proxies: Vec<AddressRange>,
 }
 
 /// The running operations listener, which serves metrics, probes and administration.
 #[derive(Debug)]
 pub struct OpsServer {
     addresses: Vec<SocketAddr>,
-    server: ServerHandle,
+    servers: Vec<ServerHandle>,
     _socket: SocketFileGuard,
 }
 
@@ -72,7 +75,7 @@ pub struct OpsListenerDependencies {
 pub fn listen(
     config: &OpsListenerConfig,
     socket: AdminSocket,
-    sources: OpsListenerDependencies,
+    mut sources: OpsListenerDependencies,
     scope: &TaskScope,
 ) -> Result<OpsServer, OpsListenerError> {
     let AdminSocket {
@@ -80,8 +83,14 @@ pub fn listen(
         owner,
         file,
     } = socket;
+    sources.administration.trusted_proxies = config.trusted_proxies.as_slice().into();
+    let connections = web::Data::new(OpsConnections::new(&sources.registry));
+    let mut tcp = Server::build()
+        .workers(1)
+        .disable_signals()
+        .max_concurrent_connections(MAX_CONNECTIONS)
+        .shutdown_timeout(STOP_SECONDS);
     let mut addresses = Vec::new();
-    let mut listeners = Vec::new();
     for address in &config.address {
         let bind = |source| ListenError::Bind {
             address: *address,
@@ -89,47 +98,56 @@ pub fn listen(
         };
         let listener = listening::bind(*address, &config.address).map_err(bind)?;
         addresses.push(listener.local_addr().map_err(bind)?);
-        listeners.push((*address, listener));
+        let (connections, sources) = (connections.clone(), sources.clone());
+        let service =
+            move || ops_connections::service(connections.clone(), routes(sources.clone()));
+        tcp = tcp.listen("ops", listener, service).map_err(bind)?;
     }
-    let mut server = HttpServer::new(move || {
-        App::new()
+    // The socket has a server of its own, because actix's connection limit stops all sockets of a server.
+    let local = HttpServer::new(move || App::new().configure(routes(sources.clone())))
+        .on_connect(move |connection, data| {
+            administration::record_local_user(connection, owner, data)
+        })
+        .workers(1)
+        .disable_signals()
+        .max_connections(MAX_LOCAL_CONNECTIONS)
+        .client_request_timeout(REQUEST_TIMEOUT)
+        .keep_alive(KEEP_ALIVE)
+        .shutdown_timeout(STOP_SECONDS)
+        .listen_uds(local)
+        .map_err(OpsListenerError::Socket)?;
+    let _runtime = scope.runtime().enter();
+    let mut servers = vec![local.run()];
+    servers.extend((!addresses.is_empty()).then(|| tcp.run()));
+    let handles = servers.iter().map(Server::handle).collect();
+    scope
+        .spawn("ops", run(servers))
+        .map_err(ListenError::from)?;
+    Ok(OpsServer {
+        addresses,
+        servers: handles,
+        _socket: file,
+    })
+}
+
+async fn run(servers: Vec<Server>) {
+    if let Err(error) = try_join_all(servers).await {
+        tracing::error!(%error, "the ops listener failed; metrics, probes and administration are unavailable until a restart");
+    }
+}
+
+fn routes(sources: OpsListenerDependencies) -> impl FnOnce(&mut web::ServiceConfig) {
+    move |config| {
+        config
             .app_data(web::Data::new(sources.administration.clone()))
-            .app_data(web::Data::new(sources.clone()))
+            .app_data(web::Data::new(sources))
             .route("/metrics", get_or_head().to(metrics))
             .route("/livez", get_or_head().to(live))
             .route("/readyz", get_or_head().to(ready))
             .route("/startupz", get_or_head().to(started))
             .configure(administration::routes)
-            .configure(console::routes)
-    })
-    .on_connect(move |connection, data| administration::record_local_user(connection, owner, data))
-    .workers(1)
-    .disable_signals()
-    .max_connections(MAX_CONNECTIONS)
-    .client_request_timeout(REQUEST_TIMEOUT)
-    .keep_alive(KEEP_ALIVE)
-    .shutdown_timeout(STOP_SECONDS);
-    for (address, listener) in listeners {
-        server = server
-            .listen(listener)
-            .map_err(|source| ListenError::Bind { address, source })?;
+            .configure(console::routes);
     }
-    server = server.listen_uds(local).map_err(OpsListenerError::Socket)?;
-    let _runtime = scope.runtime().enter();
-    let server = server.run();
-    let handle = server.handle();
-    scope
-        .spawn("ops", async move {
-            if let Err(error) = server.await {
-                tracing::error!(%error, "the ops listener failed; metrics, probes and administration are unavailable until a restart");
-            }
-        })
-        .map_err(ListenError::from)?;
-    Ok(OpsServer {
-        addresses,
-        server: handle,
-        _socket: file,
-    })
 }
 
 // === impl OpsListenerConfig ===
@@ -138,6 +156,7 @@ impl Default for OpsListenerConfig {
     fn default() -> Self {
         Self {
             address: vec![SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9091)],
+            trusted_proxies: Vec::new(),
         }
     }
 }
@@ -152,7 +171,7 @@ impl OpsServer {
 
     /// Stops listening and waits for the responses in progress.
     pub async fn stop(self) {
-        self.server.stop(true).await;
+        join_all(self.servers.iter().map(|it| it.stop(true))).await;
     }
 }
 

@@ -2,14 +2,15 @@
 //!
 //! Each proxy appends one entry to the header. A client can forge every entry that no trusted proxy has appended.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use actix_web::dev::RequestHead;
 use rookery_lifecycle::AddressRange;
 
 /// Client address and scheme of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct RequestOrigin {
-    pub(super) client: IpAddr,
+pub(crate) struct RequestOrigin {
+    pub(crate) client: IpAddr,
     /// Whether the client used HTTPS, according to trusted proxies.
     pub(super) is_https: bool,
 }
@@ -36,6 +37,25 @@ pub(super) struct ForwardingHeaders<'a> {
 // === impl RequestOrigin ===
 
 impl RequestOrigin {
+    /// Determines the origin of a request from its peer and its headers.
+    pub(crate) fn of_request(head: &RequestHead, is_https: bool, trusted: &[AddressRange]) -> Self {
+        let all = |name: &str| {
+            let values = head.headers().get_all(name);
+            let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
+            values.join(",")
+        };
+        let forwarded = all("forwarded");
+        let (forwarded_for, forwarded_proto) = (all("x-forwarded-for"), all("x-forwarded-proto"));
+        let headers = ForwardingHeaders {
+            forwarded: &forwarded,
+            forwarded_for: &forwarded_for,
+            forwarded_proto: &forwarded_proto,
+        };
+        let peer = head.peer_addr.map(|address| address.ip());
+        let peer = peer.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+        Self::of(peer, is_https, headers, trusted)
+    }
+
     /// Determines the origin of a request from `peer`, following trusted proxies.
     pub(super) fn of(
         peer: IpAddr,

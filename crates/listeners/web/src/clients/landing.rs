@@ -1,7 +1,6 @@
 //! Serves the pages behind invitation and password-reset links.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::http::{Method, StatusCode, header};
@@ -10,24 +9,21 @@ use parking_lot::Mutex;
 use rookery_admin::AdminResult;
 use rookery_admin::landing::{self, LandingPage, LandingRequest, LinkKind};
 use rookery_lifecycle::IpRateLimiter;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::{HttpHandlerContext, ReceivedOverHttps, RequestOrigin, plain};
 use crate::administration::{AdminApi, read_body, text_pairs};
+use crate::shares::Share;
 
 const MAX_FORM_BYTES: usize = 16 << 10;
 /// Requests that one address may make within [`WINDOW`].
 const MAX_REQUESTS: u32 = 60;
 const WINDOW: Duration = Duration::from_secs(60);
 const MAX_TRACKED_ADDRESSES: usize = 16_384;
-/// Far below the limit of administration tasks, so that visitors cannot lock operators out.
-const MAX_CONCURRENT_REQUESTS: usize = 32;
 
 pub(super) struct LandingPages {
     api: AdminApi,
     limiter: Mutex<IpRateLimiter>,
-    running: Arc<Semaphore>,
 }
 
 impl LandingPages {
@@ -39,17 +35,13 @@ impl LandingPages {
                 WINDOW,
                 MAX_TRACKED_ADDRESSES,
             )),
-            running: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
         }
     }
 
     async fn respond(&self, request: LandingRequest) -> Option<LandingPage> {
-        let permit = Arc::clone(&self.running).try_acquire_owned().ok()?;
-        let work = |operations| async move {
-            let _permit = permit;
-            landing::respond(operations, request).await
-        };
-        self.api.run(work).await.ok()
+        let permit = self.api.shares.admit(Share::Links).ok()?;
+        let work = |operations| landing::respond(operations, request);
+        self.api.run_admitted(permit, work).await.ok()
     }
 }
 

@@ -39,7 +39,7 @@ use tokio_rustls::TlsAcceptor;
 pub use admission::WebLimits;
 use admission::{AddressConnectionSlot, HttpConnectionLimiter};
 use connection::ReceivedOverHttps;
-use forwarded::{ForwardingHeaders, RequestOrigin};
+pub(crate) use forwarded::RequestOrigin;
 pub use metrics::WebMetrics;
 pub use streams::{
     AdmittedHttpClient, ClientNotAdmitted, HttpStreamAcceptor, HttpTransportKind,
@@ -346,21 +346,7 @@ impl HttpHandlerContext {
 
     /// Determines the client address and scheme of a request.
     fn origin(&self, head: &RequestHead, is_https: bool) -> RequestOrigin {
-        let all = |name: &str| {
-            let values = head.headers().get_all(name);
-            let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
-            values.join(",")
-        };
-        let forwarded = all("forwarded");
-        let (forwarded_for, forwarded_proto) = (all("x-forwarded-for"), all("x-forwarded-proto"));
-        let headers = ForwardingHeaders {
-            forwarded: &forwarded,
-            forwarded_for: &forwarded_for,
-            forwarded_proto: &forwarded_proto,
-        };
-        let peer = head.peer_addr.map(|address| address.ip());
-        let peer = peer.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        RequestOrigin::of(peer, is_https, headers, &self.config.get().trusted_proxies)
+        RequestOrigin::of_request(head, is_https, &self.config.get().trusted_proxies)
     }
 
     /// Returns the listener's base URL as the client sees it.

@@ -141,7 +141,7 @@ impl Node {
                 ..AdminTokenConfig::default()
             })
             .collect();
-        let scope = |name| TaskScope::new(name, runtime.handle().clone(), 4);
+        let scope = |name| TaskScope::new(name, runtime.handle().clone(), 1024);
         let administration =
             AdminApi::new(AdminTokens::new(&known).unwrap(), scope("admin"), &registry);
         administration.open(AdminOperations::new(services, &registry));
@@ -156,6 +156,7 @@ impl Node {
         let socket = AdminSocket::bind(&directory.path().join("admin.sock")).unwrap();
         let config = OpsListenerConfig {
             address: vec!["127.0.0.1:0".parse().unwrap()],
+            ..OpsListenerConfig::default()
         };
         let ops = listen(&config, socket, sources, &scope("ops")).unwrap();
         Self {
@@ -401,6 +402,99 @@ fn an_invalid_field_is_named() {
     ] {
         let (status, answer) = node.ask(admin, method, path, body);
         assert_eq!((status, &answer["field"]), (400, &json!(field)), "{answer}");
+    }
+}
+
+#[test]
+fn every_error_has_a_code() {
+    let node = Node::new();
+    let [read, _, admin] = node.tokens.each_ref().map(|it| Some(it.as_str()));
+    node.call("add_user", user("a@example.org")).unwrap();
+    let ask = |token, path, body: Value| {
+        let (status, answer) = node.ask(token, "POST", path, &body.to_string());
+        let text = |name| answer[name].as_str().unwrap_or("-");
+        format!(
+            "{status} {} {} {}",
+            text("answer"),
+            text("code"),
+            text("field")
+        )
+    };
+    assert_eq!(
+        ask(None, "add_user", json!({})),
+        "401 forbidden unauthenticated -"
+    );
+    assert_eq!(
+        ask(read, "add_user", json!({})),
+        "403 forbidden forbidden -"
+    );
+    for (path, body, expected) in [
+        ("add_user", json!({}), "400 refused invalid_field jid"),
+        ("add_user", user("@"), "400 refused invalid_account jid"),
+        (
+            "add_user",
+            json!({"jid": "b@example.org", "password": ""}),
+            "400 refused invalid_password password",
+        ),
+        ("users/a", json!({}), "404 refused unknown_operation -"),
+        ("list_hosts", json!({}), "405 refused wrong_method -"),
+        (
+            "add_user",
+            user("a@example.org"),
+            "409 refused account_exists -",
+        ),
+        (
+            "add_user",
+            user("a@other.example"),
+            "409 refused host_not_found -",
+        ),
+        (
+            "set_password",
+            user("b@example.org"),
+            "409 refused account_not_found -",
+        ),
+        (
+            "add_user",
+            json!(" ".repeat(rookery_admin::MAX_BODY_BYTES - 1)),
+            "413 refused too_large request",
+        ),
+        (
+            "remove_node",
+            json!({"node": 3}),
+            "428 unconfirmed unconfirmed -",
+        ),
+    ] {
+        assert_eq!(ask(admin, path, body), expected);
+    }
+}
+
+#[test]
+fn idle_and_slow_connections_lock_nobody_out() {
+    let node = Node::new();
+    let send = |text: &str| {
+        let mut stream = TcpStream::connect(node.ops.addresses()[0]).unwrap();
+        stream
+            .set_read_timeout(Some(std::time::Duration::from_secs(30)))
+            .unwrap();
+        stream.write_all(text.as_bytes()).unwrap();
+        stream
+    };
+    let [read, _, admin] = &node.tokens;
+    let head = |line| format!("{line} HTTP/1.1\r\nHost: test\r\nAuthorization: bearer {read}\r\n");
+    let idle = head("GET /admin/v1/list_hosts") + "\r\n";
+    for stalled in [
+        idle.clone(),
+        idle.clone() + "GET /",
+        head("POST /admin/v1/add_user") + "Content-Length: 9\r\n\r\n{",
+        head("POST /console/login") + "Content-Length: 9\r\n\r\nt",
+    ] {
+        let _pool: Vec<_> = (0..400).map(|_| send(&stalled)).collect();
+        for request in [head("GET /livez") + "\r\n", idle.replace(read, admin)] {
+            let mut status = [0; 12];
+            send(&request).read_exact(&mut status).unwrap();
+            assert_eq!(&status, b"HTTP/1.1 200", "{stalled}");
+        }
+        node.call("list_hosts", json!({})).unwrap();
     }
 }
 

@@ -41,6 +41,7 @@ impl Node {
     fn listen(&self, address: SocketAddr) -> Result<OpsServer, OpsListenerError> {
         let config = OpsListenerConfig {
             address: vec![address],
+            ..OpsListenerConfig::default()
         };
         let registry = self.registry.clone();
         let sources = OpsListenerDependencies {
