@@ -22,10 +22,24 @@ pub enum HookEvent {
     AccountCreated(BareJid),
     /// An account was deleted.
     AccountDeleted(BareJid),
+    /// An account was banned: until this Unix time in milliseconds, or permanently.
+    AccountBanned(BareJid, Option<u64>),
+    /// An administrator has lifted an account's ban.
+    AccountUnbanned(BareJid),
+    /// An account has a new password.
+    PasswordChanged(BareJid),
+    /// An administrator has added a host.
+    HostAdded(String),
+    /// An administrator has removed a host.
+    HostRemoved(String),
     /// An account has accepted a message, or has sent one to a component or another server.
     Message(ReportedMessage),
     /// A stored message waits for an account that has no session to receive it.
     OfflineMessage(ReportedMessage),
+    /// A message calls for a push notification. Has the number of the recipient's connected, available sessions.
+    PendingMessage(ReportedMessage, usize),
+    /// A detached session has ended while it was in rooms, so its client must wake up and rejoin them.
+    SessionExpired(SessionKey),
     /// A room has changed.
     Room(BareJid, RoomChange),
 }

@@ -1,4 +1,4 @@
-//! Holds a client's stanzas while the provider's service checks its messages, or a join waits (see `pacing`).
+//! Holds a client's stanzas while the provider's service checks their text, or a join waits (see `pacing`).
 //!
 //! The wait is in the sender's session, so it delays no home and no other session. A session has one check at a time.
 //! Later stanzas of every kind queue behind it and are checked together next, so they keep their order and wait for
@@ -8,7 +8,7 @@
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt as _, AsyncContext as _, Context};
 use rookery_delivery::{FlowControlPermit, HookVerdict, SessionDelivery};
-use rookery_stanza::Stanza;
+use rookery_stanza::{PresenceType, Stanza, StanzaType, ns};
 
 use crate::actor::{SessionActor, SessionConnectionState};
 use crate::pacing::{self, JoinPacer};
@@ -100,6 +100,7 @@ impl SessionActor {
                 metrics.count_error_reply(stanza.kind, error.condition);
                 replies.push(SessionDelivery::from(reply));
             }
+            allowed.extend(without_text(stanza));
         }
         let has_ended = matches!(self.attachment, SessionConnectionState::Ended);
         if !replies.is_empty() && !has_ended && self.reserve_for_replies(&replies, ctx) {
@@ -110,4 +111,21 @@ impl SessionActor {
             self.submit_to_home(allowed, permit, ctx);
         }
     }
+}
+
+/// The part of a refused stanza that still takes effect. A user can always come online, leave, and end a subscription.
+fn without_text(mut stanza: Stanza) -> Option<Stanza> {
+    use PresenceType::{Available, Unavailable, Unsubscribe, Unsubscribed};
+    match stanza.kind {
+        StanzaType::Presence(Available) if stanza.to.is_none() => {}
+        StanzaType::Presence(Unavailable | Unsubscribe | Unsubscribed) => {}
+        _ => return None,
+    }
+    stanza.retain(|it| {
+        matches!(
+            (it.namespace(), it.name()),
+            (ns::CLIENT, "show" | "priority") | (ns::CAPS, _)
+        )
+    });
+    Some(stanza)
 }

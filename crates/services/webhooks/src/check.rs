@@ -1,28 +1,43 @@
-//! Asks the service whether messages and registrations are allowed.
+//! Asks the service whether stanzas and registrations are allowed.
 
+use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use reqwest::StatusCode;
 use rookery_delivery::HookVerdict;
-use rookery_stanza::{BareJid, Condition, Stanza, StanzaError};
+use rookery_stanza::{BareJid, Condition, Stanza, StanzaError, StanzaType};
 use serde::Deserialize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::WebhookState;
 use crate::config::DefaultVerdict;
+use crate::content;
 use crate::endpoint::{Endpoint, Request, RequestError, read_body};
 use crate::metrics::{CheckResult, RequestKind};
 use crate::payload::{Fields, random_id};
 use crate::queue::batch_len;
 
 const MAX_REASON_CHARS: usize = 200;
+/// Limits of a stanza's copies for its listed recipients. A stanza that exceeds one is refused.
+const MAX_COPIES: usize = 100;
+const MAX_COPIED_BYTES: usize = 4 << 20;
 
 /// The subject of a check.
 pub(crate) enum Check {
-    Message(Stanza),
+    Stanza(Stanza),
     Registration(BareJid, IpAddr),
+}
+
+/// An entry of a request. A [`Check`] has one for each recipient.
+struct Question {
+    /// The index of its check.
+    check: usize,
+    id: String,
+    json: Box<[u8]>,
 }
 
 #[derive(Deserialize)]
@@ -37,19 +52,48 @@ struct Refusal {
 }
 
 impl Check {
-    fn encode(&self, id: &str, has_bodies: bool, now: u64) -> Box<[u8]> {
-        let fields = Fields::default();
-        match self {
-            Self::Message(stanza) => {
-                fields
-                    .with_message(stanza, has_bodies)
-                    .encode(id, "check.message", now)
+    /// Serialises the check, which has the index `check`. Returns `None` if it is too large.
+    fn questions(&self, check: usize, has_bodies: bool, now: u64) -> Option<Vec<Question>> {
+        let question = |kind, fields: Fields| {
+            let id = random_id();
+            Question {
+                check,
+                json: fields.encode(&id, kind, now),
+                id,
             }
-            Self::Registration(account, address) => fields
-                .with("jid", account)
-                .with("address", address.to_canonical())
-                .encode(id, "check.registration", now),
+        };
+        let stanza = match self {
+            Self::Stanza(stanza) => content::without_photo(stanza.clone()),
+            Self::Registration(account, address) => {
+                let fields = Fields::default()
+                    .with("jid", account)
+                    .with("address", address.to_canonical());
+                return Some(vec![question("check.registration", fields)]);
+            }
+        };
+        let kind = match stanza.kind {
+            StanzaType::Message(_) => "check.message",
+            StanzaType::Presence(_) => "check.presence",
+            StanzaType::Iq(_) => "check.iq",
+        };
+        let listed = content::listed_recipients(&stanza);
+        if listed.len() > MAX_COPIES || listed.len() * stanza.size() > MAX_COPIED_BYTES {
+            return None;
         }
+        let direct = (listed.is_empty() || !content::is_multicast(&stanza))
+            .then(|| Fields::default().with_stanza(&stanza, has_bodies));
+        let copies = listed.into_iter().map(|to| {
+            Fields::default()
+                .with_optional("via", stanza.to.as_ref())
+                .with_stanza(&stanza.clone().with_to(to), has_bodies)
+        });
+        Some(
+            direct
+                .into_iter()
+                .chain(copies)
+                .map(|it| question(kind, it))
+                .collect(),
+        )
     }
 }
 
@@ -95,32 +139,82 @@ impl WebhookState {
         checks: &[Check],
         deadline: Instant,
     ) -> Vec<Option<HookVerdict>> {
-        let (has_bodies, now) = (endpoint.config.check.bodies, self.clock.unix_millis());
-        let mut ids: Vec<_> = checks.iter().map(|_| random_id()).collect();
-        let items = checks.iter().zip(&ids);
-        let mut items: Vec<_> = items
-            .map(|(check, id)| check.encode(id, has_bodies, now))
-            .collect();
-        let mut verdicts = Vec::with_capacity(checks.len());
-        while let Some(url) = endpoint.check_url.as_ref().filter(|_| !items.is_empty()) {
-            let count = batch_len(&items, &endpoint.config);
-            let request = Request::new(items.drain(..count).as_slice());
-            let ids: Vec<_> = ids.drain(..count).collect();
+        let (config, now) = (&endpoint.config, self.clock.unix_millis());
+        let mut verdicts = vec![Some(Ok(())); checks.len()];
+        let (mut unasked, mut questions) = (checks.iter().enumerate(), VecDeque::<Question>::new());
+        let mut max_bytes = config.batch_bytes;
+        while let Some(target) = &endpoint.check {
+            // Serialise only the next request, because copies multiply the size of a stanza.
+            let mut bytes = size(&questions);
+            while bytes < max_bytes
+                && let Some((index, check)) = unasked.next()
+            {
+                if let Some(more) = check.questions(index, config.check.bodies, now) {
+                    bytes += size(&more);
+                    questions.extend(more);
+                } else {
+                    combine(&mut verdicts, index, Some(Err(too_large())));
+                }
+            }
+            let count = batch_len(
+                questions.iter().map(|it| &it.json),
+                config.batch_events,
+                max_bytes,
+            );
+            if count == 0 {
+                break;
+            }
+            let (ids, items): (Vec<_>, Vec<_>) = questions
+                .range(..count)
+                .map(|it| (it.id.as_str(), &*it.json))
+                .unzip();
+            let request = Request::new(&items);
             let ask = async {
                 let _slot = endpoint.check_slots.acquire().await;
-                let response = endpoint
-                    .post(url, &request, self.clock.unix_seconds())
-                    .await?;
-                parse_answer(&read_body(response).await?, &ids)
+                let response = endpoint.post(target, &request, self.clock.unix_seconds());
+                parse_answer(&read_body(response.await?).await?, &ids)
             };
-            match self.attempt(RequestKind::Check, deadline, ask).await {
-                Ok(answer) => verdicts.extend(answer.into_iter().map(Some)),
+            let answers = match self.attempt(RequestKind::Check, None, deadline, ask).await {
+                Ok(answers) => answers.into_iter().map(Some).collect(),
                 Err(RequestError::Timeout) => break,
-                Err(_) => verdicts.extend(vec![None; count]),
+                Err(error) if error.status() != Some(StatusCode::PAYLOAD_TOO_LARGE) => {
+                    vec![None; count]
+                }
+                Err(_) if count == 1 => vec![Some(Err(too_large()))],
+                Err(_) => {
+                    max_bytes = size(questions.range(..count)) / 2;
+                    continue;
+                }
+            };
+            for (question, answer) in questions.drain(..count).zip(answers) {
+                combine(&mut verdicts, question.check, answer);
             }
         }
-        verdicts.resize(checks.len(), None);
+        let unanswered = questions.iter().map(|it| it.check);
+        for check in unanswered.chain(unasked.map(|(index, _)| index)) {
+            combine(&mut verdicts, check, None);
+        }
         verdicts
+    }
+}
+
+fn size(questions: impl IntoIterator<Item: Deref<Target = Question>>) -> usize {
+    questions.into_iter().map(|it| it.json.len()).sum()
+}
+
+/// The verdict on a stanza that is too large to check. It must not count as an outage, or padding would bypass the check.
+fn too_large() -> Box<StanzaError> {
+    Box::new(
+        StanzaError::new(Condition::PolicyViolation).with_text("this is too large to be checked"),
+    )
+}
+
+/// Combines a verdict with the earlier ones of its check. A refusal outranks a failure (`None`), which outranks consent.
+fn combine(verdicts: &mut [Option<HookVerdict>], check: usize, verdict: Option<HookVerdict>) {
+    if let Some(earlier @ (None | Some(Ok(())))) = verdicts.get_mut(check)
+        && !matches!(verdict, Some(Ok(())))
+    {
+        *earlier = verdict;
     }
 }
 
@@ -137,7 +231,7 @@ fn default_verdict(on_failure: DefaultVerdict) -> HookVerdict {
 }
 
 /// Parses the service's answer into one verdict for each id.
-fn parse_answer(body: &[u8], ids: &[String]) -> Result<Vec<HookVerdict>, RequestError> {
+fn parse_answer(body: &[u8], ids: &[&str]) -> Result<Vec<HookVerdict>, RequestError> {
     let answer: CheckAnswer = serde_json::from_slice(body)
         .map_err(|_| RequestError::Invalid("expected a JSON object with the list \"refuse\""))?;
     let mut verdicts = vec![Ok(()); ids.len()];

@@ -37,7 +37,8 @@ pub struct WebhooksConfig {
     pub bodies: bool,
     /// Maximum events or checks in one request.
     pub batch_events: usize,
-    /// Maximum bytes of events or checks in one request. A larger event is sent alone.
+    /// Maximum bytes of events or checks in one request. A larger event is sent alone. A request that gets the status
+    /// 413 is split.
     pub batch_bytes: usize,
     /// Maximum events queued on one node. Further events are dropped and counted.
     pub queue_events: usize,
@@ -59,8 +60,12 @@ pub struct WebhooksConfig {
 pub struct WebhookCheckConfig {
     /// The `http://` or `https://` URL that receives checks. Without it, nothing is checked.
     pub url: Option<String>,
-    /// Whether to check the messages that clients send.
+    /// Whether to check the messages that clients send. Without it, `presence` and `iq` have no effect.
     pub messages: bool,
+    /// Whether to also check presence with text: a status, or a nickname for a room.
+    pub presence: bool,
+    /// Whether to also check requests that publish text: vCards, pubsub items, and the administration of rooms.
+    pub iq: bool,
     /// Whether to check in-band registrations.
     pub registrations: bool,
     /// Whether checks include the content of messages.
@@ -95,6 +100,16 @@ impl WebhooksConfigError {
     pub(crate) fn new(key: &'static str, problem: impl Into<String>) -> Self {
         let problem = problem.into();
         Self { key, problem }
+    }
+
+    /// The name of the setting.
+    pub fn key(&self) -> &'static str {
+        self.key
+    }
+
+    /// What is wrong with the setting.
+    pub fn problem(&self) -> &str {
+        &self.problem
     }
 }
 
@@ -226,6 +241,8 @@ impl Default for WebhookCheckConfig {
         Self {
             url: None,
             messages: true,
+            presence: true,
+            iq: true,
             registrations: true,
             bodies: false,
             timeout_milliseconds: 1000,

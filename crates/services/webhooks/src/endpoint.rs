@@ -1,5 +1,6 @@
 //! The provider's service as configured: its filters, keys and HTTP client.
 
+use std::borrow::Borrow;
 use std::collections::HashSet;
 use std::error::Error;
 use std::path::Path;
@@ -7,13 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
-use reqwest::{Certificate, Client, Response, StatusCode, Url};
+use reqwest::{Certificate, Client, ClientBuilder, Response, StatusCode, Url};
 use rookery_delivery::HookEvent;
-use rookery_stanza::{Jid, Stanza, ns};
+use rookery_stanza::{Jid, Stanza, StanzaType, ns};
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 use crate::config::{WebhooksConfig, WebhooksConfigError, parse_url};
+use crate::content::has_content;
 use crate::metrics::RequestResult;
 use crate::payload::{self, EventType};
 use crate::signature::SigningKeys;
@@ -22,16 +24,23 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// Shorter than the 5 seconds after which Node.js and uvicorn close an idle connection. A check that is sent at that
 /// moment would fail.
 const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for connecting to a receiver of events.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One version of the settings, with its files loaded.
 pub(crate) struct Endpoint {
     pub(crate) config: WebhooksConfig,
-    pub(crate) events_url: Option<Url>,
-    pub(crate) check_url: Option<Url>,
+    pub(crate) events: Option<Target>,
+    pub(crate) check: Option<Target>,
     pub(crate) check_slots: Semaphore,
     types: Vec<EventType>,
     hosts: HashSet<String>,
     keys: SigningKeys,
+}
+
+/// A URL, with the client that contacts it.
+pub(crate) struct Target {
+    url: Url,
     client: Client,
 }
 
@@ -58,7 +67,11 @@ pub(crate) enum RequestError {
 }
 
 impl Request {
-    pub(crate) fn new(items: &[Box<[u8]>]) -> Self {
+    pub(crate) fn empty() -> Self {
+        Self::new(&Vec::<&[u8]>::new())
+    }
+
+    pub(crate) fn new(items: &[impl Borrow<[u8]>]) -> Self {
         Self {
             id: format!("msg_{}", payload::random_id()),
             body: payload::encode_batch(items),
@@ -69,6 +82,21 @@ impl Request {
 impl Endpoint {
     /// Reads the files that the settings name. Returns `None` if no URL is set. Blocks on I/O.
     pub(crate) fn load(config: &WebhooksConfig) -> Result<Option<Self>, WebhooksConfigError> {
+        Self::load_with(config, |url, connect_timeout| {
+            let mut builder = client_builder(connect_timeout);
+            // Plain HTTP must also work on a system that has no CAs.
+            if config.ca.is_some() || url.scheme() != "https" {
+                builder = builder.tls_certs_only(authorities(config)?);
+            }
+            build(builder)
+        })
+    }
+
+    /// As [`load`](Self::load), with a source of clients for a URL and a connect timeout.
+    pub(crate) fn load_with(
+        config: &WebhooksConfig,
+        client: impl Fn(&Url, Duration) -> Result<Client, WebhooksConfigError>,
+    ) -> Result<Option<Self>, WebhooksConfigError> {
         if !config.is_enabled() {
             return Ok(None);
         }
@@ -77,21 +105,28 @@ impl Endpoint {
             None => ("secret", config.secret.clone()),
         };
         let keys = SigningKeys::parse(&Zeroizing::new(secret));
-        let events_url = parse_url("url", config.url.as_deref())?;
-        let check_url = parse_url("check.url", config.check.url.as_deref())?;
-        let uses_tls = events_url
-            .iter()
-            .chain(&check_url)
-            .any(|it| it.scheme() == "https");
+        let target = |key, url: Option<&str>, timeout: Duration| {
+            let target = |url| {
+                client(&url, timeout.min(CONNECT_TIMEOUT)).map(|client| Target { url, client })
+            };
+            parse_url(key, url)?.map(target).transpose()
+        };
         Ok(Some(Self {
             config: config.clone(),
-            events_url,
-            check_url,
+            events: target(
+                "url",
+                config.url.as_deref(),
+                Duration::from_secs(config.timeout_seconds),
+            )?,
+            check: target(
+                "check.url",
+                config.check.url.as_deref(),
+                Duration::from_millis(config.check.timeout_milliseconds),
+            )?,
             check_slots: Semaphore::new(config.check.concurrent_requests),
             types: config.event_types()?,
             hosts: config.normalized_hosts()?.into_iter().collect(),
             keys: keys.map_err(|problem| WebhooksConfigError::new(key, problem))?,
-            client: client(config.ca.as_deref(), uses_tls)?,
         }))
     }
 
@@ -99,50 +134,41 @@ impl Endpoint {
         self.hosts.is_empty() || self.hosts.contains(domain)
     }
 
-    fn covers_jid(&self, jid: Option<&Jid>) -> bool {
-        jid.is_some_and(|it| self.covers(it.domain()))
-    }
-
     /// Whether an event passes the filters.
     pub(crate) fn wants(&self, event: &HookEvent) -> bool {
-        let is_covered = || match event {
-            HookEvent::Login(session, _) | HookEvent::Logout(session) => {
-                self.covers(session.jid.domain())
-            }
-            HookEvent::AccountCreated(jid) | HookEvent::AccountDeleted(jid) => {
-                self.covers(jid.domain())
-            }
-            HookEvent::Message(it) => {
-                self.covers_jid(it.stanza.from.as_ref()) || self.covers_jid(it.stanza.to.as_ref())
-            }
-            HookEvent::OfflineMessage(it) => self.covers_jid(it.stanza.to.as_ref()),
-            HookEvent::Room(room, _) => {
-                let parent = room.domain().split_once('.');
-                self.covers(room.domain()) || parent.is_some_and(|(_, host)| self.covers(host))
-            }
-        };
-        self.events_url.is_some()
+        self.events.is_some()
             && self.types.contains(&EventType::of(event))
-            && is_covered()
-            && payload::message_of(event).is_none_or(|it| is_conversation(&it.stanza))
+            && domains(event).any(|it| self.covers(it))
+            && (matches!(event, HookEvent::PendingMessage(..))
+                || payload::message_of(event).is_none_or(|it| is_conversation(&it.stanza)))
     }
 
     /// Whether a client's stanza needs a check.
     pub(crate) fn checks(&self, stanza: &Stanza) -> bool {
-        self.config.check.messages
-            && payload::has_content(stanza)
-            && self.covers_jid(stanza.from.as_ref())
+        let config = &self.config.check;
+        let is_selected = match stanza.kind {
+            StanzaType::Message(_) => true,
+            StanzaType::Presence(_) => config.presence,
+            StanzaType::Iq(_) => config.iq,
+        };
+        config.messages
+            && is_selected
+            && stanza
+                .from
+                .as_ref()
+                .is_some_and(|it| self.covers(it.domain()))
+            && has_content(stanza)
     }
 
     /// Signs and sends a request, and requires a 2xx status. The caller sets the timeout.
     pub(crate) async fn post(
         &self,
-        url: &Url,
+        target: &Target,
         request: &Request,
         unix_seconds: i64,
     ) -> Result<Response, RequestError> {
         let Request { id, body } = request;
-        let request = (self.client.post(url.clone()))
+        let request = (target.client.post(target.url.clone()))
             .header(CONTENT_TYPE, "application/json")
             .header("webhook-id", id)
             .header("webhook-timestamp", unix_seconds)
@@ -162,12 +188,39 @@ impl Endpoint {
     }
 }
 
+/// The domains that an event concerns. A room belongs to the parent of its domain.
+pub(crate) fn domains(event: &HookEvent) -> impl Iterator<Item = &str> {
+    let (first, second) = match event {
+        HookEvent::Login(it, _) | HookEvent::Logout(it) | HookEvent::SessionExpired(it) => {
+            (Some(it.jid.domain()), None)
+        }
+        HookEvent::AccountCreated(jid)
+        | HookEvent::AccountDeleted(jid)
+        | HookEvent::AccountBanned(jid, _)
+        | HookEvent::AccountUnbanned(jid)
+        | HookEvent::PasswordChanged(jid) => (Some(jid.domain()), None),
+        HookEvent::HostAdded(host) | HookEvent::HostRemoved(host) => (Some(host.as_str()), None),
+        HookEvent::Message(it) => (
+            it.stanza.from.as_ref().map(Jid::domain),
+            it.stanza.to.as_ref().map(Jid::domain),
+        ),
+        HookEvent::OfflineMessage(it) | HookEvent::PendingMessage(it, _) => {
+            (it.stanza.to.as_ref().map(Jid::domain), None)
+        }
+        HookEvent::Room(room, _) => (
+            Some(room.domain()),
+            room.domain().split_once('.').map(|(_, host)| host),
+        ),
+    };
+    first.into_iter().chain(second.filter(|_| second != first))
+}
+
 /// Whether a message has content, and is neither a bounce nor a pubsub notification.
 fn is_conversation(stanza: &Stanza) -> bool {
     // Pubsub services send from bare JIDs, which clients cannot do.
     let is_notification =
         stanza.has("event", ns::PUBSUB_EVENT) && stanza.from.as_ref().is_some_and(Jid::is_bare);
-    !stanza.is_error() && !is_notification && payload::has_content(stanza)
+    !stanza.is_error() && !is_notification && has_content(stanza)
 }
 
 pub(crate) async fn read_body(mut response: Response) -> Result<Vec<u8>, RequestError> {
@@ -181,27 +234,40 @@ pub(crate) async fn read_body(mut response: Response) -> Result<Vec<u8>, Request
     Ok(body)
 }
 
-/// Builds a client that contacts only the configured URLs. By default, reqwest follows redirects and uses the proxy
+/// Builds the client that all hosts' webhooks share. It trusts the system's CAs, if there are any, and `webhooks.ca`.
+pub(crate) fn host_client(config: &WebhooksConfig) -> Result<Client, WebhooksConfigError> {
+    let timeout = Duration::from_secs(config.timeout_seconds).min(CONNECT_TIMEOUT);
+    let roots = authorities(config)?;
+    build(client_builder(timeout).tls_certs_merge(roots.clone()))
+        .or_else(|_| build(client_builder(timeout).tls_certs_only(roots)))
+}
+
+/// Configures a client that contacts only the given URLs. By default, reqwest follows redirects and uses the proxy
 /// variables of the environment.
-fn client(ca: Option<&Path>, uses_tls: bool) -> Result<Client, WebhooksConfigError> {
-    let mut builder = Client::builder()
+fn client_builder(connect_timeout: Duration) -> ClientBuilder {
+    Client::builder()
         .user_agent(concat!("rookery/", env!("CARGO_PKG_VERSION")))
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy()
-        .pool_idle_timeout(IDLE_CONNECTION_TIMEOUT);
-    if let Some(path) = ca {
-        let roots = Certificate::from_pem_bundle(read("ca", path)?.as_bytes()).unwrap_or_default();
-        if roots.is_empty() {
-            return Err(WebhooksConfigError::new(
-                "ca",
-                "must hold certificates in PEM format",
-            ));
-        }
-        builder = builder.tls_certs_only(roots);
-    } else if !uses_tls {
-        // Plain HTTP must also work on a system that has no CAs.
-        builder = builder.tls_certs_only([]);
-    }
+        // A request that times out closes its connection. With HTTP/2, later requests would share the dead one.
+        .http1_only()
+        // The addresses of a name divide this time, so one that drops packets does not use it up.
+        .connect_timeout(connect_timeout)
+        .pool_idle_timeout(IDLE_CONNECTION_TIMEOUT)
+}
+
+/// Reads the certificates in `webhooks.ca`.
+fn authorities(config: &WebhooksConfig) -> Result<Vec<Certificate>, WebhooksConfigError> {
+    let Some(path) = &config.ca else {
+        return Ok(Vec::new());
+    };
+    let roots = Certificate::from_pem_bundle(read("ca", path)?.as_bytes()).ok();
+    roots
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| WebhooksConfigError::new("ca", "must hold certificates in PEM format"))
+}
+
+fn build(builder: ClientBuilder) -> Result<Client, WebhooksConfigError> {
     let unusable = |error| format!("must name usable CAs: {}", RequestError::from(error));
     builder
         .build()
@@ -215,6 +281,13 @@ fn read(key: &'static str, path: &Path) -> Result<String, WebhooksConfigError> {
 }
 
 impl RequestError {
+    pub(crate) fn status(&self) -> Option<StatusCode> {
+        match self {
+            Self::Status { status, .. } => Some(*status),
+            _ => None,
+        }
+    }
+
     pub(crate) fn label(&self) -> RequestResult {
         match self {
             Self::Connection(_) => RequestResult::Connection,

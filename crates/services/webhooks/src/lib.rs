@@ -1,23 +1,28 @@
 //! Webhooks: sends events to a provider's HTTP service, and asks it to check messages and registrations.
 //!
-//! [`Webhooks`] is the adapter of the port [`HookHandler`]. `payload`, `signature` and `queue` do no I/O. `sender`
-//! sends the queued events and `check` the checks, both through `endpoint`.
+//! [`Webhooks`] is the adapter of the port [`HookHandler`]. `content`, `payload`, `signature` and `queue` do no I/O. The
+//! provider and each of the `hosts` with a webhook have a `receiver`, whose `sender` sends the queued events. `check`
+//! sends the checks. Both use an `endpoint`.
 //!
 //! This crate does not know sessions, accounts, rooms or the cluster. Each node sends its own events.
 
 mod check;
 mod config;
+mod content;
 mod endpoint;
+mod hosts;
 mod metrics;
 mod payload;
 mod queue;
+mod receiver;
 mod sender;
 mod signature;
 
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -34,28 +39,34 @@ use tokio::time::{Instant, timeout, timeout_at};
 use check::Check;
 pub use config::{DefaultVerdict, WebhookCheckConfig, WebhooksConfig, WebhooksConfigError};
 use endpoint::{Endpoint, RequestError};
+use hosts::HostSettings;
+pub use hosts::HostWebhook;
 use metrics::{RequestKind, RequestResult, WebhookMetrics};
-use queue::EventQueue;
+use receiver::Receiver;
+use sender::Sender;
 
-/// Limit of tasks: one sends events, and each client that waits for a check has one. Further checks fail at once.
+/// Limit of clients that wait for a check. Further checks fail at once.
 const MAX_TASKS: usize = 16_384;
+/// Limit of receivers. It is above the limit of hosts.
+const MAX_SENDERS: usize = 1 << 18;
 
 /// The webhooks of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Webhooks(Arc<WebhookState>);
 
 struct WebhookState {
-    endpoint: ReloadableSettings<Option<Arc<Endpoint>>>,
+    provider: Arc<Receiver>,
+    hosts: ReloadableSettings<HashMap<String, Arc<Receiver>>>,
+    host_settings: Mutex<HostSettings>,
+    /// The total size of the hosts' queues.
+    host_bytes: AtomicUsize,
     /// Copies of two settings, so that an unused hook costs a stanza one load.
     sends_events: AtomicBool,
     checks_messages: AtomicBool,
-    queue: Mutex<EventQueue>,
-    /// Signals that the queue is no longer empty.
-    first_event: Notify,
+    /// Signals that a queue has become empty.
     emptied: Notify,
-    /// Ends the delay before a retry.
-    retry_now: Notify,
     is_stopping: AtomicBool,
+    senders: TaskScope,
     scope: TaskScope,
     clock: Clock,
     metrics: WebhookMetrics,
@@ -77,22 +88,20 @@ impl Webhooks {
         registry: &MetricRegistry,
     ) -> Result<Self, TaskSpawnError> {
         let state = Arc::new(WebhookState {
-            endpoint: ReloadableSettings::new(None),
+            provider: Arc::default(),
+            hosts: ReloadableSettings::default(),
+            host_settings: Mutex::default(),
+            host_bytes: AtomicUsize::new(0),
             sends_events: AtomicBool::new(false),
             checks_messages: AtomicBool::new(false),
-            queue: Mutex::default(),
-            first_event: Notify::new(),
             emptied: Notify::new(),
-            retry_now: Notify::new(),
             is_stopping: AtomicBool::new(false),
+            senders: TaskScope::new("webhook senders", runtime.clone(), MAX_SENDERS),
             scope: TaskScope::new("webhooks", runtime, MAX_TASKS),
             clock,
             metrics: WebhookMetrics::register(registry),
         });
-        let sender = Arc::clone(&state);
-        state
-            .scope
-            .spawn("events", async move { sender.send_events().await })?;
+        Sender::spawn(&state, &state.provider)?;
         Ok(Self(state))
     }
 
@@ -102,16 +111,29 @@ impl Webhooks {
     /// A file cannot be read or has the wrong content. The earlier settings then stay.
     pub fn configure(&self, config: &WebhooksConfig) -> Result<(), WebhooksConfigError> {
         let state = &self.0;
-        state.endpoint.set(Endpoint::load(config)?.map(Arc::new));
+        state.provider.set_endpoint(Endpoint::load(config)?);
         let checks_messages = config.check.url.is_some() && config.check.messages;
         state
             .checks_messages
             .store(checks_messages, Ordering::Relaxed);
-        state
-            .sends_events
-            .store(config.url.is_some(), Ordering::Relaxed);
-        state.retry_now.notify_waiters();
+        self.change_hosts(|it| (it.config, it.client) = (config.clone(), None));
         Ok(())
+    }
+
+    /// Replaces the webhooks of all hosts. A host that no longer has one loses its queued events. The first webhook
+    /// loads the CAs, which blocks on I/O.
+    pub fn set_host_webhooks(&self, all: BTreeMap<String, HostWebhook>) {
+        if self.0.host_settings.lock().webhooks != all {
+            self.change_hosts(|it| it.webhooks = all);
+        }
+    }
+
+    fn change_hosts(&self, change: impl FnOnce(&mut HostSettings)) {
+        let mut settings = self.0.host_settings.lock();
+        change(&mut settings);
+        settings.apply(&self.0);
+        let sends_events = settings.config.url.is_some() || !settings.webhooks.is_empty();
+        self.0.sends_events.store(sends_events, Ordering::Relaxed);
     }
 
     /// The handle for the parts of the server that report events and request checks.
@@ -123,8 +145,10 @@ impl Webhooks {
     pub async fn stop(&self, within: Duration) -> usize {
         let state = &self.0;
         state.is_stopping.store(true, Ordering::Relaxed);
-        state.retry_now.notify_waiters();
-        let queued = || state.queue.lock().events;
+        let hosts = state.hosts.snapshot();
+        let receivers = || hosts.values().chain([&state.provider]);
+        receivers().for_each(|it| it.wake());
+        let queued = || receivers().map(|it| it.queue.lock().events).sum::<usize>();
         let flushed = async {
             while queued() > 0 {
                 state.emptied.notified().await;
@@ -133,20 +157,18 @@ impl Webhooks {
         let unsent = timeout(within, flushed)
             .await
             .map_or_else(|_| queued(), |()| 0);
+        state.senders.cancel().await;
         state.scope.cancel().await;
         unsent
     }
 }
 
 impl WebhookState {
-    fn endpoint(&self) -> Option<Arc<Endpoint>> {
-        Option::clone(&self.endpoint.get())
-    }
-
     /// Runs a request until `deadline`, and records its result.
     async fn attempt<T>(
         &self,
         kind: RequestKind,
+        host: Option<&str>,
         deadline: Instant,
         request: impl Future<Output = Result<T, RequestError>>,
     ) -> Result<T, RequestError> {
@@ -164,7 +186,7 @@ impl WebhookState {
             .map_or(RequestResult::Ok, RequestError::label);
         self.metrics.requests.of(kind, label).increment();
         result.inspect_err(
-            |error| tracing::warn!(kind = kind.value(), %error, "webhook request failed"),
+            |error| tracing::warn!(kind = kind.value(), host, %error, "webhook request failed"),
         )
     }
 }
@@ -175,26 +197,28 @@ impl HookHandler for Webhooks {
     }
 
     fn report(&self, event: HookEvent) {
-        if let Some(endpoint) = self
-            .0
-            .endpoint
-            .get()
-            .as_deref()
-            .filter(|it| it.wants(&event))
-        {
-            self.0.enqueue(endpoint, &event);
+        self.0.provider.offer(&self.0, &event);
+        let hosts = self.0.hosts.get();
+        for receiver in endpoint::domains(&event).filter_map(|it| hosts.get(it)) {
+            receiver.offer(&self.0, &event);
         }
     }
 
     fn needs_check(&self, stanzas: &[Stanza]) -> bool {
         let checks_any = |endpoint: &Endpoint| stanzas.iter().any(|it| endpoint.checks(it));
         self.0.checks_messages.load(Ordering::Relaxed)
-            && self.0.endpoint.get().as_deref().is_some_and(checks_any)
+            && self
+                .0
+                .provider
+                .endpoint
+                .get()
+                .as_deref()
+                .is_some_and(checks_any)
     }
 
     fn check_stanzas(&self, stanzas: Vec<Stanza>) -> BoxFuture<'static, Vec<HookVerdict>> {
         let mut verdicts = vec![Ok(()); stanzas.len()];
-        let Some(endpoint) = self.0.endpoint().filter(|it| it.check_url.is_some()) else {
+        let Some(endpoint) = self.0.provider.endpoint().filter(|it| it.check.is_some()) else {
             return ready(verdicts).boxed();
         };
         let checked = stanzas
@@ -202,7 +226,7 @@ impl HookHandler for Webhooks {
             .enumerate()
             .filter(|(_, it)| endpoint.checks(it));
         let (indices, checks): (Vec<_>, _) = checked
-            .map(|(index, it)| (index, Check::Message(it)))
+            .map(|(index, it)| (index, Check::Stanza(it)))
             .unzip();
         let answers = Arc::clone(&self.0).check(endpoint, checks);
         Box::pin(async move {
@@ -221,9 +245,9 @@ impl HookHandler for Webhooks {
         address: IpAddr,
     ) -> BoxFuture<'static, HookVerdict> {
         let applies = |it: &Arc<Endpoint>| {
-            it.check_url.is_some() && it.config.check.registrations && it.covers(account.domain())
+            it.check.is_some() && it.config.check.registrations && it.covers(account.domain())
         };
-        let Some(endpoint) = self.0.endpoint().filter(applies) else {
+        let Some(endpoint) = self.0.provider.endpoint().filter(applies) else {
             return ready(Ok(())).boxed();
         };
         let answers =

@@ -11,6 +11,8 @@ label! {
     pub(crate) enum RequestKind("kind") {
         /// A batch of events.
         Events = "events",
+        /// A batch of events for a host's own webhook.
+        HostEvents = "host_events",
         /// A batch of checks.
         Check = "check",
     }
@@ -39,9 +41,9 @@ label! {
         QueueFull = "queue_full",
         /// The retries took longer than `webhooks.retry_seconds`.
         Expired = "expired",
-        /// The service answered 413 or 422.
+        /// The service answered 422.
         Rejected = "rejected",
-        /// `webhooks.url` was removed.
+        /// `webhooks.url` or the host's webhook was removed.
         Disabled = "disabled",
     }
 }
@@ -78,7 +80,7 @@ impl WebhookMetrics {
             queued_bytes: registry.gauge("webhook_queue_bytes", "Size of the events that the webhook service has not yet accepted."),
             requests: registry.counters2("webhook_requests_total", "Requests to the webhook service, by kind and result."),
             durations: registry.histograms("webhook_request_duration_seconds", "Duration of requests to the webhook service, by kind."),
-            checks: registry.counters("webhook_checks_total", "Webhook checks of messages and registrations, by result. A failed check gets the default verdict."),
+            checks: registry.counters("webhook_checks_total", "Webhook checks of stanzas and registrations, by result. A failed check gets the default verdict."),
             waiting_clients: registry.gauge("webhook_waiting_clients", "Clients that wait for a webhook check."),
         }
     }

@@ -1,13 +1,14 @@
 //! The JSON form of events and checks.
 
+use std::borrow::Borrow;
 use std::hash::{BuildHasher as _, RandomState};
 
 use bytes::Bytes;
-use rookery_archive::MessageContentKind;
 use rookery_delivery::{HookEvent, ReportedMessage, RoomChange, SessionKey};
 use rookery_stanza::{Jid, Stanza, StanzaType, date, ns};
 use rookery_telemetry::{MetricLabel as _, label};
 use serde::Serialize;
+use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 label! {
@@ -17,14 +18,28 @@ label! {
         Login = "session.login",
         /// A session ended.
         Logout = "session.logout",
+        /// A detached session ended while it was in rooms.
+        SessionExpired = "session.expired",
         /// An account was created.
         AccountCreated = "account.created",
         /// An account was deleted.
         AccountDeleted = "account.deleted",
+        /// An account was banned.
+        AccountBanned = "account.banned",
+        /// A ban was lifted.
+        AccountUnbanned = "account.unbanned",
+        /// An account has a new password.
+        PasswordChanged = "account.password_changed",
+        /// A host was added.
+        HostAdded = "host.added",
+        /// A host was removed.
+        HostRemoved = "host.removed",
         /// A message from or to an account.
         Message = "message.sent",
         /// A message waits for an offline account.
         OfflineMessage = "message.offline",
+        /// A message calls for a push notification.
+        PendingMessage = "message.pending",
         /// A room was created.
         RoomCreated = "room.created",
         /// A room was destroyed.
@@ -49,6 +64,13 @@ impl EventType {
             HookEvent::Logout(_) => Self::Logout,
             HookEvent::AccountCreated(_) => Self::AccountCreated,
             HookEvent::AccountDeleted(_) => Self::AccountDeleted,
+            HookEvent::SessionExpired(_) => Self::SessionExpired,
+            HookEvent::AccountBanned(..) => Self::AccountBanned,
+            HookEvent::AccountUnbanned(_) => Self::AccountUnbanned,
+            HookEvent::PasswordChanged(_) => Self::PasswordChanged,
+            HookEvent::HostAdded(_) => Self::HostAdded,
+            HookEvent::HostRemoved(_) => Self::HostRemoved,
+            HookEvent::PendingMessage(..) => Self::PendingMessage,
             HookEvent::Message(_) => Self::Message,
             HookEvent::OfflineMessage(_) => Self::OfflineMessage,
             HookEvent::Room(_, RoomChange::Created(_)) => Self::RoomCreated,
@@ -76,25 +98,34 @@ impl Fields {
         self.with_optional(name, Some(value))
     }
 
-    fn with_optional(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
+    pub(crate) fn with_optional(
+        mut self,
+        name: &'static str,
+        value: Option<impl ToString>,
+    ) -> Self {
         self.0.extend(value.map(|it| (name, it.to_string())));
         self
     }
 
-    pub(crate) fn with_message(self, stanza: &Stanza, has_bodies: bool) -> Self {
+    pub(crate) fn with_stanza(self, stanza: &Stanza, has_bodies: bool) -> Self {
         // A message without `to` is for the sender's own account (RFC 6120 §10.3.1).
         let own = stanza.from.as_ref().map(Jid::bare_str);
+        let (type_field, default_type, id_field, text) = match stanza.kind {
+            StanzaType::Message(_) => ("message_type", "normal", "message_id", "body"),
+            StanzaType::Presence(_) => ("presence_type", "available", "presence_id", "status"),
+            StanzaType::Iq(_) => ("iq_type", "set", "iq_id", "body"),
+        };
         let fields = self
             .with_optional("from", stanza.from.as_ref())
             .with_optional("to", stanza.to.as_ref().map(Jid::as_str).or(own))
-            .with("message_type", stanza.kind.type_name().unwrap_or("normal"))
-            .with_optional("message_id", stanza.id.as_ref());
+            .with(type_field, stanza.kind.type_name().unwrap_or(default_type))
+            .with_optional(id_field, stanza.id.as_ref());
         if !has_bodies {
             return fields;
         }
         let mut xml = Vec::with_capacity(stanza.size());
         stanza.write(&mut xml);
-        let body = stanza.child("body", ns::CLIENT).ok().flatten();
+        let body = stanza.child(text, ns::CLIENT).ok().flatten();
         let fields = fields.with("xml", String::from_utf8_lossy(&xml));
         match body {
             Some(body) => fields.with("body", body.text()),
@@ -104,7 +135,7 @@ impl Fields {
 
     fn with_reported(self, message: &ReportedMessage, has_bodies: bool) -> Self {
         self.with_optional("stanza_id", message.row)
-            .with_message(&message.stanza, has_bodies)
+            .with_stanza(&message.stanza, has_bodies)
     }
 
     fn with_session(self, session: &SessionKey) -> Self {
@@ -120,13 +151,23 @@ impl Fields {
                 .with("address", connection.peer.ip().to_canonical())
                 .with("listener", connection.listener)
                 .with_optional("software", connection.software.as_ref()),
-            HookEvent::Logout(session) => fields.with_session(session),
-            HookEvent::AccountCreated(jid) | HookEvent::AccountDeleted(jid) => {
-                fields.with("jid", jid)
+            HookEvent::Logout(session) | HookEvent::SessionExpired(session) => {
+                fields.with_session(session)
             }
+            HookEvent::AccountCreated(jid)
+            | HookEvent::AccountDeleted(jid)
+            | HookEvent::AccountUnbanned(jid)
+            | HookEvent::PasswordChanged(jid) => fields.with("jid", jid),
             HookEvent::Message(it) | HookEvent::OfflineMessage(it) => {
                 fields.with_reported(it, has_bodies)
             }
+            HookEvent::PendingMessage(it, connected) => fields
+                .with("connected_sessions", connected)
+                .with_reported(it, has_bodies),
+            HookEvent::AccountBanned(jid, until) => fields
+                .with("jid", jid)
+                .with_optional("until", until.map(format_time)),
+            HookEvent::HostAdded(host) | HookEvent::HostRemoved(host) => fields.with("host", host),
             HookEvent::Room(room, change) => {
                 let fields = fields.with("room", room);
                 match change {
@@ -152,7 +193,7 @@ impl Fields {
             timestamp: String,
             data: Fields,
         }
-        let timestamp = date::format(i64::try_from(unix_millis).unwrap_or(i64::MAX));
+        let timestamp = format_time(unix_millis);
         let item = Item {
             id,
             r#type: kind,
@@ -175,8 +216,26 @@ pub(crate) fn encode_event(event: &HookEvent, has_bodies: bool, unix_millis: u64
     Fields::of(event, has_bodies).encode(&id, EventType::of(event).value(), unix_millis)
 }
 
+/// Removes the largest field that a user controls from a serialised event. Returns `None` if there is none.
+pub(crate) fn truncate_event(event: &[u8]) -> Option<Box<[u8]>> {
+    let mut event: Value = serde_json::from_slice(event).ok()?;
+    let data = event.get_mut("data")?.as_object_mut()?;
+    let size = |name| Some((data.get::<str>(name)?.as_str()?.len(), name));
+    let (_, largest) = ["xml", "body", "message_id"]
+        .into_iter()
+        .filter_map(size)
+        .max()?;
+    data.shift_remove(largest);
+    data.insert("truncated".to_owned(), "true".into());
+    serde_json::to_vec(&event).ok().map(Into::into)
+}
+
+fn format_time(unix_millis: u64) -> String {
+    date::format(i64::try_from(unix_millis).unwrap_or(i64::MAX))
+}
+
 /// Builds the body of a request from serialised events or checks.
-pub(crate) fn encode_batch(items: &[Box<[u8]>]) -> Bytes {
+pub(crate) fn encode_batch(items: &[impl Borrow<[u8]>]) -> Bytes {
     [b"{\"events\":[", items.join(&b',').as_slice(), b"]}"]
         .concat()
         .into()
@@ -186,6 +245,7 @@ pub(crate) fn message_of(event: &HookEvent) -> Option<&ReportedMessage> {
     match event {
         HookEvent::Message(it)
         | HookEvent::OfflineMessage(it)
+        | HookEvent::PendingMessage(it, _)
         | HookEvent::Room(_, RoomChange::Message(it)) => Some(it),
         _ => None,
     }
@@ -206,7 +266,11 @@ fn stable_id(event: &HookEvent) -> Option<String> {
         EventType::of(event).value(),
         message.stanza.to.as_ref()?.bare_str(),
     );
-    Some(digest(&format!("{kind} {to} {key}")))
+    Some(digest(&match event {
+        // A device that has lost its connection since the first report needs a notification too.
+        HookEvent::PendingMessage(_, connected) => format!("{kind} {to} {key} {connected}"),
+        _ => format!("{kind} {to} {key}"),
+    }))
 }
 
 fn digest(text: &str) -> String {
@@ -222,20 +286,12 @@ pub(crate) fn random_id() -> String {
     format!("{:016x}{:016x}", random(), random())
 }
 
-/// Whether a stanza is a message with more than chat states, receipts and markers.
-pub(crate) fn has_content(stanza: &Stanza) -> bool {
-    use MessageContentKind::{Ephemeral, Marker, Nothing, Receipt};
-    // Classify each payload alone, because a receipt outranks a subject and unknown payloads.
-    let mut kinds = stanza.names().chunks(1).map(MessageContentKind::of);
-    matches!(stanza.kind, StanzaType::Message(_))
-        && kinds.any(|it| !matches!(it, Nothing | Ephemeral | Receipt | Marker))
-}
-
 #[cfg(test)]
 mod tests {
     use rookery_stanza::{StanzaDedupId, StoredMessageId};
 
     use super::*;
+    use crate::content::has_content;
 
     fn message(payload: &str) -> Stanza {
         Stanza::parse_trusted(format!("<message to='a@b'>{payload}</message>").into()).unwrap()

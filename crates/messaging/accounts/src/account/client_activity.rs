@@ -43,7 +43,7 @@ impl AccountSession {
     }
 
     /// Whether the session's presence is `away` or `xa` (RFC 6121 §4.7.2.1).
-    fn is_away(&self) -> bool {
+    pub(super) fn is_away(&self) -> bool {
         let presence = self.presence.as_ref().map(|presence| &presence.stanza);
         let show = presence.and_then(|stanza| stanza.child_text("show", ns::CLIENT).ok().flatten());
         show.is_some_and(|show| matches!(show.trim(), "away" | "xa"))

@@ -4,7 +4,7 @@
 //! messages, its resource is not protected in a conflict, and connected sessions are preferred.
 
 use rookery_archive::{MessageClassification, SenderOrRecipient};
-use rookery_delivery::{SessionDelivery, SessionId};
+use rookery_delivery::{HookEvent, SessionDelivery, SessionId};
 use rookery_stanza::{Jid, MessageType, Stanza, StanzaType};
 
 use super::effect::{AccountEffect, AccountInputOutcome};
@@ -57,6 +57,9 @@ impl Account {
         let is_replaced = self.pending.iter().any(|next| next.jid == ended.key.jid);
         if ended.is_detached() && !is_replaced && ended.directed_recipients.iter().any(Jid::is_full)
         {
+            if cx.env.hooks.wants_events() {
+                step.report(HookEvent::SessionExpired(ended.key.clone()));
+            }
             let orders = cx
                 .env
                 .features

@@ -52,9 +52,11 @@ impl Account {
         };
         // Avoid allocating in the usual case: a single message that needs no push notification.
         let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), BTreeSet::new());
+        let (wants_events, mut reported) = (cx.env.hooks.wants_events(), Vec::new());
         for (stanza, row) in overdue.iter().chain(messages.iter().filter(is_new)) {
             // `expected` can overflow with the same message twice in one call.
             if row.is_none_or(|row| rows.insert(row)) {
+                reported.extend(wants_events.then_some((stanza, *row)));
                 told.push(UndeliveredMessage {
                     stanza,
                     count: *count,
@@ -65,6 +67,9 @@ impl Account {
             return;
         }
         let orders = cx.env.features.on_messages_waiting(&told, self.view(cx));
+        if wants_events {
+            self.report_for_push(&reported, !orders.is_empty(), step);
+        }
         if !orders.is_empty() {
             self.owed.record_notified(rows);
             self.run_orders(orders, None, cx, step);

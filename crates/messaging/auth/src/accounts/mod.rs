@@ -185,7 +185,12 @@ impl AccountManager {
         account: BareJid,
         ban: Option<AccountBan>,
     ) -> Result<(), AccountError> {
+        let event = match &ban {
+            Some(ban) => HookEvent::AccountBanned(account.clone(), ban.until),
+            None => HookEvent::AccountUnbanned(account.clone()),
+        };
         require_account_existed(StatusChange::Ban(ban).write(&*self.store, account).await?)
+            .map(|()| self.hooks.report(event))
     }
 
     /// Replaces an account's password.

@@ -109,3 +109,46 @@ async fn the_invitation_page_of_an_added_host_is_checked_and_a_refusal_keeps_the
         assert!(page.unwrap().text().contains(expected));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_gets_its_own_events_while_other_receivers_hang() {
+    let (mut provider, mut shop) = (Backend::start().await, Backend::start().await);
+    let silent = MockHttpService::start(None).await.unwrap();
+    let settings = format!("url = '{}'\ntimeout_seconds = 300", provider.http.url);
+    let server = Server::start(options(&settings)).await.unwrap();
+    let command = |line: String| run(&server, &line.split(' ').collect::<Vec<_>>());
+    let hosts = ["shop.example", "sub.shop.example"];
+    for (host, url) in hosts.into_iter().zip([&shop.http.url, &silent.url]) {
+        command(format!("host add {host}"));
+        command(format!(
+            "host webhook {host} {url} --secret {}",
+            super::secret()
+        ));
+    }
+    for jid in ["a@sub.shop.example", "a@localhost", "a@shop.example"] {
+        command(format!("user add {jid} --password correct-horse"));
+    }
+    for action in [
+        "password --password another-horse",
+        "ban --hours 1",
+        "unban",
+    ] {
+        command(format!("user {action} a@shop.example"));
+    }
+    shop.until("account.unbanned", 1).await;
+    for kind in ["created", "password_changed", "banned", "unbanned"] {
+        assert_eq!(
+            shop.values(&format!("account.{kind}"), "jid"),
+            ["a@shop.example"]
+        );
+    }
+    assert_ne!(shop.values("account.banned", "until"), [""]);
+    command("host remove sub.shop.example --yes".to_owned());
+    provider.until("host.removed", 1).await;
+    assert_eq!(provider.values("host.added", "host"), hosts);
+    drop(silent);
+    server
+        .until_metric("rookery_webhook_queue_events", 0.0)
+        .await
+        .unwrap();
+}

@@ -137,3 +137,84 @@ async fn a_silent_or_garbled_service_causes_the_default_verdict() {
     };
     tokio::join!(Box::pin(test("allow")), Box::pin(test("refuse")));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_is_checked_with_its_real_recipients() {
+    let (mut service, server) = start("bodies = true\ntimeout_milliseconds = 3000").await;
+    let mut romeo = online(&server, "romeo").await;
+    for (stanza, kind, recipients) in [
+        (
+            "<message to='localhost'><body>spam</body><addresses xmlns='http://jabber.org/protocol/address'>\
+          <address type='to' jid='juliet@localhost'/><address type='bcc' jid='Nurse@localhost'/></addresses></message>",
+            "check.message",
+            &["juliet@localhost", "nurse@localhost"][..],
+        ),
+        (
+            "<message to='hall@conference.localhost'><x xmlns='http://jabber.org/protocol/muc#user'>\
+          <invite to='nurse@localhost'><reason>spam</reason></invite></x></message>",
+            "check.message",
+            &[super::ROOM, "nurse@localhost"],
+        ),
+        (
+            "<message to='nurse@localhost'><rtt xmlns='urn:xmpp:rtt:0'><t>spam</t></rtt></message>",
+            "check.message",
+            &["nurse@localhost"],
+        ),
+        (
+            "<presence to='nurse@localhost' type='subscribe'><status>spam</status></presence>",
+            "check.presence",
+            &["nurse@localhost"],
+        ),
+        (
+            "<iq type='set' id='v'><vCard xmlns='vcard-temp'><FN>spam</FN><PHOTO/></vCard></iq>",
+            "check.iq",
+            &["romeo@localhost"],
+        ),
+        (
+            "<presence><show>dnd</show><status>spam</status></presence>",
+            "check.presence",
+            &["romeo@localhost"],
+        ),
+    ] {
+        romeo.send(stanza).await.unwrap();
+        let request = service.next().await.unwrap();
+        let checks = verified(&request);
+        let named: Vec<_> = checks.iter().map(|it| it["data"]["to"].clone()).collect();
+        assert_eq!(named, recipients);
+        let last = checks.last().unwrap();
+        let xml = last["data"]["xml"].to_string();
+        assert!(
+            last["type"] == kind && xml.contains("spam") && !xml.contains("PHOTO"),
+            "{last}"
+        );
+        request.answer(refuse(last, "no"));
+        until_text(&mut romeo, "policy-violation").await;
+    }
+    // The presence has taken effect without its text.
+    assert!(!until_text(&mut romeo, "dnd").await.contains("spam"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn padding_does_not_bypass_a_check_or_harm_other_messages() {
+    let (mut service, server) = start("bodies = true\ntimeout_milliseconds = 3000").await;
+    let (mut romeo, mut juliet) = (
+        online(&server, "romeo").await,
+        online(&server, "juliet").await,
+    );
+    let messages = ["first", &"x".repeat(2000), "last"]
+        .map(|it| format!("<message to='juliet@localhost'><body>{it}</body></message>"));
+    romeo.send(messages.concat()).await.unwrap();
+    let mut allowed = 0;
+    while allowed < 2 {
+        let request = service.next().await.unwrap();
+        if request.body.len() > 2000 {
+            request.answer(response(413, ""));
+        } else {
+            allowed += verified(&request).len();
+            request.answer(accept());
+        }
+    }
+    until_text(&mut romeo, "too large").await;
+    assert_eq!(next_body(&mut juliet).await, "first");
+    assert_eq!(next_body(&mut juliet).await, "last");
+}

@@ -331,3 +331,43 @@ async fn https_needs_a_trusted_certificate_and_hosts_can_be_added() {
     let events = verified(&service.next().await.unwrap());
     assert_eq!(events[0]["data"]["jid"], "juliet@localhost/a");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_for_a_sleeping_phone_is_reported_once() {
+    let mut backend = Backend::start().await;
+    let settings = format!("url = '{}'\nbodies = true", backend.http.url);
+    let mut server = Server::start(options(&settings)).await.unwrap();
+    let (mut romeo, mut juliet) = (
+        online(&server, "romeo").await,
+        online(&server, "juliet").await,
+    );
+    join(&mut romeo, "r").await;
+    let form = "<query xmlns='http://jabber.org/protocol/muc#owner'><x xmlns='jabber:x:data' type='submit'/></query>";
+    set(&mut romeo, ROOM, form).await;
+    join(&mut juliet, "j").await;
+    romeo.tell("juliet@localhost", "awake").await.unwrap();
+    until_text(&mut juliet, "awake").await;
+    enable_resumption(&mut juliet).await;
+    romeo.tell("juliet@localhost", "unconfirmed").await.unwrap();
+    until_text(&mut juliet, "unconfirmed").await;
+    juliet.abort();
+    backend.until("message.pending", 1).await;
+    romeo.tell("juliet@localhost", "asleep").await.unwrap();
+    backend.until("message.pending", 2).await;
+    post(&mut romeo, "in the room").await;
+    backend.until("message.pending", 3).await;
+    romeo.tell("nurse@localhost", "offline").await.unwrap();
+    backend.until("message.pending", 4).await;
+    run(&server, &["session", "disconnect", "juliet@localhost/a"]);
+    backend.until("session.expired", 1).await;
+    drop(romeo);
+    backend.stop(&mut server).await;
+    assert_eq!(
+        backend.values("message.pending", "body"),
+        ["unconfirmed", "asleep", "in the room", "offline"]
+    );
+    assert_eq!(
+        backend.values("message.pending", "connected_sessions"),
+        ["0"; 4]
+    );
+}

@@ -3,6 +3,7 @@
 mod accounts;
 mod checks;
 mod events;
+mod refusals;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
