@@ -22,6 +22,7 @@ mod clients;
 mod cluster;
 mod cluster_size;
 mod components;
+mod console;
 mod context;
 mod development;
 mod directory;

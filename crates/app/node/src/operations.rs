@@ -82,6 +82,7 @@ impl NodeContext {
                 settings: self.settings.clone(),
                 hosts: self.hosts.table.clone(),
             }),
+            console: crate::console::state(&self.registry),
             login_messages: LoginMessageQueue::default(),
         }
     }
@@ -118,6 +119,7 @@ impl NodeContext {
         }
         let operations = AdminOperations::new(services, &self.registry);
         self.ad_hoc_administration.open(operations.clone());
+        crate::console::start(&operations, &self.scopes.node);
         let sender = operations.clone().send_login_messages();
         if let Err(error) = self.scopes.node.spawn("login messages", sender) {
             tracing::error!(%error, "this node sends no messages of the day");

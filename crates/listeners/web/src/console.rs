@@ -35,7 +35,10 @@ async fn handle_request(
             let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             protected(status).content_type(content_type).body(body)
         }
-        ConsoleResponse::SetCookie(value) => {
+        ConsoleResponse::Redirect(location) => protected(StatusCode::SEE_OTHER)
+            .insert_header((header::LOCATION, location))
+            .finish(),
+        ConsoleResponse::SetCookie { value, location } => {
             let removal = if value.is_empty() { "; Max-Age=0" } else { "" };
             // The listener has no TLS of its own, but a proxy may have.
             let is_secure = header_text(&http, "origin").is_some_and(|it| it.starts_with("https:"));
@@ -45,7 +48,9 @@ async fn handle_request(
             );
             let mut response = protected(StatusCode::SEE_OTHER);
             response.insert_header((header::SET_COOKIE, cookie));
-            response.insert_header((header::LOCATION, PATH)).finish()
+            response
+                .insert_header((header::LOCATION, location))
+                .finish()
         }
     }
 }
@@ -85,7 +90,7 @@ async fn respond(
         cookie: cookie.map(|(_, value)| value.to_owned()),
         from: http.peer_addr().map(|address| address.ip()),
     };
-    let tokens = api.tokens.snapshot();
+    let tokens = api.tokens.clone();
     let response = api
         .run(|operations| async move { Ok(console::respond(&operations, &tokens, request).await) })
         .await?;

@@ -98,6 +98,8 @@ pub struct LocalNode {
     pub health: Arc<dyn HealthReporter>,
     /// The node's metrics.
     pub metrics: MetricRegistry,
+    /// The console's load history and background jobs.
+    pub console: crate::console::ConsoleState,
     /// The node's server-to-server streams, if federation is on.
     pub streams: Option<Arc<dyn FederationControl>>,
     /// The settings for invitation and password-reset links.

@@ -1,17 +1,39 @@
 //! Shows an operation's answer: its single values as a list, and its arrays as tables.
 
 use maud::{Markup, html};
+use rookery_stanza::{Jid, date};
 use serde_json::Value;
 
-use super::layout::label;
-use super::pages::{link_target, row_actions};
-use super::{ConsoleContext, TextPairs, forms, url};
+use super::context::{ConsoleContext, Fields};
+use super::format::{self, label, with_code};
+use super::links::{self, RowAction};
+use super::url;
 use crate::error::AdminError;
 use crate::fields::to_text;
 use crate::operation::{AnyOperation, JsonFields};
 
+/// The fields that are not part of an answer's data.
+const SPECIAL_FIELDS: [&str; 5] = ["answer", "next", "problems", "warnings", "missing_nodes"];
+/// The fields with users' text, which is shown as it is even if it looks like a time.
+const TEXT_FIELDS: [&str; 9] = [
+    "body",
+    "client",
+    "description",
+    "id",
+    "name",
+    "nick",
+    "reason",
+    "resource",
+    "subject",
+];
+
 pub(super) fn error(error: &AdminError) -> Markup {
-    html! { p.error role="alert" { (error) } }
+    let class = if matches!(error, AdminError::Unconfirmed { .. }) {
+        "warning"
+    } else {
+        "error"
+    };
+    html! { p class=(class) role="alert" { (error) } }
 }
 
 pub(super) fn answer(
@@ -20,86 +42,143 @@ pub(super) fn answer(
     request: &JsonFields,
     answer: &JsonFields,
 ) -> Markup {
-    let is_special =
-        |name: &str| ["answer", "next", "problems", "warnings", "missing_nodes"].contains(&name);
-    let fields: Vec<_> = answer
-        .iter()
-        .filter(|(name, _)| !is_special(name))
-        .collect();
-    let arrays = fields
-        .iter()
-        .filter_map(|(name, value)| Some((name, value.as_array()?)));
-    let values: Vec<_> = fields
-        .iter()
-        .filter(|(_, value)| !value.is_array())
-        .collect();
-    let problems = answer.get("problems").and_then(Value::as_array);
-    let warnings = answer.get("warnings").and_then(Value::as_array);
-    let message = operation.spec.success_message(request, answer);
-    let message = message.or_else(|| fields.is_empty().then(|| "Done.".to_owned()));
+    let spec = operation.spec;
+    let names = answer
+        .keys()
+        .map(String::as_str)
+        .filter(|it| !SPECIAL_FIELDS.contains(it));
+    let (tables, values): (Vec<_>, Vec<_>) = names.partition(|it| answer.field(it).is_array());
+    let count = tables.len() + values.len();
+    let message = spec.success_message(request, answer);
+    let message = message.or_else(|| (count == 0).then(|| format!("{}: done", label(spec.name))));
     html! {
-        @for problem in problems.into_iter().flatten() { p.error { (to_text(problem)) } }
-        @for warning in warnings.into_iter().flatten() { p.error { "Warning: " (to_text(warning)) } }
-        @if problems.is_some_and(Vec::is_empty) { p.success { "All is well." } }
-        @if let Some(nodes) = answer.get("missing_nodes") { p.error { "These nodes did not answer: " (to_text(nodes)) } }
+        (notices(answer))
         @if let Some(message) = message {
-            @if operation.spec.is_mutating { p.success role="status" { (message) } } @else { pre { (message) } }
+            @if spec.is_mutating { p.success role="status" { (message) } } @else { pre { (message) } }
+        } @else if spec.name.starts_with("export_") {
+            pre.copy { (serde_json::to_string_pretty(answer).unwrap_or_default()) }
         } @else {
-            @if !values.is_empty() {
-                dl { @for (name, value) in &values { dt { (label(name)) } dd { (to_text(value)) } } }
-            }
-            @for (name, rows) in arrays {
-                @if fields.len() > 1 { h3 { (label(name)) } }
-                (table(cx, operation, name, rows))
+            @if !values.is_empty() { dl { (facts(cx, answer, &values)) } }
+            @for name in tables {
+                @if count > 1 { h3 { (label(name)) } }
+                (table(cx, spec.name, name, answer.rows(name)))
             }
         }
-        @if let Some(next) = answer.get("next").and_then(Value::as_str) { (forms::next_page(cx, operation, next)) }
     }
 }
 
-fn table(cx: &ConsoleContext<'_>, operation: AnyOperation, name: &str, rows: &[Value]) -> Markup {
-    let Some(columns) = rows.first().and_then(Value::as_object) else {
-        return html! {
-            @if rows.is_empty() { p.empty { "None." } } @else { ul { @for row in rows { li { (cell(cx, operation, name, row)) } } } }
-        };
-    };
-    let actions = row_actions(operation.spec.name, name).into_iter();
-    let actions: Vec<_> = actions
-        .filter_map(|it| Some((cx.usable(it.operation)?, it)))
-        .collect();
-    let pairs = |row: &Value, field: &str, column: &str| -> TextPairs {
-        let others = cx
-            .request
-            .pairs
-            .iter()
-            .filter(|(name, _)| name != field)
-            .cloned();
-        others
-            .chain(row.get(column).map(|it| (field.to_owned(), to_text(it))))
-            .collect()
-    };
+/// The problems and warnings of an answer.
+pub(super) fn notices(answer: &JsonFields) -> Markup {
     html! {
-        div.table { table {
-            thead { tr { @for column in columns.keys() { th { (label(column)) } } @if !actions.is_empty() { th {} } } }
-            tbody { @for row in rows { tr {
-                @for column in columns.keys() {
-                    td data-label=(label(column)) { (cell(cx, operation, column, row.get(column).unwrap_or(&Value::Null))) }
-                }
-                @if !actions.is_empty() { td.actions { @for (target, action) in &actions {
-                    a.button href=(forms::link(cx, *target, &pairs(row, action.field, action.column))) { (action.label) }
+        @for problem in answer.texts("problems") { p.error { (with_code(&problem)) } }
+        @for warning in answer.texts("warnings") { p.warning { "Warning: " (warning) } }
+        @if let Some(nodes) = answer.get("missing_nodes") { p.warning { "This is incomplete. These nodes did not answer: " (to_text(nodes)) } }
+    }
+}
+
+/// Some fields of an answer, as the items of a `dl` element.
+pub(super) fn facts(cx: &ConsoleContext<'_>, answer: &JsonFields, names: &[&str]) -> Markup {
+    html! { @for name in names { dt { (label(name)) } dd { (value(cx, answer, name)) } } }
+}
+
+/// Shows one field of an answer or a row.
+pub(super) fn value(cx: &ConsoleContext<'_>, fields: &impl Fields, name: &str) -> Markup {
+    readable(name, fields.field(name), cx.services().now())
+}
+
+fn readable(name: &str, value: &Value, now: u64) -> Markup {
+    let time = value
+        .as_str()
+        .filter(|_| !TEXT_FIELDS.contains(&name))
+        .and_then(date::parse);
+    if let Some(time) = time.and_then(|it| u64::try_from(it).ok()) {
+        // The events of a log are often less than a minute apart.
+        return html! { @if name == "time" { (format::time_of_day(time)) " UTC, " } (format::time(time, now)) };
+    }
+    html! {
+        @match (name, value) {
+            (_, Value::Null) => span.empty { "–" },
+            (_, Value::Array(items)) if items.is_empty() => span.empty { "–" },
+            ("state", Value::String(state)) => (state_badge(state)),
+            ("banned", Value::Bool(true)) | ("usable" | "certificate_usable", Value::Bool(false)) => span.badge.bad { (to_text(value)) },
+            (_, Value::Number(number)) if name.contains("bytes") => span title={ (number) " bytes" } { (format::bytes(number.as_f64().unwrap_or_default())) },
+            (_, Value::Number(number)) if number.is_u64() && name.ends_with('s') => (format::grouped(number)),
+            (_, Value::Object(fields)) => dl { @for (name, value) in fields { dt { (label(name)) } dd { (readable(name, value, now)) } } },
+            ("id", Value::String(text)) => code.id title=(text) { (text) },
+            ("url" | "uri" | "token" | "secret", Value::String(text)) => code.copy { (text) },
+            _ => (to_text(value)),
+        }
+    }
+}
+
+/// Shows the state of a node, a host or an account.
+pub(super) fn state_badge(state: &str) -> Markup {
+    let tone = match state {
+        "serving" | "active" | "online" => "good",
+        "joining" | "draining" | "unknown" => "warn",
+        "down" | "silent" | "not_ready" | "banned" | "suspended" | "erasing" => "bad",
+        _ => "",
+    };
+    html! { span class={ "badge " (tone) } { (label(state)) } }
+}
+
+/// Shows the array `name` of an operation's answer. A column without any value is left out.
+pub(super) fn table(
+    cx: &ConsoleContext<'_>,
+    operation: &str,
+    name: &str,
+    rows: &[Value],
+) -> Markup {
+    let mut columns = Vec::new();
+    for column in rows
+        .iter()
+        .filter_map(Value::as_object)
+        .flat_map(JsonFields::keys)
+    {
+        if !columns.contains(&column) {
+            columns.push(column);
+        }
+    }
+    columns.retain(|column| rows.iter().any(|it| !it.field(column).is_null()));
+    let action = links::row_action(operation, name).filter(|it| cx.may(it.operation));
+    html! {
+        @if rows.is_empty() {
+            p.empty { "None." }
+        } @else if columns.is_empty() {
+            ul { @for row in rows { li { (cell(cx, name, name, row)) } } }
+        } @else {
+            div.table { table {
+                thead { tr { @for column in &columns { th { (label(column)) } } @if action.is_some() { td {} } } }
+                tbody { @for row in rows { tr {
+                    @for column in &columns { td data-label=(label(column)) { div { (cell(cx, name, column, row.field(column))) } } }
+                    @if let Some(action) = &action { td.buttons { (row_button(cx, action, row)) } }
                 } } }
-            } } }
-        } }
+            } }
+        }
     }
 }
 
-fn cell(cx: &ConsoleContext<'_>, operation: AnyOperation, column: &str, value: &Value) -> Markup {
-    let text = to_text(value);
-    let target =
-        link_target(operation.spec.name, column).filter(|_| cx.usable("show_user").is_some());
-    let is_time = rookery_stanza::date::parse(&text).is_some();
-    let bare = text.split('/').next().unwrap_or_default();
-    html! {
-        @if let Some((page, field)) = target { a href=(url(page, &[(field, bare)])) { (text) } } @else if is_time { time { (text) } } @else { (text) }
-    }
+fn row_button(cx: &ConsoleContext<'_>, action: &RowAction, row: &Value) -> Markup {
+    let values: Vec<_> = action
+        .fields
+        .iter()
+        .map(|(field, column)| (*field, row.text(column)))
+        .collect();
+    cx.button(action.label, action.operation, &values)
+}
+
+fn cell(cx: &ConsoleContext<'_>, table: &str, column: &str, value: &Value) -> Markup {
+    let link = links::target(table, column).and_then(|(page, field)| {
+        let jid = Jid::parse(value.as_str()?).ok()?;
+        let is_own = cx
+            .session
+            .caller
+            .host
+            .as_ref()
+            .is_none_or(|it| it == jid.domain());
+        let has_page = page != "user" || is_own && cx.services().is_host(jid.domain());
+        (has_page && cx.may("show_user")).then(|| url(page, &[(field, jid.bare().as_str())]))
+    });
+    let content = readable(column, value, cx.services().now());
+    html! { @if let Some(link) = link { a href=(link) { (content) } } @else { (content) } }
 }

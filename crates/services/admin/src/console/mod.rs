@@ -1,23 +1,43 @@
-//! The web console: HTML pages and forms that derive from the operations.
+//! The web console: pages for common tasks, and a form for every operation.
 //!
-//! This module maps a request to a response, and does no I/O of its own. `maud` escapes all text.
+//! This module maps a request to a response. `maud` escapes all text.
+//!
+//! * `pages` has the pages. They read through operations, which check the user's access.
+//! * `actions` runs the form of an operation, which `forms` and `editors` build. `answers` shows the result.
+//! * `history` and `jobs` hold the state that outlives a request.
 
+mod actions;
 mod answers;
+mod chart;
+mod context;
+mod counts;
+mod editors;
+mod format;
 mod forms;
+mod history;
+mod jobs;
 mod layout;
+mod links;
 mod pages;
 mod session;
+mod state;
 
 use std::net::IpAddr;
 
-use maud::{Markup, html};
+use maud::Markup;
+use rookery_lifecycle::ReloadableSettings;
 
-use self::pages::{PAGES, Page};
+use self::context::ConsoleContext;
+pub(crate) use self::counts::CountSessions;
+pub use self::editors::{OptionChoice, OptionField, OptionKind};
+pub(crate) use self::history::ReadHistory;
+pub(crate) use self::jobs::FindJobs;
+use self::layout::View;
 use self::session::ConsoleSession;
-use crate::access::AdminTokens;
-use crate::error::{AdminError, AdminResult};
+pub use self::state::{ConsoleState, run_tasks};
+use crate::access::{AdminCaller, AdminTokens};
+use crate::error::AdminError;
 use crate::executor::AdminOperations;
-use crate::operation::{AnyOperation, JsonFields};
 
 /// The path of the console's first page. All its other paths start with it.
 pub const PATH: &str = "/console/";
@@ -62,22 +82,25 @@ pub enum ConsoleResponse {
         /// The content.
         body: String,
     },
-    /// Sets the cookie, and redirects to the first page. An empty value logs the user out.
-    SetCookie(String),
-}
-
-/// A request of a user who is logged in.
-struct ConsoleContext<'a> {
-    operations: &'a AdminOperations,
-    session: ConsoleSession,
-    request: &'a ConsoleRequest,
+    /// Redirects to another page of the console.
+    Redirect(String),
+    /// Sets the cookie, and redirects.
+    SetCookie {
+        /// The cookie's value. An empty one logs the user out.
+        value: String,
+        /// The address of a page of the console.
+        location: String,
+    },
 }
 
 /// Answers the requests for files, which need no login.
 pub fn file(path: &str) -> Option<ConsoleResponse> {
     let (content_type, body) = match path {
-        "style.css" => ("text/css; charset=utf-8", include_str!("style.css")),
-        "charts.js" => ("text/javascript; charset=utf-8", include_str!("charts.js")),
+        "style.css" => (
+            "text/css; charset=utf-8",
+            concat!(include_str!("style.css"), include_str!("console.css")),
+        ),
+        "live.js" => ("text/javascript; charset=utf-8", include_str!("live.js")),
         "icon.svg" => ("image/svg+xml", include_str!("icon.svg")),
         _ => return None,
     };
@@ -92,42 +115,92 @@ pub fn file(path: &str) -> Option<ConsoleResponse> {
 pub fn error_page(error: &AdminError) -> ConsoleResponse {
     page(
         error.status(),
-        layout::frame("Error", None, &answers::error(error)),
+        layout::plain("Error", &answers::error(error)),
     )
+}
+
+/// The user who is logged in with the request's cookie.
+pub fn caller(
+    operations: &AdminOperations,
+    tokens: &ReloadableSettings<AdminTokens>,
+    request: &ConsoleRequest,
+) -> Option<AdminCaller> {
+    ConsoleSession::resume(&operations.services, tokens, request).map(|it| it.caller)
 }
 
 /// Answers a request for a page.
 pub async fn respond(
     operations: &AdminOperations,
-    tokens: &AdminTokens,
+    tokens: &ReloadableSettings<AdminTokens>,
     request: ConsoleRequest,
 ) -> ConsoleResponse {
-    let services = &operations.services;
     if request.is_post && request.path == "login" {
-        let token = request.value("token").unwrap_or_default().trim();
-        let Some(caller) = tokens.authenticate(token, request.from, services.now()) else {
-            return page(
-                401,
-                layout::login(Some("This token is not known, or has expired.")),
-            );
-        };
-        tracing::info!(actor = %caller, "logged in to the console");
-        return ConsoleResponse::SetCookie(session::cookie(services, token));
+        return log_in(operations, tokens, &request);
     }
-    let Some(session) = ConsoleSession::resume(services, tokens, &request) else {
+    let Some(session) = ConsoleSession::resume(&operations.services, tokens, &request) else {
         let is_first_page = request.path.is_empty() && !request.is_post;
-        return page(if is_first_page { 200 } else { 403 }, layout::login(None));
+        let target = if request.is_post {
+            request.back().url()
+        } else {
+            request.url()
+        };
+        return page(
+            if is_first_page { 200 } else { 403 },
+            layout::login(&target, None),
+        );
     };
     if request.is_post && !session.is_own_form(request.value(CSRF_FIELD)) {
+        audit_refusal(&session.caller.to_string(), "console_form", "forbidden");
         let reason = "The form is from another login or another site. Load it again.".to_owned();
         return error_page(&AdminError::Forbidden { reason });
     }
     let cx = ConsoleContext {
         operations,
-        session,
+        session: &session,
         request: &request,
     };
-    cx.route().await
+    match (request.is_post, request.path.as_str()) {
+        (false, "login") => ConsoleResponse::Redirect(PATH.to_owned()),
+        (false, _) => cx.respond(&pages::view(&cx).await.unwrap_or_else(View::from)),
+        (true, "logout") => ConsoleResponse::SetCookie {
+            value: String::new(),
+            location: PATH.to_owned(),
+        },
+        (true, "job") => pages::stop_job(&cx).await,
+        (true, _) => Box::pin(actions::submit(&cx)).await,
+    }
+}
+
+fn log_in(
+    operations: &AdminOperations,
+    tokens: &ReloadableSettings<AdminTokens>,
+    request: &ConsoleRequest,
+) -> ConsoleResponse {
+    let (services, location) = (&operations.services, request.back().url());
+    let token = request.value("token").unwrap_or_default().trim();
+    let Some(caller) = tokens
+        .snapshot()
+        .authenticate(token, request.from, services.now())
+    else {
+        let from = request.from.map(|it| format!("@{it}")).unwrap_or_default();
+        audit_refusal(
+            &format!("unknown{from}"),
+            "console_login",
+            "unauthenticated",
+        );
+        let error = "This token is not known, or has expired.";
+        return page(401, layout::login(&location, Some(error)));
+    };
+    tracing::info!(actor = %caller, "logged in to the console");
+    ConsoleResponse::SetCookie {
+        value: session::cookie(services, token),
+        location,
+    }
+}
+
+fn audit_refusal(actor: &str, operation: &str, outcome: &str) {
+    // Lines of this crate are exempt from the rate limit of the log, but anyone can cause these.
+    tracing::info!(target: "rookery_web::console", %actor, operation, outcome, "administration request");
 }
 
 fn page(status: u16, page: Markup) -> ConsoleResponse {
@@ -158,125 +231,34 @@ impl ConsoleRequest {
             .find(|(it, _)| it == name)
             .map(|(_, value)| value.as_str())
     }
-}
 
-impl ConsoleContext<'_> {
-    async fn route(&self) -> ConsoleResponse {
-        let (path, is_post) = (self.request.path.as_str(), self.request.is_post);
-        if let Some(operation) = path.strip_prefix("run/").and_then(AnyOperation::named) {
-            return self.operation_page(operation).await;
-        }
-        match (path, PAGES.iter().find(|it| it.path == path)) {
-            ("logout", _) if is_post => ConsoleResponse::SetCookie(String::new()),
-            ("health.json", _) => self.health().await,
-            ("operations", _) => self.framed(200, "All operations", &forms::index(self)),
-            (_, Some(found)) if !is_post => self.page(found).await,
-            _ => self.framed(404, "Not found", &html! { p { "There is no such page." } }),
-        }
+    /// The trimmed value of a field, unless it is empty.
+    fn text(&self, name: &str) -> Option<&str> {
+        self.value(name).map(str::trim).filter(|it| !it.is_empty())
     }
 
-    fn framed(&self, status: u16, title: &str, content: &Markup) -> ConsoleResponse {
-        page(status, layout::frame(title, Some(self), content))
+    fn url(&self) -> String {
+        url(&self.path, &self.pairs)
     }
 
-    /// Finds an operation that the user may use.
-    fn usable(&self, name: &str) -> Option<AnyOperation> {
-        AnyOperation::named(name).filter(|it| self.session.caller.may_use(&it.spec))
-    }
-
-    /// The page to return to after an action: the one that the user came from, or else this one.
-    fn back(&self) -> String {
-        match self
-            .request
+    /// A request for the page from which the user came. Any address outside the console gives the first page.
+    fn back(&self) -> Self {
+        let is_page = |path: &str| {
+            path.bytes()
+                .all(|it| it.is_ascii_lowercase() || b"/_".contains(&it))
+        };
+        let (path, query) = self
             .value(BACK_FIELD)
-            .filter(|it| it.starts_with(PATH))
-        {
-            Some(back) => back.to_owned(),
-            None if self.request.is_post => PATH.to_owned(),
-            None => url(&self.request.path, &self.request.pairs),
+            .and_then(|it| it.strip_prefix(PATH))
+            .map(|it| it.split_once('?').unwrap_or((it, "")))
+            .filter(|(path, _)| is_page(path))
+            .unwrap_or_default();
+        Self {
+            path: path.to_owned(),
+            is_post: false,
+            pairs: serde_urlencoded::from_str(query).unwrap_or_default(),
+            cookie: None,
+            from: self.from,
         }
-    }
-
-    /// Runs an operation with the request's values for its fields. Returns those fields and the answer.
-    async fn run(&self, operation: AnyOperation) -> AdminResult<(JsonFields, JsonFields)> {
-        let fields = operation.fields_from_text(forms::values(operation, &self.request.pairs))?;
-        let answer = self
-            .operations
-            .perform(&self.session.caller, operation, fields.clone())
-            .await?;
-        Ok((fields, answer))
-    }
-
-    /// The data of the traffic charts.
-    async fn health(&self) -> ConsoleResponse {
-        let answer = match self.usable("node_health") {
-            Some(operation) => self.run(operation).await.ok(),
-            None => None,
-        };
-        let (status, answer) = answer.map_or((403, JsonFields::new()), |(_, answer)| (200, answer));
-        let body = serde_json::Value::Object(answer).to_string();
-        ConsoleResponse::Content {
-            status,
-            content_type: "application/json",
-            body,
-        }
-    }
-
-    async fn page(&self, page: &Page) -> ConsoleResponse {
-        let mut sections = Vec::new();
-        for (title, name) in page.sections {
-            let is_off = name.starts_with("cluster") && self.operations.services.cluster.is_none();
-            let Some(operation) = self.usable(name).filter(|_| !is_off) else {
-                continue;
-            };
-            match self.run(operation).await {
-                Ok((fields, answer)) => {
-                    sections.push((*title, answers::answer(self, operation, &fields, &answer)));
-                }
-                // The page's subject does not exist, so its other sections and its actions are of no use.
-                Err(error) if page.subject.is_some() && sections.is_empty() => {
-                    return self.framed(error.status(), page.title, &answers::error(&error));
-                }
-                Err(error) => sections.push((*title, answers::error(&error))),
-            }
-        }
-        let title = page.subject.and_then(|field| self.request.value(field));
-        self.framed(
-            200,
-            title.unwrap_or(page.title),
-            &pages::content(self, page, &sections),
-        )
-    }
-
-    /// Shows an operation's form, and its answer if the request is complete. Only `POST` changes anything.
-    async fn operation_page(&self, operation: AnyOperation) -> ConsoleResponse {
-        let (spec, request) = (operation.spec, operation.describe());
-        let is_complete = request
-            .fields
-            .iter()
-            .all(|it| !it.is_required || self.request.value(&it.name).is_some());
-        let is_due = if spec.is_mutating {
-            self.request.is_post
-        } else {
-            is_complete
-        };
-        let result = if is_due {
-            Some(self.run(operation).await)
-        } else {
-            None
-        };
-        let status = result
-            .as_ref()
-            .and_then(|it| it.as_ref().err())
-            .map_or(200, AdminError::status);
-        let is_done = spec.is_mutating && matches!(result, Some(Ok(_)));
-        let back = self.back();
-        let content = html! {
-            @if let Some(Err(error)) = &result { (answers::error(error)) }
-            @if !is_done { section { (forms::form(self, operation, &request)) } }
-            @if let Some(Ok((fields, answer))) = &result { section { (answers::answer(self, operation, fields, answer)) } }
-            @if self.request.value(BACK_FIELD).is_some() { p { a.button href=(back) { "Back" } } }
-        };
-        self.framed(status, &layout::label(spec.name), &content)
     }
 }

@@ -2,8 +2,11 @@
 //!
 //! It names no token. It is valid while a configured token matches its signature, so removing the token ends it.
 
+use std::cell::Cell;
+
 use data_encoding::HEXLOWER;
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use rookery_lifecycle::ReloadableSettings;
 use sha2::Sha256;
 use subtle::ConstantTimeEq as _;
 
@@ -15,10 +18,13 @@ use crate::services::AdminServices;
 const LIFETIME_MILLIS: u64 = 8 * 60 * 60 * 1000;
 
 /// A user's login to the console.
+#[derive(Clone, Debug)]
 pub(super) struct ConsoleSession {
     pub(super) caller: AdminCaller,
     /// The value that every form carries, which another site cannot know.
     pub(super) csrf: String,
+    tokens: ReloadableSettings<AdminTokens>,
+    token: TokenHash,
 }
 
 /// Makes the cookie for a token that was just authenticated: the end of the login, and its signature.
@@ -31,16 +37,43 @@ impl ConsoleSession {
     /// Finds the login that the request's cookie stands for.
     pub(super) fn resume(
         services: &AdminServices,
-        tokens: &AdminTokens,
+        tokens: &ReloadableSettings<AdminTokens>,
         request: &ConsoleRequest,
     ) -> Option<Self> {
         let (cookie, now) = (request.cookie.as_deref()?, services.now());
         let (end, signature) = cookie.split_once('.')?;
         end.parse::<u64>().ok().filter(|end| now < *end)?;
-        let is_signed = |hash: &TokenHash| is_equal(&sign_login(services, hash, end), signature);
-        let caller = tokens.find(is_signed, request.from, now)?;
+        let token = Cell::new(None);
+        let is_signed = |hash: &TokenHash| {
+            let is_signed = is_equal(&sign_login(services, hash, end), signature);
+            token.set(token.get().or(is_signed.then_some(*hash)));
+            is_signed
+        };
+        let caller = tokens.snapshot().find(is_signed, request.from, now)?;
         let csrf = sign(services, &[b"console form", cookie.as_bytes()]);
-        Some(Self { caller, csrf })
+        Some(Self {
+            caller,
+            csrf,
+            tokens: tokens.clone(),
+            token: token.get()?,
+        })
+    }
+
+    /// The user with the permissions that the token has now; `None` if it has expired or was revoked.
+    pub(super) fn current_caller(&self, now: u64) -> Option<AdminCaller> {
+        self.tokens
+            .snapshot()
+            .find(|it| *it == self.token, self.caller.from, now)
+    }
+
+    #[cfg(test)]
+    pub(super) fn of(caller: AdminCaller) -> Self {
+        Self {
+            caller,
+            csrf: String::new(),
+            tokens: ReloadableSettings::new(AdminTokens::default()),
+            token: TokenHash::default(),
+        }
     }
 
     /// Whether a form with this value was made for this login.

@@ -121,6 +121,9 @@ pub(crate) const ALL: &[AnyOperation] = &[
 
 /// The parts of operations that run on every node.
 pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
+    AnyNodeQuery::of::<crate::console::CountSessions>(),
+    AnyNodeQuery::of::<crate::console::FindJobs>(),
+    AnyNodeQuery::of::<crate::console::ReadHistory>(),
     AnyNodeQuery::of::<sessions::ListSessions>(),
     AnyNodeQuery::of::<sessions::Disconnect>(),
     AnyNodeQuery::of::<host_removal::CloseHostSessions>(),
