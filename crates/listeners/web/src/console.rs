@@ -5,7 +5,7 @@ use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use rookery_admin::console::{
     self, CONTENT_SECURITY_POLICY, COOKIE, ConsoleRequest, ConsoleResponse, PATH,
 };
-use rookery_admin::{AdminError, AdminResult};
+use rookery_admin::{AdminError, AdminOperations, AdminResult};
 
 use crate::administration::{self, AdminApi};
 
@@ -88,12 +88,19 @@ async fn respond(
         is_post,
         pairs,
         cookie: cookie.map(|(_, value)| value.to_owned()),
-        from: http.peer_addr().map(|address| address.ip()),
+        from: api.client_address(http),
     };
     let tokens = api.tokens.clone();
-    let response = api
-        .run(|operations| async move { Ok(console::respond(&operations, &tokens, request).await) })
-        .await?;
+    let caller = api
+        .operations()
+        .and_then(|it| console::caller(it, &tokens, &request));
+    let work = |operations: AdminOperations| async move {
+        Ok(console::respond(&operations, &tokens, request).await)
+    };
+    let response = match &caller {
+        Some(caller) => api.run_as(caller, work).await?,
+        None => api.run(work).await?,
+    };
     if matches!(response, ConsoleResponse::Content { status: 401, .. }) {
         api.count_unknown_token();
     }
