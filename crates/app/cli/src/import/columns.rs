@@ -21,13 +21,15 @@ pub(super) enum ImportColumn {
     Salt,
     /// The SCRAM iteration count.
     Iterations,
+    /// All SCRAM keys, in MongooseIM's format.
+    PassDetails,
     /// An ignored column.
     Other,
 }
 
 /// The column names that are recognised, with blanks, hyphens and underscores removed. `server_host`, `serverkey` and
 /// `iterationcount` come from ejabberd's tables; `storedkey` and `plainpassword` come from Openfire's.
-const NAMES: [(ImportColumn, &[&str]); 8] = [
+const NAMES: [(ImportColumn, &[&str]); 9] = [
     (
         ImportColumn::Jid,
         &["jid", "barejid", "jabberid", "xmpp", "xmppaddress"],
@@ -53,6 +55,7 @@ const NAMES: [(ImportColumn, &[&str]); 8] = [
     ),
     (ImportColumn::StoredKey, &["storedkey"]),
     (ImportColumn::ServerKey, &["serverkey"]),
+    (ImportColumn::PassDetails, &["passdetails"]),
     (ImportColumn::Salt, &["salt"]),
     (ImportColumn::Iterations, &["iterations", "iterationcount"]),
 ];
@@ -67,10 +70,16 @@ impl ImportColumns {
     /// Parses a header; `None` if the line does not name an address column and a password or key column.
     pub(super) fn read(line: &str, separator: char) -> Option<Self> {
         let columns = Self(line.split(separator).map(column).collect());
-        let has = |column| columns.0.contains(&column);
+        let has = |column| columns.has(column);
         let is_whole = (has(ImportColumn::Jid) || has(ImportColumn::User))
-            && (has(ImportColumn::Password) || has(ImportColumn::StoredKey));
+            && (has(ImportColumn::Password)
+                || has(ImportColumn::StoredKey)
+                || has(ImportColumn::PassDetails));
         is_whole.then_some(columns)
+    }
+
+    pub(super) fn has(&self, column: ImportColumn) -> bool {
+        self.0.contains(&column)
     }
 
     pub(super) fn count(&self) -> usize {

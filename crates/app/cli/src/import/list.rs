@@ -3,6 +3,7 @@
 
 use csv::{ReaderBuilder, StringRecord};
 
+use super::escapes::{self, EscapePolicy};
 use super::table::{self, ImportTableLayout};
 use super::{ImportFormat, PasswordWhitespacePolicy};
 
@@ -16,6 +17,8 @@ pub(super) struct ImportParseOptions {
     pub(super) format: Option<ImportFormat>,
     /// Whether to keep or drop whitespace around passwords, as chosen with `--blanks`.
     pub(super) blanks: Option<PasswordWhitespacePolicy>,
+    /// How to treat backslashes, as chosen with `--escapes`.
+    pub(super) escapes: Option<EscapePolicy>,
     /// The host for entries that name only a user. Set only if the server has exactly one host.
     pub(super) only_host: Option<String>,
 }
@@ -71,6 +74,21 @@ pub(super) enum ImportLineError {
     CommentOrRow,
     #[error("this line is above the table's header: if it is an account, move it below the header")]
     AboveHeader,
+    #[error("the column {0} must hold {1}")]
+    Column(&'static str, &'static str),
+    #[error(
+        "backslashes or quotes can be read in two ways: use --escapes decode if mysql or PostgreSQL's COPY wrote the file, or else --escapes keep"
+    )]
+    Escapes,
+    #[error("a backslash starts no known escape: if the file has none, use --escapes keep")]
+    UnknownEscape,
+}
+
+impl ImportParseOptions {
+    /// Whether quotes enclose fields. They do not in a file with escapes.
+    pub(super) fn has_quoting(&self, separator: char) -> bool {
+        separator != '\t' || self.escapes != Some(EscapePolicy::Decode)
+    }
 }
 
 /// Parses an account list: as a table if it has a header, else line by line.
@@ -98,6 +116,22 @@ fn read_line(
     options: &ImportParseOptions,
 ) -> Result<ImportedJidAndPassword, ImportLineError> {
     let separator = separator(line).ok_or(ImportLineError::NoPassword)?;
+    let account = split_line(line, separator, options)?;
+    let is_literal = options.format == Some(ImportFormat::Lines) && options.escapes.is_none();
+    if separator != '\t' || is_literal {
+        return Ok(account);
+    }
+    escapes::resolve(account, options.escapes)
+}
+
+fn split_line(
+    line: &str,
+    separator: char,
+    options: &ImportParseOptions,
+) -> Result<ImportedJidAndPassword, ImportLineError> {
+    if !options.has_quoting(separator) {
+        return parse_plain_line(line, true);
+    }
     if options.format == Some(ImportFormat::Lines)
         || options.format.is_none() && separator.is_whitespace()
     {

@@ -1,10 +1,13 @@
 //! `rookery user import`: creates accounts in bulk.
 //!
 //! * `list.rs` parses the file; `table.rs` and `columns.rs` handle files with a header;
+//! * `keys.rs` reads SCRAM keys from columns, and `escapes.rs` the backslashes of database exports;
 //! * this file creates the accounts in batches and reports the results;
 //! * `progress.rs` shows progress.
 
 mod columns;
+mod escapes;
+mod keys;
 mod list;
 mod progress;
 mod table;
@@ -26,6 +29,7 @@ use crate::exit::CliError;
 use crate::format::OutputFormat;
 use crate::output;
 use crate::target::AdminRequestTarget;
+use escapes::EscapePolicy;
 use list::ImportParseOptions;
 use progress::ImportProgress;
 use rookery_config::RookeryConfig;
@@ -44,6 +48,9 @@ pub(crate) struct ImportCommand {
     /// How to treat whitespace around the passwords in a table
     #[arg(long, value_enum)]
     blanks: Option<PasswordWhitespacePolicy>,
+    /// How to treat backslashes in a file that is separated by tabs
+    #[arg(long, value_enum)]
+    escapes: Option<EscapePolicy>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -91,6 +98,7 @@ pub(crate) fn execute(
     let options = ImportParseOptions {
         format: command.format,
         blanks: command.blanks,
+        escapes: command.escapes,
         only_host: match hosts[..] {
             [only] => Some(only.to_owned()),
             _ => None,

@@ -2,11 +2,11 @@
 
 use csv::{ReaderBuilder, StringRecord};
 
-use super::PasswordWhitespacePolicy;
 use super::columns::{ImportColumn, ImportColumns};
 use super::list::{
     self, AccountListLine, ImportLineError, ImportParseOptions, ImportedJidAndPassword, SEPARATORS,
 };
+use super::{PasswordWhitespacePolicy, escapes, keys};
 
 /// How many lines are searched for the header. Titles and export metadata may precede it.
 const HEADER_SEARCH_LINES: usize = 20;
@@ -59,6 +59,7 @@ impl ImportTableLayout {
             .has_headers(false)
             .flexible(true)
             .delimiter(u8::try_from(self.separator).unwrap_or(b','))
+            .quoting(options.has_quoting(self.separator))
             .comment(comment)
             .from_reader(rows.as_bytes());
         let (mut row, mut from, mut line) = (StringRecord::new(), 0, self.header + 1);
@@ -97,8 +98,9 @@ impl ImportTableLayout {
                 Ok(None)
             };
         }
-        if !is_well_quoted(written, self.separator) {
+        if options.has_quoting(self.separator) && !is_well_quoted(written, self.separator) {
             return Err(match written.matches('\n').count() {
+                0 if self.may_have_escapes(options) => ImportLineError::Escapes,
                 0 => ImportLineError::Quotes,
                 more => ImportLineError::OpenQuotes(more),
             });
@@ -115,37 +117,32 @@ impl ImportTableLayout {
             ("", host, _) => format!("{user}@{host}"),
             (jid, _, _) => jid.to_owned(),
         };
-        let password = if field(ImportColumn::ServerKey).is_empty() {
-            password(field(ImportColumn::Password), options.blanks)?
+        let password = if let Some(keys) = keys::read(&self.columns, row)? {
+            keys
         } else {
-            self.keys(row)
+            let text = field(ImportColumn::Password);
+            let is_quoted = !written.split(self.separator).any(|it| it == text);
+            if is_quoted
+                && !text.is_empty()
+                && !written.starts_with('"')
+                && self.may_have_escapes(options)
+            {
+                return Err(ImportLineError::Escapes);
+            }
+            password(text, options.blanks)?
         };
-        Ok(Some(ImportedJidAndPassword { jid, password }))
+        let account = ImportedJidAndPassword { jid, password };
+        if self.separator == '\t' || options.escapes.is_some() {
+            return escapes::resolve(account, options.escapes).map(Some);
+        }
+        Ok(Some(account))
     }
 
-    /// Formats a row's SCRAM keys as in RFC 5803 §2. The server validates them.
-    fn keys(&self, row: &StringRecord) -> String {
-        let field = |column| self.columns.field(row, column).trim();
-        let stored = match field(ImportColumn::StoredKey) {
-            "" => field(ImportColumn::Password),
-            stored => stored,
-        };
-        // ejabberd prefixes the key with the name of the hash, such as `sha256:`.
-        let stored = stored.rsplit(':').next().unwrap_or_default();
-        // The key's length identifies the hash. Keys of 20, 32 and 64 bytes are 28, 44 and 88
-        // characters long in base64.
-        let hash = match stored.len() {
-            28 => "SHA-1",
-            44 => "SHA-256",
-            _ => "SHA-512",
-        };
-        let [iterations, salt, server] = [
-            ImportColumn::Iterations,
-            ImportColumn::Salt,
-            ImportColumn::ServerKey,
-        ]
-        .map(field);
-        format!("SCRAM-{hash}${iterations}:{salt}${stored}:{server}")
+    /// Whether the table looks like the output of `mysql`, in which quotes are text, and the user has not decided.
+    fn may_have_escapes(&self, options: &ImportParseOptions) -> bool {
+        let has_keys = self.columns.has(ImportColumn::ServerKey)
+            || self.columns.has(ImportColumn::PassDetails);
+        self.separator == '\t' && has_keys && options.escapes.is_none()
     }
 }
 
