@@ -97,6 +97,7 @@ fn format_room(room: &Room) -> String {
         jid,
         name,
         description,
+        subject,
         settings,
         occupants,
         affiliations,
@@ -106,7 +107,7 @@ fn format_room(room: &Room) -> String {
         .map(|it| format!("  {:<12} {} ({})\n", it.role, it.nick, it.jid));
     let people: String = people.collect();
     format!(
-        "{jid}\nname         {name}\ndescription  {description}\nsettings     {}\naffiliations {}\noccupants    {}\n{people}",
+        "{jid}\nname         {name}\ndescription  {description}\nsubject      {subject}\nsettings     {}\naffiliations {}\noccupants    {}\n{people}",
         settings.join(", "),
         affiliations.len(),
         occupants.len(),

@@ -12,6 +12,7 @@ use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
 use crate::hosts::{HostAdmin, HostRegistry};
+use crate::rooms::StoredRooms;
 use crate::stores::OpenedStores;
 use rookery_config::RookeryConfig;
 
@@ -72,6 +73,11 @@ impl AccountDependencies<'_> {
                 registry: Arc::clone(&self.hosts),
                 peers: None,
             })),
+            user_rooms: Some(Arc::new(StoredRooms {
+                store: self.stores.store(),
+                domains: self.hosts.served.rooms.clone(),
+            })),
+            pubsub_domains: self.hosts.served.pubsub.clone(),
             last_logout: rookery_features::last_activity::last_logout,
             is_clustered: self.config.cluster.listen.is_some(),
             ..AdminServices::new(
@@ -109,7 +115,10 @@ impl AccountDependencies<'_> {
         };
         vec![
             location(&served.rooms, MucService::LISTS),
-            location(&served.pubsub, &[rookery_pubsub::NODES]),
+            location(
+                &served.pubsub,
+                &[rookery_pubsub::NODES, rookery_pubsub::INDEX],
+            ),
             location(&served.names, &[rookery_pubsub::NODES]),
         ]
     }

@@ -1,13 +1,18 @@
 //! Sets up the room service and its administration.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use rookery_admin::AdminError;
-use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room};
-use rookery_lifecycle::Clock;
+use rookery_admin::rooms::{
+    Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room, UserRoom, UserRoomFinder,
+};
+use rookery_lifecycle::{Clock, DomainSet};
 use rookery_muc::room::RoomOverview;
 use rookery_muc::{MucDependencies, MucService, RoomAdminError};
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Stanza};
+use rookery_storage::AccountDataStore;
 use rookery_telemetry::MetricRegistry;
 
 use crate::hosts::ServedHosts;
@@ -34,8 +39,34 @@ pub(crate) fn prepare(
 #[derive(Debug)]
 pub(crate) struct RoomAdmin(pub(crate) MucService);
 
-fn address(text: &str) -> Result<BareJid, AdminError> {
-    BareJid::parse(text).map_err(|error| AdminError::refused(format!("\"{text}\": {error}")))
+/// Finds an account's rooms in the store, which needs no running server.
+#[derive(Debug)]
+pub(crate) struct StoredRooms {
+    pub(crate) store: Arc<dyn AccountDataStore>,
+    pub(crate) domains: DomainSet,
+}
+
+#[async_trait]
+impl UserRoomFinder for StoredRooms {
+    async fn rooms_of(&self, account: &BareJid) -> Result<Vec<UserRoom>, AdminError> {
+        let mut domains = self.domains.to_vec();
+        // The account's host may have been removed.
+        let own = format!("conference.{}", account.domain());
+        domains.extend(Some(own).filter(|it| !self.domains.contains(it)));
+        let rooms = rookery_muc::rooms_of(&*self.store, &domains, account).await?;
+        let rooms = rooms.into_iter().map(|(room, it)| UserRoom {
+            jid: room.to_string(),
+            affiliation: it.affiliation.as_str().to_owned(),
+            nick: it.nick,
+            joined: it.is_joined,
+            has_messages: it.has_messages,
+        });
+        Ok(rooms.collect())
+    }
+}
+
+fn address(field: &str, text: &str) -> Result<BareJid, AdminError> {
+    BareJid::parse(text).map_err(|error| AdminError::invalid(field, error))
 }
 
 fn to_room_error(error: RoomAdminError) -> AdminError {
@@ -44,6 +75,7 @@ fn to_room_error(error: RoomAdminError) -> AdminError {
         RoomAdminError::NoRoom(_)
         | RoomAdminError::Exists(_)
         | RoomAdminError::NoDomain(_)
+        | RoomAdminError::QuotaReached(_)
         | RoomAdminError::LastOwner(_)
         | RoomAdminError::Refused(_) => AdminError::refused(text),
         RoomAdminError::Closed | RoomAdminError::Store(_) | RoomAdminError::TimedOut => {
@@ -59,17 +91,22 @@ impl rookery_admin::RoomControl for RoomAdmin {
         host: Option<&str>,
         after: Option<&str>,
     ) -> Result<Vec<String>, AdminError> {
-        let after = after.map(address).transpose()?;
+        let after = after.map(|it| address("after", it)).transpose()?;
         let rooms = self.0.list(host, after.as_ref(), MAX_ROOMS_PER_PAGE).await;
         let rooms = rooms.map_err(to_room_error)?;
         Ok(rooms.iter().map(BareJid::to_string).collect())
     }
 
     async fn show(&self, room: &str) -> Result<Room, AdminError> {
-        let read = self.0.read(&address(room)?).await.map_err(to_room_error)?;
+        let read = self
+            .0
+            .read(&address("jid", room)?)
+            .await
+            .map_err(to_room_error)?;
         let RoomOverview {
             name,
             description,
+            subject,
             settings,
             occupants,
             affiliations,
@@ -87,6 +124,7 @@ impl rookery_admin::RoomControl for RoomAdmin {
             jid: read.jid().to_string(),
             name,
             description,
+            subject,
             settings: settings.into_iter().map(str::to_owned).collect(),
             occupants: occupants.collect(),
             affiliations: affiliations.collect(),
@@ -99,7 +137,13 @@ impl rookery_admin::RoomControl for RoomAdmin {
         owner: &str,
         name: Option<String>,
     ) -> Result<(), AdminError> {
-        let (room, owner) = (address(room)?, address(owner)?);
+        let (room, owner) = (address("jid", room)?, address("owner", owner)?);
+        if room.local().is_none() {
+            return Err(AdminError::invalid(
+                "jid",
+                "needs the room's name before an @",
+            ));
+        }
         self.0
             .create(&room, &owner, name)
             .await
@@ -107,14 +151,19 @@ impl rookery_admin::RoomControl for RoomAdmin {
     }
 
     async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), AdminError> {
-        let room = address(room)?;
+        let room = address("jid", room)?;
         self.0.destroy(&room, reason).await.map_err(to_room_error)
     }
 
     async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), AdminError> {
-        let (room, user) = (address(room)?, address(user)?);
+        let (room, user) = (address("jid", room)?, address("user", user)?);
         let named = rookery_muc::Affiliation::from_name(affiliation);
-        let unknown = || AdminError::refused(format!("{affiliation} is not an affiliation"));
+        let unknown = || {
+            AdminError::invalid(
+                "affiliation",
+                "must be owner, admin, member, outcast or none",
+            )
+        };
         let affiliation = named.ok_or_else(unknown)?;
         self.0
             .affiliate(&room, &user, affiliation)
@@ -123,7 +172,7 @@ impl rookery_admin::RoomControl for RoomAdmin {
     }
 
     async fn erase(&self, room: &str, user: &str) -> Result<usize, AdminError> {
-        let (room, user) = (address(room)?, address(user)?);
+        let (room, user) = (address("jid", room)?, address("user", user)?);
         self.0.erase(&room, &user).await.map_err(to_room_error)
     }
 
@@ -138,6 +187,23 @@ impl rookery_admin::RoomControl for RoomAdmin {
 
     async fn post(&self, room: &BareJid, message: Stanza) -> Result<(), AdminError> {
         self.0.post(room, message).await.map_err(to_room_error)
+    }
+
+    async fn mark_post(
+        &self,
+        room: &BareJid,
+        message: Stanza,
+        author: &BareJid,
+        nick: Option<String>,
+    ) -> Result<Stanza, AdminError> {
+        self.0
+            .mark_post(room, message, author, nick)
+            .await
+            .map_err(to_room_error)
+    }
+
+    fn serves(&self, domain: &str) -> bool {
+        self.0.serves(domain)
     }
 
     async fn configuration(&self, room: &BareJid) -> Result<DataForm, AdminError> {

@@ -15,6 +15,7 @@
 mod outbox;
 mod returns;
 mod scheduler;
+mod service_domains;
 mod service_homes;
 mod service_router;
 mod timeouts;
@@ -24,6 +25,7 @@ pub use returns::PeerMessagesToReturn;
 pub use scheduler::{
     ActorInputBatch, ActorInputOutcome, FinishedStoreJob, SchedulerAction, StoreJobScheduler,
 };
+pub use service_domains::is_service_of;
 pub use service_homes::{
     ServiceActorDeps, ServiceActors, ServiceCloseProgress, ServiceOutput, ServiceStateMachine,
     ServiceUsageState, StoreFuture, StoredServiceState,

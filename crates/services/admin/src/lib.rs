@@ -27,6 +27,7 @@ pub mod openapi;
 mod operation;
 pub mod operations;
 pub mod rooms;
+mod sender_queue;
 mod services;
 mod settings;
 pub mod streams;

@@ -26,6 +26,8 @@ pub(crate) struct AdminMetrics {
 
 impl AdminMetrics {
     pub(crate) fn register(registry: &MetricRegistry) -> Self {
+        // Exports the gauge of the queues before their first use.
+        crate::sender_queue::SenderQueues::of(registry);
         let requests = registry.counters2(
             "admin_requests_total",
             "Administration requests, by operation and outcome. `refused`: invalid, forbidden or \

@@ -51,11 +51,45 @@ pub trait RoomControl: Send + Sync + fmt::Debug {
     /// Posts a groupchat message from the room itself, and waits until it is archived.
     async fn post(&self, room: &BareJid, message: Stanza) -> Result<(), AdminError>;
 
+    /// Addresses and marks a groupchat message, so that `author` can send it without joining the room.
+    async fn mark_post(
+        &self,
+        room: &BareJid,
+        message: Stanza,
+        author: &BareJid,
+        nick: Option<String>,
+    ) -> Result<Stanza, AdminError>;
+
+    /// Whether this server has rooms at the domain.
+    fn serves(&self, domain: &str) -> bool;
+
     /// Returns a room's configuration form (XEP-0045 §10.2).
     async fn configuration(&self, room: &BareJid) -> Result<DataForm, AdminError>;
 
     /// Submits a configuration form, and waits until the room has stored it.
     async fn configure(&self, room: &BareJid, form: DataForm) -> Result<(), AdminError>;
+}
+
+/// Finds the rooms that hold data of an account.
+#[async_trait]
+pub trait UserRoomFinder: Send + Sync + fmt::Debug {
+    /// Lists the rooms that the account is affiliated with, has joined, or has written to.
+    async fn rooms_of(&self, account: &BareJid) -> Result<Vec<UserRoom>, AdminError>;
+}
+
+/// An account's relation to a room.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UserRoom {
+    /// The room's JID.
+    pub jid: String,
+    /// The account's affiliation: `owner`, `admin`, `member`, `outcast` or `none`.
+    pub affiliation: String,
+    /// The nickname in use, or else the reserved one.
+    pub nick: Option<String>,
+    /// Whether one of the account's clients is in the room.
+    pub joined: bool,
+    /// Whether the room has archived messages of the account. They may have expired or been erased since.
+    pub has_messages: bool,
 }
 
 /// A room with its settings, occupants and affiliations.
@@ -67,6 +101,9 @@ pub struct Room {
     pub name: String,
     /// The room's description.
     pub description: String,
+    /// The room's subject.
+    #[serde(default)]
+    pub subject: String,
     /// The room's enabled options: `public`, `persistent`, `members_only`, `moderated`, `password`, `non_anonymous`.
     pub settings: Vec<String>,
     /// The room's current occupants.

@@ -75,6 +75,10 @@ pub struct AdminServices {
     pub cluster: Option<Arc<dyn ClusterControl>>,
     /// The rooms.
     pub rooms: Option<Arc<dyn RoomControl>>,
+    /// Finds an account's rooms in the store.
+    pub user_rooms: Option<Arc<dyn crate::rooms::UserRoomFinder>>,
+    /// The domains of the pubsub service.
+    pub pubsub_domains: DomainSet,
     /// Compares the running settings with the file.
     pub settings: Option<Arc<dyn SettingsComparer>>,
 }
@@ -139,6 +143,8 @@ impl AdminServices {
             node: None,
             cluster: None,
             rooms: None,
+            user_rooms: None,
+            pubsub_domains: DomainSet::default(),
             settings: None,
         }
     }

@@ -23,6 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::error::{AdminError, AdminResult};
+use crate::sender_queue::SenderQueues;
 use crate::services::AdminServices;
 
 /// How long a stanza may take to be stored or answered.
@@ -81,6 +82,10 @@ impl AdminServices {
         mut stanzas: Vec<Stanza>,
     ) -> AdminResult<Vec<Stanza>> {
         let homes = &*self.node()?.homes;
+        self.host(account.domain())?;
+        let _turn = SenderQueues::of(&self.node()?.metrics)
+            .turn(account)
+            .await?;
         let credit = self.admit(account.domain()).await?;
         self.check_account(account).await?;
         let needs_ping = !stanzas.last().is_some_and(Stanza::is_request);

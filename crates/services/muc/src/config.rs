@@ -26,6 +26,8 @@ pub struct MucConfig {
     /// Days to keep the archived messages of rooms; 0 keeps them forever. With PostgreSQL, a partition of the archive
     /// is dropped only when the messages of rooms have expired too.
     pub archive_max_age_days: u32,
+    /// Whether a deleted account's messages stay in the archives of rooms, with its JID. By default they are erased.
+    pub keep_messages_of_deleted_accounts: bool,
     /// The options with which a new room starts, each as `OPTION=VALUE`, such as `["persistentroom=1", "publicroom=0"]`.
     /// `rookery room options ROOM` lists them. A room's owner can change them.
     pub default_options: Vec<String>,
@@ -35,8 +37,11 @@ pub struct MucConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RoomCreationPolicy {
-    /// Any user with a local account.
+    /// The users of the host whose direct subdomain the service is. All hosts share any other domain, and also a domain
+    /// that is the only one in `domains`.
     #[default]
+    Host,
+    /// Any user with a local account.
     Accounts,
     /// Operators only.
     Nobody,
@@ -79,6 +84,7 @@ impl Default for MucConfig {
             max_affiliations: 20_000,
             messages_per_second: 0,
             archive_max_age_days: 0,
+            keep_messages_of_deleted_accounts: false,
             default_options: Vec::new(),
         }
     }

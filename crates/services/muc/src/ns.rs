@@ -48,3 +48,5 @@ pub(crate) const ARCHIVE_EXTENDED: &str = "urn:xmpp:mam:2#extended";
 pub(crate) const CHANNEL_SEARCH: &str = "urn:xmpp:channel-search:0:search";
 /// The forerunner of XEP-0433, which Gajim uses.
 pub(crate) const LEGACY_CHANNEL_SEARCH: &str = "https://xmlns.zombofant.net/muclumbus/search/1.0";
+/// The namespace of the element with which the server marks a message that it posts for a user.
+pub(crate) const POST: &str = "urn:rookery:muc:post";

@@ -10,21 +10,18 @@ use rookery_homes::{
     ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture, StoredServiceState,
 };
 use rookery_pubsub::{
-    EmptyPepOwnerRoster, NODES, NodeCreationPolicy, OWNER, PUBSUB, ParsedPubsubOwnerRequest,
-    ParsedPubsubRequest, PubsubAction, PubsubChangeResult, PubsubItemQuery, PubsubLimits,
-    PubsubNodeChange, PubsubNodeMap, PubsubNotification, PubsubRequestProcessor, PubsubRequester,
-    PubsubServiceKind,
+    EmptyPepOwnerRoster, NODES, OWNER, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest,
+    PubsubAction, PubsubChangeResult, PubsubItemQuery, PubsubNodeChange, PubsubNodeMap,
+    PubsubNotification, PubsubRequestProcessor, PubsubRequester, PubsubServiceKind,
 };
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::records::{self, QuotaLimitedRecordStore};
-use rookery_storage::{AccountRecordWrite, FencedStoreWriter, StoreError, removal};
+use rookery_storage::{FencedStoreWriter, StoreError, removal};
 use rookery_xml::Element;
 
+use crate::removal::AccountErasure;
 use crate::{MAX_BYTES, PubsubSharedState};
-
-/// Maximum number of affiliations, and of subscriptions, per pubsub node.
-const MAX_ADDRESSES: usize = 100_000;
 
 /// The loaded state of a pubsub domain that this cluster node is responsible for.
 pub(crate) struct LoadedPubsubDomain {
@@ -45,8 +42,8 @@ pub(crate) enum PubsubDomainAction {
     Answer(Result<(Option<Element>, Vec<PubsubNotification>), StanzaError>),
     Read(Box<PubsubItemQuery>),
     Change(Box<PubsubNodeChange>),
-    /// Store these writes, which remove the affiliations and subscriptions of deleted accounts.
-    RemoveAccounts(Vec<AccountRecordWrite>),
+    /// Erase the items, affiliations and subscriptions of these deleted accounts.
+    RemoveAccounts(Vec<BareJid>),
 }
 
 /// The result of a store operation for a pubsub request.
@@ -55,7 +52,7 @@ pub(crate) enum PubsubStoreResult {
     Changed(PubsubChangeResult),
     /// The request was refused without a store failure, and nothing changed.
     Refused(StanzaError),
-    AccountsRemoved,
+    AccountsRemoved(AccountErasure),
 }
 
 // === impl PubsubDomainAction ===
@@ -150,36 +147,36 @@ impl LoadedPubsubDomain {
         self.count += 1;
         let now = self.shared.clock.unix_millis();
         let fresh = format!("{now:x}-{:x}", self.count);
-        let config = self.shared.config.get();
-        let creates = config.create == NodeCreationPolicy::Accounts;
         let requester = PubsubRequester {
             jid: from,
             is_account: from.as_str() == self.handle.entity().as_str(),
-            may_create: creates && self.shared.hosts.contains(from.domain()),
+            may_create: self.shared.may_create(from, self.handle.entity().domain()),
         };
         let service = PubsubRequestProcessor {
             address: self.handle.entity(),
             profile: PubsubServiceKind::Shared,
             nodes: &self.nodes,
             contacts: &EmptyPepOwnerRoster,
-            limits: &PubsubLimits {
-                items: config.max_items,
-                item_bytes: config.max_item_bytes,
-                nodes: config.max_nodes,
-                affiliates_or_subscribers: MAX_ADDRESSES,
-            },
+            limits: &self.shared.limits(),
             now,
             id_prefix: &fresh,
         };
         decide(service, &requester)
     }
 
-    /// Removes a deleted account from all pubsub nodes, so that a new account with the same JID inherits nothing.
-    fn remove_account(&mut self, account: &BareJid) -> Vec<AccountRecordWrite> {
-        let mut writes = self.nodes.remove_account(account);
-        let (kind, name) = (removal::REMOVED_CONTACT_KIND, account.to_string());
-        writes.push(AccountRecordWrite::Remove { kind, name });
-        writes
+    fn remove_accounts(&self, accounts: Vec<BareJid>) -> StoreFuture<PubsubStoreResult> {
+        let mut erasure = AccountErasure {
+            shared: Arc::clone(&self.shared),
+            handle: self.handle.clone(),
+            nodes: self.nodes.clone(),
+            notices: Vec::new(),
+        };
+        Box::pin(async move {
+            for account in &accounts {
+                erasure.erase(account).await?;
+            }
+            Ok(PubsubStoreResult::AccountsRemoved(erasure))
+        })
     }
 
     fn change(&self, change: PubsubNodeChange) -> StoreFuture<PubsubStoreResult> {
@@ -217,12 +214,11 @@ impl ServiceStateMachine for LoadedPubsubDomain {
         opened: StoredServiceState,
     ) -> StoreFuture<(Self, Vec<PubsubDomainAction>)> {
         let open = || {
-            let stopped = || StoreError::Unavailable("the node is not running".to_owned());
-            let records = shared.running.get().ok_or_else(stopped)?.records.clone();
+            let records = shared.running()?.records.clone();
             let is_stored = opened.state.is_some();
             let data = opened.state.unwrap_or_default().data.into_iter();
             let (nodes, removed): (Vec<_>, Vec<_>) = data.partition(|it| it.kind == NODES);
-            let mut domain = Self {
+            let domain = Self {
                 nodes: PubsubNodeMap::read(&nodes)?,
                 shared,
                 handle: opened.handle,
@@ -230,13 +226,13 @@ impl ServiceStateMachine for LoadedPubsubDomain {
                 is_stored,
                 count: 0,
             };
-            // Remove the affiliations and subscriptions of accounts that were deleted while this domain was not
-            // loaded.
+            // Erase the accounts that were deleted while this domain was not loaded.
             let removed = removed
                 .iter()
                 .filter_map(|it| BareJid::parse(&it.name).ok());
-            let writes: Vec<_> = removed.flat_map(|it| domain.remove_account(&it)).collect();
-            let steps = (!writes.is_empty()).then_some(PubsubDomainAction::RemoveAccounts(writes));
+            let removed: Vec<_> = removed.collect();
+            let steps =
+                (!removed.is_empty()).then_some(PubsubDomainAction::RemoveAccounts(removed));
             Ok((domain, steps.into_iter().collect()))
         };
         ready(open()).boxed()
@@ -247,7 +243,7 @@ impl ServiceStateMachine for LoadedPubsubDomain {
             return PubsubDomainAction::Answer(Err(Condition::BadRequest.into()));
         };
         if let Some(account) = removed_account(&arrived.stanza, from) {
-            return PubsubDomainAction::RemoveAccounts(self.remove_account(&account));
+            return PubsubDomainAction::RemoveAccounts(vec![account]);
         }
         match self.evaluate_stanza(&arrived.stanza, from) {
             Ok(PubsubAction::Answer(payload)) => {
@@ -272,7 +268,7 @@ impl ServiceStateMachine for LoadedPubsubDomain {
     /// Performs the store read or write that a pubsub request needs. `steps` holds at most one such request, because
     /// the actor ends a batch of requests at the first one that needs the store.
     fn write(&mut self, steps: Vec<&mut PubsubDomainAction>) -> StoreFuture<PubsubStoreResult> {
-        let (handle, records) = (self.handle.clone(), self.records.clone());
+        let records = self.records.clone();
         match steps
             .into_iter()
             .next()
@@ -283,12 +279,9 @@ impl ServiceStateMachine for LoadedPubsubDomain {
                 let read = reading.perform(&records).await;
                 Ok(read.map_or_else(PubsubStoreResult::Refused, PubsubStoreResult::Read))
             }),
-            Some(PubsubDomainAction::RemoveAccounts(writes)) => Box::pin(async move {
-                let written = handle.update(writes, u64::MAX).await;
-                written.map(|_| PubsubStoreResult::AccountsRemoved)
-            }),
+            Some(PubsubDomainAction::RemoveAccounts(accounts)) => self.remove_accounts(accounts),
             Some(PubsubDomainAction::Answer(_)) | None => {
-                ready(Ok(PubsubStoreResult::AccountsRemoved)).boxed()
+                ready(Ok(PubsubStoreResult::Read(None))).boxed()
             }
         }
     }
@@ -302,7 +295,10 @@ impl ServiceStateMachine for LoadedPubsubDomain {
                 Ok((changed.answer, changed.notices))
             }
             PubsubStoreResult::Refused(error) => Err(error),
-            PubsubStoreResult::AccountsRemoved => return,
+            PubsubStoreResult::AccountsRemoved(erasure) => {
+                self.nodes = erasure.nodes;
+                Ok((None, erasure.notices))
+            }
         };
         if let Some(step) = steps.into_iter().next() {
             *step = PubsubDomainAction::Answer(answer);
@@ -315,8 +311,19 @@ impl ServiceStateMachine for LoadedPubsubDomain {
         cause: Option<&ServiceStanza>,
         output: &mut ServiceOutput<Self>,
     ) {
-        if let (PubsubDomainAction::Answer(answer), Some(cause)) = (step, cause) {
-            reply(&self.shared, cause, answer, output);
+        match (step, cause) {
+            (PubsubDomainAction::Answer(answer), Some(cause)) => {
+                reply(&self.shared, cause, answer, output)
+            }
+            (PubsubDomainAction::Answer(Ok((_, notices))), None) => {
+                output
+                    .stanzas
+                    .extend(notices.into_iter().map(|it| RoutedStanzas {
+                        content: RoutedPayload::Many(it.stanza, it.to),
+                        permit: None,
+                    }));
+            }
+            _ => {}
         }
     }
 

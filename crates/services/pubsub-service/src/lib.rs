@@ -2,6 +2,7 @@
 //! handles all requests to that domain in order.
 
 mod domain;
+mod removal;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -10,17 +11,21 @@ use futures_util::future::BoxFuture;
 use rookery_delivery::{
     DomainService, RejectedStanza, ResponsibleClusterNode, ServiceStanza, UnreachableReason,
 };
-use rookery_homes::{ServiceActorDeps, ServiceActors};
+use rookery_homes::{ServiceActorDeps, ServiceActors, is_service_of};
 use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings};
-use rookery_pubsub::PubsubConfig;
+use rookery_pubsub::{NodeCreationPolicy, PubsubConfig, PubsubLimits};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::records::QuotaLimitedRecordStore;
+use rookery_storage::{AccountDataStore, StoreError};
 use rookery_telemetry::{Counter, MetricRegistry};
 
 use domain::LoadedPubsubDomain;
 
 /// Maximum total size of the data that one pubsub domain may store, in bytes.
 const MAX_BYTES: u64 = 16 << 30;
+
+/// Maximum number of affiliations, and of subscriptions, per pubsub node.
+const MAX_ADDRESSES: usize = 100_000;
 
 /// The settings and dependencies of the pubsub service that are available at start-up.
 #[derive(Debug)]
@@ -54,8 +59,43 @@ struct PubsubSharedState {
 }
 
 struct RunningPubsubService {
+    store: Arc<dyn AccountDataStore>,
     records: QuotaLimitedRecordStore,
     homes: Arc<ServiceActors<LoadedPubsubDomain>>,
+}
+
+// === impl PubsubSharedState ===
+
+impl PubsubSharedState {
+    fn running(&self) -> Result<&RunningPubsubService, StoreError> {
+        let stopped = || StoreError::Unavailable("the node is not running".to_owned());
+        self.running.get().ok_or_else(stopped)
+    }
+
+    fn limits(&self) -> PubsubLimits {
+        let config = self.config.get();
+        PubsubLimits {
+            items: config.max_items,
+            item_bytes: config.max_item_bytes,
+            nodes: config.max_nodes,
+            affiliates_or_subscribers: MAX_ADDRESSES,
+        }
+    }
+
+    /// Whether the user may create a node at the domain `service`.
+    fn may_create(&self, user: &Jid, service: &str) -> bool {
+        let config = self.config.get();
+        match config.create {
+            NodeCreationPolicy::Host => is_service_of(
+                service,
+                user.domain(),
+                &self.hosts,
+                config.domains.as_deref(),
+            ),
+            NodeCreationPolicy::Accounts => self.hosts.contains(user.domain()),
+            NodeCreationPolicy::Nobody => false,
+        }
+    }
 }
 
 // === impl PubsubService ===
@@ -93,6 +133,7 @@ impl PubsubService {
     /// Starts to accept stanzas.
     pub fn open(&self, environment: ServiceActorDeps) {
         self.shared.running.get_or_init(|| RunningPubsubService {
+            store: Arc::clone(&environment.entities.store),
             records: QuotaLimitedRecordStore::new(
                 Arc::clone(&environment.entities.store),
                 MAX_BYTES,

@@ -26,8 +26,11 @@ pub struct PubsubConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeCreationPolicy {
-    /// Any user with a local account.
+    /// The users of the host whose direct subdomain the service is. All hosts share any other domain, and also a domain
+    /// that is the only one in `domains`.
     #[default]
+    Host,
+    /// Any user with a local account.
     Accounts,
     /// No user may create pubsub nodes.
     Nobody,

@@ -96,7 +96,7 @@ impl PubsubNode {
     }
 
     /// The affiliation of a JID.
-    pub(crate) fn affiliation(&self, jid: &Jid) -> Option<PubsubAffiliation> {
+    pub fn affiliation(&self, jid: &Jid) -> Option<PubsubAffiliation> {
         let mut all = self.affiliations.iter();
         let found = all.find(|(other, _)| other.as_str() == jid.bare_str());
         found.map(|(_, affiliation)| *affiliation)
@@ -105,6 +105,12 @@ impl PubsubNode {
     /// The subscription of an address.
     pub(crate) fn subscription(&self, jid: &Jid) -> Option<&PubsubSubscription> {
         self.subscriptions.iter().find(|it| it.jid == *jid)
+    }
+
+    /// The addresses of an account that have a subscription, approved or not.
+    pub fn subscribers_of(&self, account: &BareJid) -> Vec<&Jid> {
+        let all = self.subscriptions.iter().map(|it| &it.jid);
+        all.filter(|it| it.bare_str() == account.as_str()).collect()
     }
 
     /// Whether any JID of the same account has an approved subscription.
@@ -122,18 +128,24 @@ impl PubsubNode {
                 .any(|it| it.jid.bare_str() == account.as_str())
     }
 
-    /// Removes an account's affiliation and subscriptions.
+    /// Removes an account's affiliation and subscriptions. A ban stays, or registering the name again would lift it.
     pub(crate) fn remove_account(&mut self, account: &BareJid) {
-        self.affiliations.retain(|(jid, _)| jid != account);
+        self.affiliations
+            .retain(|(jid, it)| jid != account || *it == PubsubAffiliation::Outcast);
         self.subscriptions
             .retain(|it| it.jid.bare_str() != account.as_str());
     }
 
-    /// All accounts with an affiliation or a subscription.
+    /// All accounts with an affiliation or a subscription, and a shared node's creator and last publisher.
     pub(crate) fn referenced_accounts(&self) -> BTreeSet<BareJid> {
         let subscribers = self.subscriptions.iter().map(|it| it.jid.bare());
         let others = self.affiliations.iter().map(|(jid, _)| jid.clone());
-        subscribers.chain(others).collect()
+        let mut accounts: BTreeSet<_> = subscribers.chain(others).collect();
+        if self.configuration.profile() == PubsubServiceKind::Shared {
+            accounts.insert(self.creator.clone());
+            accounts.extend(self.last.as_ref().map(|it| it.publisher.clone()));
+        }
+        accounts
     }
 
     /// The accounts with the `owner` affiliation.

@@ -8,6 +8,8 @@
 //!
 //! U+001F is not allowed in XML, so it cannot occur in a name.
 
+use std::collections::BTreeSet;
+
 use prost::Message;
 use rookery_stanza::BareJid;
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
@@ -87,6 +89,26 @@ pub(crate) fn put_node(name: &str, node: &PubsubNode) -> AccountRecordWrite {
         terms: node
             .referenced_accounts()
             .iter()
+            .map(removal::account_search_term)
+            .collect(),
+    }
+}
+
+/// Builds the write that stores the index of a node at `address`. On a service, the record can be found by the items'
+/// publishers.
+pub(crate) fn put_index(
+    address: &BareJid,
+    name: &str,
+    index: &PubsubItemIndex,
+) -> AccountRecordWrite {
+    let entries = index.entries.iter().filter(|_| address.local().is_none());
+    let publishers: BTreeSet<_> = entries.map(|it| &it.publisher).collect();
+    AccountRecordWrite::Put {
+        kind: INDEX,
+        name: name.to_owned(),
+        value: index.to_record(),
+        terms: publishers
+            .into_iter()
             .map(removal::account_search_term)
             .collect(),
     }

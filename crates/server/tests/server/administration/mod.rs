@@ -10,6 +10,8 @@ mod hosts;
 mod links;
 mod manual;
 mod messages;
+mod room_posts;
+mod service_data;
 mod sessions;
 mod users;
 

@@ -28,12 +28,24 @@ pub(super) struct FilePage {
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-struct File {
+pub(super) struct File {
     /// The file's token. Anyone can download the file from `/upload/TOKEN/ANY_NAME` on the HTTP listener.
     file: String,
     bytes: u64,
     uploaded: Timestamp,
     expires: Option<Timestamp>,
+}
+
+impl From<rookery_files::UploadedFile> for File {
+    fn from(file: rookery_files::UploadedFile) -> Self {
+        let time = |seconds: u64| Timestamp(seconds.saturating_mul(1000));
+        Self {
+            file: file.token,
+            bytes: file.bytes,
+            uploaded: time(file.uploaded),
+            expires: file.expires.map(time),
+        }
+    }
 }
 
 impl Operation for ListFiles {
@@ -48,13 +60,7 @@ impl Operation for ListFiles {
         files.retain(|it| self.after.as_ref().is_none_or(|after| it.token > *after));
         files.sort_by(|one, other| one.token.cmp(&other.token));
         let next = cut_page(&mut files, self.limit.count(), |it| it.token.clone());
-        let time = |seconds: u64| Timestamp(seconds.saturating_mul(1000));
-        let files = files.into_iter().map(|it| File {
-            file: it.token,
-            bytes: it.bytes,
-            uploaded: time(it.uploaded),
-            expires: it.expires.map(time),
-        });
+        let files = files.into_iter().map(File::from);
         Ok(FilePage {
             files: files.collect(),
             next,

@@ -10,6 +10,8 @@ use crate::user_session::{check_no_error, random_id};
 ///
 /// An account's message is archived and copied to its clients like any other. The answer comes when the message is
 /// stored, or queued for another server. A host's message is not confirmed, and errors are not reported.
+///
+/// A message to a room of this server is posted as by `post_to_room`; a host's is from the room itself.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SendMessage {
@@ -17,10 +19,12 @@ pub(super) struct SendMessage {
     from: BareAddress,
     /// The recipient's JID.
     to: AnyAddress,
-    /// The text of the message.
+    /// The text of the message. It may be empty if there is a payload.
     body: String,
     /// The subject of the message.
     subject: Option<String>,
+    /// XML elements to add to the message.
+    payload: Option<String>,
 }
 
 /// A stanza was sent.
@@ -41,12 +45,25 @@ impl Operation for SendMessage {
         .message("sent to {to} with the id {id}");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Sent> {
-        let message = message(MessageType::Chat, &self.body, self.subject.as_deref())?;
+        let is_room = self.to.0.is_bare() && has_rooms(cx, self.to.0.domain());
+        let kind = if is_room {
+            MessageType::Groupchat
+        } else {
+            MessageType::Chat
+        };
+        let message = message_with_payload(
+            kind,
+            &self.body,
+            self.subject.as_deref(),
+            self.payload.as_deref(),
+        )?;
         send(cx, &self.from.0, message.with_to(self.to.0)).await
     }
 }
 
 /// Send any stanza as an account, or a message or presence as a host.
+///
+/// A groupchat message to a room of this server is posted as by `post_to_room`.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SendStanza {
@@ -63,12 +80,7 @@ impl Operation for SendStanza {
         .command("message", "stanza");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Sent> {
-        let (namespaces, xml) = (
-            StreamNamespaces::with_default(ns::CLIENT),
-            self.xml.trim().to_owned(),
-        );
-        let stanza = Stanza::parse(xml.into(), &namespaces, &XmlLimits::default());
-        let stanza = stanza.map_err(|error| AdminError::invalid("xml", error))?;
+        let stanza = parse("xml", self.xml.trim().to_owned())?;
         if stanza.to.is_none() && !stanza.is_request() {
             return Err(AdminError::invalid("xml", "needs the attribute `to`"));
         }
@@ -79,25 +91,111 @@ impl Operation for SendStanza {
     }
 }
 
+fn parse(field: &str, xml: String) -> AdminResult<Stanza> {
+    let namespaces = StreamNamespaces::with_default(ns::CLIENT);
+    let stanza = Stanza::parse(xml.into(), &namespaces, &XmlLimits::default());
+    stanza.map_err(|error| AdminError::invalid(field, error))
+}
+
+/// Parses a sequence of elements.
+fn parse_payload(xml: &str) -> AdminResult<Vec<Element>> {
+    let invalid = |problem: String| AdminError::invalid("payload", problem);
+    let wrapper = Element::parse_str(&format!("<payload xmlns='{}'>{xml}</payload>", ns::CLIENT));
+    let wrapper = wrapper.map_err(|error| invalid(error.to_string()))?;
+    if !wrapper.text().trim().is_empty() {
+        return Err(invalid(
+            "must be XML elements, with no text between them".to_owned(),
+        ));
+    }
+    Ok(wrapper.into_children().collect())
+}
+
 /// Builds a message with a random id.
 pub(crate) fn message(kind: MessageType, body: &str, subject: Option<&str>) -> AdminResult<Stanza> {
+    message_with_payload(kind, body, subject, None)
+}
+
+/// Builds a message with a random id and the XML elements in `payload`.
+pub(super) fn message_with_payload(
+    kind: MessageType,
+    body: &str,
+    subject: Option<&str>,
+    payload: Option<&str>,
+) -> AdminResult<Stanza> {
+    let payload = payload.map(parse_payload).transpose()?.unwrap_or_default();
+    if body.is_empty() && payload.is_empty() {
+        return Err(AdminError::invalid("body", "must not be empty"));
+    }
     let text = |name, text| Element::new(name, ns::CLIENT).with_text(text);
-    let mut message = Stanza::message(kind).with_id(format!("{:016x}", random_id()?));
+    let mut message = Stanza::message(kind).with_id(message_id()?);
     if let Some(subject) = subject {
         message.append(text("subject", subject));
     }
-    message.append(text("body", body));
-    let limit = XmlLimits::default().max_stanza_bytes;
-    if body.is_empty() || message.size() > limit {
-        return Err(AdminError::invalid(
-            "body",
-            format!("must not be empty, and must fit a stanza of {limit} bytes"),
-        ));
+    if !body.is_empty() {
+        message.append(text("body", body));
     }
-    Ok(message)
+    check_size("body", &message)?;
+    let message = payload.into_iter().fold(message, Stanza::with_payload);
+    check_size("payload", &message).map(|()| message)
+}
+
+pub(super) fn message_id() -> AdminResult<String> {
+    Ok(format!("{:016x}", random_id()?))
+}
+
+/// Fails if `field` has made the message larger than a stanza may be.
+pub(super) fn check_size(field: &str, message: &Stanza) -> AdminResult<()> {
+    let limit = XmlLimits::default().max_stanza_bytes;
+    let fits = (message.size() <= limit).then_some(());
+    fits.ok_or_else(|| AdminError::invalid(field, format!("must fit a stanza of {limit} bytes")))
+}
+
+fn has_rooms(cx: &OperationContext<'_>, domain: &str) -> bool {
+    cx.rooms().is_ok_and(|rooms| rooms.serves(domain))
+}
+
+/// Posts a groupchat message to a room of this server. A host's message is from the room itself.
+pub(super) async fn post(
+    cx: &OperationContext<'_>,
+    from: &BareJid,
+    nick: Option<String>,
+    room: &BareJid,
+    message: Stanza,
+) -> AdminResult<()> {
+    cx.check_host(from.as_str())?;
+    if from.local().is_none() {
+        cx.host(from.as_str())?;
+        cx.check_host(room.as_str())?;
+        return cx.rooms()?.post(room, message).await;
+    }
+    let message = cx.rooms()?.mark_post(room, message, from, nick).await?;
+    check_no_error(&cx.send_as(from, vec![message]).await?)
 }
 
 async fn send(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> AdminResult<Sent> {
+    let room = stanza.to.clone().filter(|to| has_rooms(cx, to.domain()));
+    match (room, stanza.kind) {
+        (Some(room), StanzaType::Message(MessageType::Groupchat)) if room.is_bare() => {
+            let id = stanza
+                .id
+                .as_deref()
+                .map_or_else(message_id, |id| Ok(id.to_owned()))?;
+            post(cx, from, None, &room.bare(), stanza.with_id(id.clone())).await?;
+            Ok(Sent {
+                id,
+                replies: Vec::new(),
+            })
+        }
+        // The room's error would go unnoticed.
+        (Some(_), StanzaType::Message(_)) if from.local().is_none() => Err(AdminError::invalid(
+            "from",
+            "a host can send a room only groupchat messages, and none to an occupant",
+        )),
+        _ => route(cx, from, stanza).await,
+    }
+}
+
+async fn route(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> AdminResult<Sent> {
     let id = stanza.id.as_deref().unwrap_or_default().to_owned();
     if from.local().is_none() {
         let host = cx.host(from.as_str())?;

@@ -5,6 +5,7 @@ mod bans;
 mod blocking;
 mod cluster;
 mod export;
+mod export_services;
 mod failed_logins;
 mod files;
 mod host_details;
@@ -89,6 +90,7 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<motd::ShowMotd>(),
     AnyOperation::of::<motd::DeleteMotd>(),
     AnyOperation::of::<ListRooms>(),
+    AnyOperation::of::<rooms::ListUserRooms>(),
     AnyOperation::of::<ShowRoom>(),
     AnyOperation::of::<CreateRoom>(),
     AnyOperation::of::<rooms::DestroyRoom>(),
@@ -98,8 +100,10 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<rooms::PostToRoom>(),
     AnyOperation::of::<room_options::ListRoomOptions>(),
     AnyOperation::of::<room_options::ConfigureRoom>(),
+    AnyOperation::of::<export_services::ExportRoom>(),
     AnyOperation::of::<pubsub::ListPubsubNodes>(),
     AnyOperation::of::<pubsub::DeletePubsubNode>(),
+    AnyOperation::of::<export_services::ExportPubsub>(),
     AnyOperation::of::<ListHosts>(),
     AnyOperation::of::<host_details::SearchHosts>(),
     AnyOperation::of::<host_details::ShowHost>(),

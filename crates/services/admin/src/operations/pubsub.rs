@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use rookery_pubsub::{NODES, OWNER, PubsubNode};
-use rookery_stanza::{IqType, Stanza};
+use rookery_stanza::{BareJid, IqType, Stanza};
+use rookery_storage::StoredEntityKind;
 use rookery_storage::record::VersionedRecord as _;
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
@@ -54,9 +55,7 @@ impl Operation for ListPubsubNodes {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<PubsubNodes> {
         let jid = self.jid.0;
-        if jid.local().is_some() {
-            cx.check_account(&jid).await?;
-        }
+        check_has_nodes(cx, &jid).await?;
         let mut records = cx.data.store.read_data(&jid, NODES, None).await?;
         records.retain(|it| Some(&it.name) > self.after.as_ref());
         let next = cut_page(&mut records, self.limit.count(), |it| it.name.clone());
@@ -95,6 +94,7 @@ impl Operation for DeletePubsubNode {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         let (jid, router) = (self.jid.0, cx.router()?);
+        check_has_nodes(cx, &jid).await?;
         let stored = || cx.data.store.read_data(&jid, NODES, Some(&self.node));
         if stored().await?.is_empty() {
             return Err(AdminError::refused("there is no such pubsub node"));
@@ -105,6 +105,11 @@ impl Operation for DeletePubsubNode {
         if jid.local().is_some() {
             cx.ask_as(&jid, IqType::Set, payload).await?;
             return Ok(Done {});
+        }
+        if !cx.pubsub_domains.contains(jid.as_str()) {
+            return Err(AdminError::refused(format!(
+                "{jid} is no longer served: add its host again, or erase the host"
+            )));
         }
         // A service's own JID owns all of its nodes. The response goes to the service, which ignores it.
         let request = Stanza::iq(IqType::Set, "operator").with_payload(payload);
@@ -121,4 +126,16 @@ impl Operation for DeletePubsubNode {
             AdminError::failed("the service did not delete the node in time; it may still do so")
         })?
     }
+}
+
+/// Fails unless the address is an account or a pubsub service, which may be that of a removed host.
+pub(super) async fn check_has_nodes(cx: &OperationContext<'_>, jid: &BareJid) -> AdminResult<()> {
+    if jid.local().is_some() {
+        return cx.check_account(jid).await;
+    }
+    let is_service = cx.pubsub_domains.contains(jid.as_str())
+        || cx.data.store.entity(jid).await? == Some(StoredEntityKind::PubSub);
+    is_service
+        .then_some(())
+        .ok_or_else(|| AdminError::refused(format!("{jid} is not a pubsub service")))
 }

@@ -2,15 +2,16 @@
 
 use rookery_stanza::{BareJid, MessageType};
 
-use super::messages::message;
+use super::messages::{message_with_payload, post};
 use super::prelude::*;
-use crate::rooms::{MAX_ROOMS_PER_PAGE, Room};
+use crate::rooms::{MAX_ROOMS_PER_PAGE, Room, UserRoom};
+use crate::values::DomainName;
 
 /// List rooms in order, at most 512.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListRooms {
-    /// Only the rooms at the direct subdomains of this host.
+    /// Only the rooms at the direct subdomains of this host, which may have been removed.
     pub host: Option<String>,
     /// Start after this room.
     pub after: Option<String>,
@@ -33,17 +34,72 @@ impl Operation for ListRooms {
         .command("room", "list");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<RoomPage> {
-        let host = self.host.map(|host| cx.host(&host)).transpose()?;
+        let host = self.host.map(DomainName::try_from).transpose();
+        let host = host
+            .map_err(|problem| AdminError::invalid("host", problem))?
+            .map(|it| it.0);
         let rooms = cx
             .rooms()?
-            .list(host.as_ref().map(BareJid::domain), self.after.as_deref())
+            .list(host.as_deref(), self.after.as_deref())
             .await?;
+        if let Some(host) = host.filter(|_| rooms.is_empty() && self.after.is_none()) {
+            cx.host(&host)?;
+        }
         let next = rooms
             .last()
             .filter(|_| rooms.len() == MAX_ROOMS_PER_PAGE)
             .cloned();
         Ok(RoomPage { rooms, next })
     }
+}
+
+/// List the rooms that an account is affiliated with, has joined, or has written to.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListUserRooms {
+    /// The account's JID.
+    jid: BareAddress,
+    /// Start after this room.
+    after: Option<String>,
+    /// The maximum number of rooms.
+    #[serde(default)]
+    limit: PageLimit,
+}
+
+/// A page of an account's rooms.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct UserRoomPage {
+    /// The rooms, in order. A token for one host gets only that host's.
+    rooms: Vec<UserRoom>,
+    /// The value of `after` for the next page; absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+}
+
+impl Operation for ListUserRooms {
+    type Answer = UserRoomPage;
+    const SPEC: OperationSpec = OperationSpec::read("list_user_rooms", "rooms", VIEWERS)
+        .host_field("jid")
+        .command("user", "rooms");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<UserRoomPage> {
+        cx.check_account(&self.jid.0).await?;
+        let mut rooms = rooms_of(cx, &self.jid.0).await?;
+        rooms.retain(|it| Some(&it.jid) > self.after.as_ref() && cx.check_host(&it.jid).is_ok());
+        let next = cut_page(&mut rooms, self.limit.count(), |it| it.jid.clone());
+        Ok(UserRoomPage { rooms, next })
+    }
+}
+
+/// All rooms of an account, sorted by JID.
+pub(super) async fn rooms_of(
+    cx: &OperationContext<'_>,
+    account: &BareJid,
+) -> AdminResult<Vec<UserRoom>> {
+    let finder = cx.user_rooms.as_ref().ok_or(AdminError::NoServer)?;
+    let mut rooms = finder.rooms_of(account).await?;
+    rooms.sort_by(|one, other| one.jid.cmp(&other.jid));
+    Ok(rooms)
 }
 
 /// Show a room with its occupants and affiliations.
@@ -195,14 +251,20 @@ impl Operation for KickOccupant {
     }
 }
 
-/// Post a message from the room itself. The answer comes when it is archived.
+/// Post a message as a user, or from the room itself. The answer comes when it is archived.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PostToRoom {
     /// The room's JID.
     jid: BareAddress,
-    /// The text of the message.
+    /// The text of the message. It may be empty if there is a payload.
     body: String,
+    /// The account that posts. It need not be in the room, but must be allowed to speak there.
+    from: Option<BareAddress>,
+    /// The account's nickname. By default the one that it uses or has reserved in the room, or else its user name.
+    nick: Option<String>,
+    /// XML elements to add to the message.
+    payload: Option<String>,
 }
 
 impl Operation for PostToRoom {
@@ -213,8 +275,19 @@ impl Operation for PostToRoom {
         .message("posted to {jid}");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
-        let message = message(MessageType::Groupchat, &self.body, None)?;
-        cx.rooms()?.post(&self.jid.0, message).await?;
+        let message = message_with_payload(
+            MessageType::Groupchat,
+            &self.body,
+            None,
+            self.payload.as_deref(),
+        )?;
+        if self.nick.is_some() && self.from.as_ref().is_none_or(|it| it.0.local().is_none()) {
+            return Err(AdminError::invalid("nick", "needs an account in `from`"));
+        }
+        match self.from {
+            Some(from) => post(cx, &from.0, self.nick, &self.jid.0, message).await?,
+            None => cx.rooms()?.post(&self.jid.0, message).await?,
+        }
         Ok(Done {})
     }
 }

@@ -39,8 +39,10 @@ impl LoadedRoom {
         if stanza.kind == StanzaType::Message(MessageType::Groupchat)
             && step.effects.iter().any(is_broadcast)
         {
+            let mut stanza = stanza.clone();
+            stanza.retain(|child| child.namespace() != crate::ns::POST);
             step.changes.push(RoomChange::Message(ReportedMessage {
-                stanza: stanza.clone(),
+                stanza,
                 row: None,
                 ingress,
             }));

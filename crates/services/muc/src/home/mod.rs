@@ -16,8 +16,8 @@ use rookery_storage::AccountRecordWrite;
 
 use crate::progress::{RoomDeliveryProgress, RoomInFlight};
 use crate::room::{
-    HistoryMessage, MessageErasureRequest, MessageRetraction, ModerationRequest, Room,
-    RoomArchiveEntry, RoomEffect, RoomInputOutcome,
+    DeletedAuthor, HistoryMessage, MessageErasureRequest, MessageRetraction, ModerationRequest,
+    Room, RoomArchiveEntry, RoomEffect, RoomInputOutcome,
 };
 
 /// Maximum lead of a room's stanza timestamps over the clock, in milliseconds. A burst of stanzas causes such a lead,
@@ -114,6 +114,7 @@ pub(crate) enum RoomActionAfterWrite {
     Archive(Stanza, bool),
     Moderate(MessageRetraction, Box<ModerationRequest>),
     Erase(Box<MessageErasureRequest>),
+    EraseDeleted(DeletedAuthor),
     CheckSession(Jid),
 }
 
@@ -207,7 +208,9 @@ impl LoadedRoom {
             home.write_checkpoint(holder, &mut claim);
             claim.ends_batch = true;
         }
-        let forgotten = home.room.remove_deleted_accounts();
+        let forgotten = home
+            .room
+            .remove_deleted_accounts(newest.map_or(0, StoredMessageId::time));
         let mut steps = vec![claim, home.wrap_step(forgotten)];
         steps.extend(home.remove_lost_clients(gone));
         let entered = home.room.replay_joins(unsettled_after);
@@ -463,6 +466,10 @@ impl LoadedRoom {
                 out.push(RoomActionAfterWrite::Moderate(retraction, moderation));
             }
             RoomEffect::Erase(erasure) => out.push(RoomActionAfterWrite::Erase(erasure)),
+            RoomEffect::EraseDeleted(author) => {
+                self.room.remove_history_of(&author);
+                out.push(RoomActionAfterWrite::EraseDeleted(author));
+            }
             RoomEffect::CheckSession(client) => {
                 out.push(RoomActionAfterWrite::CheckSession(client));
             }

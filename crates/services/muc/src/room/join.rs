@@ -1,6 +1,7 @@
 //! XEP-0045 §7.2: joining a room.
 
 use rookery_stanza::{Condition, Jid, StanzaError, StanzaErrorType};
+use rookery_storage::removal;
 use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
@@ -180,7 +181,7 @@ impl Room {
     }
 
     /// The role on joining. In a moderated room, a role granted earlier by a moderator applies again (§5.1).
-    fn role_on_join(&self, account: &rookery_stanza::BareJid) -> Role {
+    pub(super) fn role_on_join(&self, account: &rookery_stanza::BareJid) -> Role {
         let is_moderated = self.settings.messaging.is_moderated;
         let usual = self.affiliations.of(account).initial_role(is_moderated);
         let given = self.affiliations.get(account).role;
@@ -313,9 +314,10 @@ pub(super) fn write_occupant(
     step: &mut RoomInputOutcome,
 ) {
     let record = OccupantRecord::of(occupant, client);
-    step.put(OccupantRecord::KIND, client.jid.as_str(), &record);
+    let terms = vec![removal::account_search_term(&occupant.account)];
+    step.put_with(OccupantRecord::KIND, client.jid.as_str(), &record, terms);
 }
 
-fn is_visible(c: char) -> bool {
+pub(super) fn is_visible(c: char) -> bool {
     !c.is_whitespace() && !c.is_control()
 }

@@ -12,6 +12,7 @@ use rookery_stanza::{
 use super::occupants::Occupant;
 use super::presence::{is_reserved_namespace, occupant_id, user};
 use super::step::{MessageRetraction, RoomArchiveEntry, RoomEffect, RoomInputOutcome};
+use super::subject::is_subject_change;
 use super::{IncomingRoomStanza, Room, StanzaHandlingResult, refuse};
 use crate::affiliation::Role;
 
@@ -44,27 +45,12 @@ impl Room {
             _ if self.is_locked && self.role(from) == Role::None => refuse(Condition::ItemNotFound),
             _ if to.is_full() => self.private_message(incoming, step),
             StanzaType::Message(MessageType::Groupchat) if self.is_operator(from) => {
-                self.post(stanza, from, step);
+                self.post(incoming, step);
                 Ok(())
             }
             StanzaType::Message(MessageType::Groupchat) => self.groupchat(stanza, from, now, step),
             _ => self.handle_room_message(stanza, from, step),
         }
-    }
-
-    /// Archives and broadcasts an operator's message, from the room's own JID.
-    fn post(&self, stanza: &Stanza, operator: &Jid, step: &mut RoomInputOutcome) {
-        let mut message = stanza.clone().with_from(self.jid.to_jid());
-        message.to = None;
-        step.append = Some(RoomArchiveEntry {
-            stanza: message.clone(),
-            with: operator.clone(),
-        });
-        step.effects.push(RoomEffect::Reflect {
-            stanza: message,
-            to: self.occupants.client_jids(),
-            is_history: true,
-        });
     }
 
     fn groupchat(
@@ -74,11 +60,8 @@ impl Room {
         now: u64,
         step: &mut RoomInputOutcome,
     ) -> StanzaHandlingResult {
-        let sender = self.occupant(from)?.clone();
-        let is_subject = stanza.has("subject", names::CLIENT)
-            && !stanza.has("body", names::CLIENT)
-            && !stanza.has("thread", names::CLIENT);
-        if is_subject {
+        let sender = self.sender_of(stanza, from)?;
+        if is_subject_change(stanza) {
             return self.change_subject(stanza, &sender, now, step);
         }
         if sender.role < Role::Participant {
@@ -128,6 +111,7 @@ impl Room {
         RoomArchiveEntry {
             stanza: message.clone().with_payload(user(item)),
             with: sender.address.clone(),
+            author: Some(sender.account.clone()),
         }
     }
 

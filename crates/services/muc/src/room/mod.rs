@@ -3,7 +3,7 @@
 //! Each concern has its own file:
 //!
 //! * `join`, `nickname`, `leaving`: occupancy; `presence`: its broadcasts;
-//! * `message`, `subject`, `private_message`, `history`: messages;
+//! * `message`, `subject`, `private_message`, `history`: messages; `posting`: those of the administration API;
 //! * `mentions`: notifications for absent members;
 //! * `invitation`, `voice`, `registration`: users' requests to a room and its moderators;
 //! * `roles`, `lists`, `configuration`: actions of moderators, admins and owners;
@@ -37,6 +37,7 @@ mod moderation;
 mod nickname;
 mod occupants;
 mod overload;
+mod posting;
 mod presence;
 mod private_message;
 pub(crate) mod record;
@@ -68,8 +69,9 @@ use crate::ns;
 use affiliations::RoomAffiliations;
 pub(crate) use history::HistoryMessage;
 use history::{DiscussionHistory, HistoryLimits};
-pub(crate) use moderation::is_sent_by;
+pub(crate) use moderation::{is_sent_by, tombstone};
 use occupants::{Occupant, Occupants};
+pub use removal::DeletedAuthor;
 pub use settings::RoomSettings;
 pub use step::{
     MessageErasureRequest, MessageRetraction, ModerationRequest, RoomArchiveEntry, RoomEffect,
@@ -113,8 +115,8 @@ pub struct Room {
     /// The time at which a user created the room by joining it, in unix milliseconds; 0 if unknown.
     /// Distinguishes the room from an earlier one of the same name.
     pub(crate) created: u64,
-    /// Deleted accounts whose affiliations and hats are still to be removed.
-    deleted_accounts: Vec<BareJid>,
+    /// The names of the stored removal records that are still to be applied.
+    removal_records: Vec<String>,
     rate_limiter: message::MessageRateLimiter,
     /// The room's delivery progress record: up to when its stanzas were delivered, and which node
     /// hosts the room. It may not have been written to the store yet.
@@ -157,7 +159,7 @@ impl Room {
             hats: hats::RoomHats::default(),
             is_new: true,
             created: 0,
-            deleted_accounts: Vec::new(),
+            removal_records: Vec::new(),
             rate_limiter: message::MessageRateLimiter::default(),
             checkpoint: record::RoomDeliveryProgressRecord::default(),
         }
@@ -236,6 +238,7 @@ impl Room {
         RoomOverview {
             name: self.settings.about.name.clone(),
             description: self.settings.about.description.clone(),
+            subject: self.subject_text(),
             settings: is.collect(),
             occupants: clients
                 .map(|(it, client)| (it.nick().to_owned(), client.jid.clone(), it.role))
@@ -318,7 +321,7 @@ impl Room {
                 Ok(())
             }
             PresenceType::Unsubscribed => {
-                self.account_removed(from, stanza, step);
+                self.account_removed(incoming, step);
                 Ok(())
             }
             // XEP-0045 §17.2: a room ignores other presence types.
@@ -394,6 +397,8 @@ pub struct RoomOverview {
     pub name: String,
     /// The room's description.
     pub description: String,
+    /// The room's subject.
+    pub subject: String,
     /// The names of the enabled settings, such as `public`.
     pub settings: Vec<&'static str>,
     /// The nickname, JID and role of each client in the room.

@@ -71,6 +71,7 @@ impl Room {
         step.append = Some(super::RoomArchiveEntry {
             stanza: moderation.notice.clone(),
             with: moderation.by,
+            author: None,
         });
         step.effects.push(RoomEffect::Reflect {
             stanza: moderation.notice,
@@ -141,7 +142,7 @@ fn legacy_notice(id: &str, moderated: &Element, reason: Option<&Element>) -> Ele
 }
 
 /// Builds the `<retracted/>` tombstone that replaces a message in the archive (XEP-0424 §4).
-pub(super) fn tombstone(id: &str, now: u64, moderated: Option<Element>) -> Element {
+pub(crate) fn tombstone(id: &str, now: u64, moderated: Option<Element>) -> Element {
     let retracted = RetractionTombstone {
         id: id.into(),
         by: None,

@@ -262,7 +262,10 @@ pub(crate) fn sanitized(mut presence: Stanza, room: &BareJid) -> Stanza {
 
 /// Whether only the room may add elements in this namespace.
 pub(crate) fn is_reserved_namespace(namespace: &str) -> bool {
-    matches!(namespace, ns::MUC | ns::USER | ns::OCCUPANT_ID | ns::HATS)
+    matches!(
+        namespace,
+        ns::MUC | ns::USER | ns::OCCUPANT_ID | ns::HATS | ns::POST
+    )
 }
 
 /// Builds a `<status/>` element with this MUC status code.

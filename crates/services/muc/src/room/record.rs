@@ -32,7 +32,11 @@ pub(crate) const KINDS: &[&str] = &[
 ];
 
 /// The kinds of room records that refer to accounts, and must be updated when an account is deleted.
-pub(crate) const LISTS: &[&str] = &[AffiliationRecord::KIND, HatRecord::KIND];
+pub(crate) const LISTS: &[&str] = &[AffiliationRecord::KIND, HatRecord::KIND, AUTHOR_KIND];
+
+/// The kind of the empty records that name the local accounts with messages in the room's archive. They are only
+/// searched, so a room does not load them.
+pub(crate) const AUTHOR_KIND: &str = "correspondent";
 
 /// Implements the storage `Record` trait for a protobuf message type.
 macro_rules! record {
@@ -203,9 +207,7 @@ impl Room {
                 RoomDeliveryProgressRecord::KIND => {
                     room.checkpoint = RoomDeliveryProgressRecord::from_record(&datum.value)?;
                 }
-                removal::REMOVED_CONTACT_KIND => room
-                    .deleted_accounts
-                    .push(BareJid::from_prepared(&datum.name)),
+                removal::REMOVED_CONTACT_KIND => room.removal_records.push(datum.name.clone()),
                 _ => {}
             }
         }
@@ -274,7 +276,7 @@ impl AffiliationRecord {
         }
     }
 
-    fn into_entry(self) -> AffiliationEntry {
+    pub(crate) fn into_entry(self) -> AffiliationEntry {
         AffiliationEntry {
             // Treat an unrecognised stored affiliation as a ban, so that it cannot grant access.
             affiliation: Affiliation::from_name(&self.affiliation).unwrap_or(Affiliation::Outcast),

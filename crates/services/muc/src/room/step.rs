@@ -1,11 +1,12 @@
 //! A room's response to one stanza or other event: store writes, and the actions to perform after
 //! them.
 
-use rookery_stanza::{Jid, Stanza};
+use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{AccountRecordWrite, SearchTerm};
 
 use super::history::HistoryLimits;
+use super::removal::DeletedAuthor;
 
 /// A room's response to one stanza or other event: store writes, and the actions (`effects`) to
 /// perform once the writes are durable.
@@ -30,6 +31,8 @@ pub struct RoomArchiveEntry {
     pub stanza: Stanza,
     /// The sender's occupant JID.
     pub with: Jid,
+    /// The sender's account; `None` for the room's own messages.
+    pub author: Option<BareJid>,
 }
 
 /// An action that a room's state machine asks the room's actor to perform, such as sending a stanza.
@@ -65,6 +68,8 @@ pub enum RoomEffect {
     Moderate(MessageRetraction, Box<ModerationRequest>),
     /// Removes all messages of one user from the archive.
     Erase(Box<MessageErasureRequest>),
+    /// Removes the messages of a deleted account from the archive, without notifying the occupants.
+    EraseDeleted(DeletedAuthor),
 }
 
 /// The retraction of a message (XEP-0424, XEP-0425).

@@ -37,12 +37,7 @@ impl Room {
             return refuse(Condition::Forbidden);
         }
         let message = self.reflected(stanza, sender);
-        let subject = RoomSubject {
-            message: message.clone(),
-            set_at: now,
-        };
-        step.put(SubjectRecord::KIND, "", &SubjectRecord::of(&subject));
-        self.subject = Some(subject);
+        self.write_subject(&message, now, step);
         // A subject change is archived (XEP-0313 §5.1.2), but is not part of the discussion history.
         step.append = Some(self.archived(&message, sender));
         step.effects.push(RoomEffect::Reflect {
@@ -51,6 +46,20 @@ impl Room {
             is_history: false,
         });
         Ok(())
+    }
+
+    pub(super) fn write_subject(
+        &mut self,
+        message: &Stanza,
+        now: u64,
+        step: &mut RoomInputOutcome,
+    ) {
+        let subject = RoomSubject {
+            message: message.clone(),
+            set_at: now,
+        };
+        step.put(SubjectRecord::KIND, "", &SubjectRecord::of(&subject));
+        self.subject = Some(subject);
     }
 
     /// The subject message for a joining user; empty if no subject is set.
@@ -72,4 +81,10 @@ impl Room {
         let element = message.and_then(|it| it.child("subject", names::CLIENT).ok().flatten());
         element.map(|it| it.text().into_owned()).unwrap_or_default()
     }
+}
+
+/// Whether a groupchat message changes the subject (§8.1).
+pub(super) fn is_subject_change(message: &Stanza) -> bool {
+    let has = |name| message.has(name, names::CLIENT);
+    has("subject") && !has("body") && !has("thread")
 }

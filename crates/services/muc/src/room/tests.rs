@@ -104,6 +104,7 @@ impl TestRoom {
                 RoomActionAfterWrite::Archive(..)
                 | RoomActionAfterWrite::Moderate(..)
                 | RoomActionAfterWrite::Erase(_)
+                | RoomActionAfterWrite::EraseDeleted(_)
                 | RoomActionAfterWrite::CheckSession(_) => {}
             }
         }

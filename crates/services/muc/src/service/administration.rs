@@ -9,10 +9,6 @@ use std::time::Duration;
 use rookery_delivery::{HookEvent, RoomChange, RoutedPayload, RoutedStanzas};
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, ns as names};
-use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageDirection, ArchivePageQuery, ArchivePageResult,
-    MessageLogPagingExt as _,
-};
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, EntityCreateOutcome, RecordUpdateOutcome, StoreError,
     StoredEntityKind, WriteFencingToken,
@@ -26,14 +22,9 @@ use crate::ns;
 use crate::room::{Room, RoomEffect, RoomInputOutcome, erasure, record};
 
 /// How often to read the store to see whether a room has carried out an operator's request.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a room may take to carry out a request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// A post is looked for among this many of the newest posts.
-const MAX_CONCURRENT_POSTS: usize = 200;
-/// How far the clock of a room's node may be behind this node's.
-const MAX_CLOCK_SKEW_MILLIS: u64 = 60_000;
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why an operator's request was not carried out.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +38,9 @@ pub enum RoomAdminError {
     /// The domain does not serve rooms.
     #[error("{0} is not a MUC domain; see muc.domains for the domains that serve rooms")]
     NoDomain(String),
+    /// The domain has as many rooms as its quota allows.
+    #[error("{0} has reached its quota of rooms")]
+    QuotaReached(String),
     /// The change would leave the room without an owner (XEP-0045 §10.4).
     #[error("{0} is the room's only owner: name another owner first, or destroy the room")]
     LastOwner(BareJid),
@@ -69,13 +63,46 @@ pub enum RoomAdminError {
 // === impl MucService ===
 
 impl MucService {
-    fn context(&self) -> Result<&RoomContext, RoomAdminError> {
+    pub(super) fn context(&self) -> Result<&RoomContext, RoomAdminError> {
         let running = self.running.get().ok_or(RoomAdminError::Closed)?;
         Ok(&running.context)
     }
 
+    /// Whether this server has rooms at the domain.
+    pub fn serves(&self, domain: &str) -> bool {
+        self.shared.domains.contains(domain)
+    }
+
+    pub(super) fn check_served(&self, room: &BareJid) -> Result<(), RoomAdminError> {
+        let served = self.serves(room.domain()).then_some(());
+        served.ok_or_else(|| RoomAdminError::NoDomain(room.domain().to_owned()))
+    }
+
+    /// Fails unless the address is a room. Accounts, hosts and services have records too.
+    pub(super) async fn check_exists(&self, room: &BareJid) -> Result<(), RoomAdminError> {
+        match self.context()?.store.store.entity(room).await? {
+            Some(StoredEntityKind::Room) => Ok(()),
+            _ => Err(RoomAdminError::NoRoom(room.clone())),
+        }
+    }
+
+    /// Loads a room that can receive requests, which a removed host's rooms cannot.
+    pub(super) async fn read_served(&self, room: &BareJid) -> Result<Room, RoomAdminError> {
+        let stored = self.read(room).await?;
+        self.check_served(room).map(|()| stored)
+    }
+
+    /// The default room domain of a removed host, if it still has rooms.
+    async fn leftover_domain(&self, host: &str) -> Result<Option<String>, RoomAdminError> {
+        let (store, domain) = (&self.context()?.store.store, format!("conference.{host}"));
+        let Some(first) = store.list_accounts(&domain, None, 1).await?.pop() else {
+            return Ok(None);
+        };
+        Ok((store.entity(&first).await? == Some(StoredEntityKind::Room)).then_some(domain))
+    }
+
     /// Lists up to `limit` rooms in order, starting after `after`. With `host`, lists only the rooms at its direct
-    /// subdomains.
+    /// subdomains, even if the host was removed.
     ///
     /// # Errors
     /// See [`RoomAdminError`].
@@ -88,6 +115,9 @@ impl MucService {
         let context = self.context()?;
         let mut domains = self.shared.domains.to_vec();
         domains.retain(|it| host.is_none() || it.split_once('.').map(|(_, parent)| parent) == host);
+        if let Some(host) = host.filter(|_| domains.is_empty()) {
+            domains.extend(self.leftover_domain(host).await?);
+        }
         let mut rooms = Vec::new();
         for domain in domains {
             let last = after.filter(|after| after.domain() == domain);
@@ -116,15 +146,13 @@ impl MucService {
     /// See [`RoomAdminError`].
     pub async fn read(&self, room: &BareJid) -> Result<Room, RoomAdminError> {
         let context = self.context()?;
+        self.check_exists(room).await?;
         let state = context
             .store
             .store
             .load_account(room, record::KINDS)
             .await?;
-        // A host has records too.
-        let state = state
-            .filter(|_| room.local().is_some())
-            .ok_or_else(|| RoomAdminError::NoRoom(room.clone()))?;
+        let state = state.ok_or_else(|| RoomAdminError::NoRoom(room.clone()))?;
         Ok(Room::load(
             room.clone(),
             Arc::clone(&context.shared_config),
@@ -145,6 +173,9 @@ impl MucService {
         let context = self.context()?;
         if !self.shared.domains.contains(room.domain()) || room.local().is_none() {
             return Err(RoomAdminError::NoDomain(room.domain().to_owned()));
+        }
+        if context.is_full(room.domain()).await? && self.check_exists(room).await.is_err() {
+            return Err(RoomAdminError::QuotaReached(room.domain().to_owned()));
         }
         let mut new = Room::with_default_options(room.clone(), Arc::clone(&context.shared_config));
         let mut step = RoomInputOutcome::default();
@@ -181,6 +212,16 @@ impl MucService {
         reason: Option<String>,
     ) -> Result<(), RoomAdminError> {
         let created = self.read(room).await?.created;
+        if !self.serves(room.domain()) {
+            // The room's host was removed, so no node runs the room.
+            let context = self.context()?;
+            context.store.log.erase(room).await?;
+            context.store.store.delete_account(room).await?;
+            context
+                .hooks
+                .report(HookEvent::Room(room.clone(), RoomChange::Destroyed));
+            return Ok(());
+        }
         let mut destroy = Element::new("destroy", ns::OWNER);
         if let Some(reason) = reason {
             destroy.push(Element::new("reason", ns::OWNER).with_text(reason));
@@ -213,7 +254,7 @@ impl MucService {
         user: &BareJid,
         affiliation: Affiliation,
     ) -> Result<(), RoomAdminError> {
-        let mut copy = self.read(room).await?;
+        let mut copy = self.read_served(room).await?;
         let item = Element::new("item", ns::ADMIN)
             .with_attribute("jid", user.to_string())
             .with_attribute("affiliation", affiliation.as_str());
@@ -241,7 +282,7 @@ impl MucService {
     /// # Errors
     /// See [`RoomAdminError`].
     pub async fn erase(&self, room: &BareJid, user: &BareJid) -> Result<usize, RoomAdminError> {
-        let id = self.read(room).await?.occupant_id(user);
+        let id = self.read_served(room).await?.occupant_id(user);
         let store = &self.context()?.store;
         let said = store.messages_by(room, &id).await?.len();
         if said == 0 {
@@ -277,7 +318,7 @@ impl MucService {
         }
         let query = Element::new("query", ns::ADMIN).with_child(item);
         let clients = |room: &Room| room.clients().into_iter().collect::<BTreeSet<_>>();
-        let mut copy = self.read(room).await?;
+        let mut copy = self.read_served(room).await?;
         let before = clients(&copy);
         self.ask_copy(&mut copy, IqType::Set, query.clone())?;
         let kicked = &before - &clients(&copy);
@@ -295,48 +336,6 @@ impl MucService {
         timeout(REQUEST_TIMEOUT, is_done)
             .await
             .map_err(|_| RoomAdminError::TimedOut)
-    }
-
-    /// Posts a groupchat message from the room itself, and waits until it is archived. Its id must be unique.
-    ///
-    /// # Errors
-    /// See [`RoomAdminError`].
-    pub async fn post(&self, room: &BareJid, message: Stanza) -> Result<(), RoomAdminError> {
-        if self.read(room).await?.is_locked {
-            return Err(RoomAdminError::NoRoom(room.clone()));
-        }
-        let service = BareJid::from_prepared(room.domain()).to_jid();
-        let start = self
-            .shared
-            .clock
-            .unix_millis()
-            .saturating_sub(MAX_CLOCK_SKEW_MILLIS);
-        let query = ArchivePageQuery {
-            filter: ArchiveFilter {
-                with: Some(service.clone()),
-                start: Some(start),
-                end: None,
-            },
-            end: ArchivePageDirection::Newest,
-            limit: MAX_CONCURRENT_POSTS,
-            ..ArchivePageQuery::default()
-        };
-        let (log, id) = (&self.context()?.store.log, message.id.clone());
-        self.send(message.with_from(service).with_to(room.to_jid()))?;
-        let has_post = |page| {
-            matches!(page, ArchivePageResult::Page(page) if page.rows.iter().any(|row| {
-                Stanza::parse_trusted(row.payload.clone()).is_ok_and(|it| it.id == id)
-            }))
-        };
-        let is_done = async {
-            while !has_post(log.page(room, query.clone()).await?) {
-                sleep(POLL_INTERVAL).await;
-            }
-            Ok(())
-        };
-        timeout(REQUEST_TIMEOUT, is_done)
-            .await
-            .map_err(|_| RoomAdminError::TimedOut)?
     }
 
     /// Returns a room's configuration form (XEP-0045 §10.2).
@@ -357,7 +356,7 @@ impl MucService {
         form: &DataForm,
     ) -> Result<(), RoomAdminError> {
         let query = Element::new("query", ns::OWNER).with_child(form.to_element());
-        let mut copy = self.read(room).await?;
+        let mut copy = self.read_served(room).await?;
         self.ask_copy(&mut copy, IqType::Set, query.clone())?;
         let expected = self.form_of(&mut copy)?;
         self.send_request(room, query)?;
@@ -413,7 +412,7 @@ impl MucService {
         self.send(operator_request(room, IqType::Set, query)?)
     }
 
-    fn send(&self, request: Stanza) -> Result<(), RoomAdminError> {
+    pub(super) fn send(&self, request: Stanza) -> Result<(), RoomAdminError> {
         let context = self.context()?;
         let routed = RoutedStanzas {
             content: RoutedPayload::One(request, None),

@@ -41,23 +41,27 @@ const FEATURES: [&str; 9] = [
 
 impl RunningMucService {
     /// Loads the occupied rooms that this node is now responsible for. Each room then removes the occupants whose
-    /// sessions have ended, and tells the remaining occupants.
+    /// sessions have ended, and tells the remaining occupants. Also loads the rooms that have yet to erase a deleted
+    /// account.
     pub(super) fn wake_rooms(&self) {
         let (context, homes) = (Arc::clone(&self.context), Arc::clone(&self.homes));
         let wake = async move {
             let RoomContext { store, nodes, .. } = &*context;
             let domains = context.shared.domains.to_vec();
-            let kind = RoomDeliveryProgressRecord::KIND;
-            let found = store.store.find_in_domains(&domains, kind, Vec::new());
+            let find = |kind| store.store.find_in_domains(&domains, kind, Vec::new());
+            let found = futures_util::future::try_join(
+                find(RoomDeliveryProgressRecord::KIND),
+                find(rookery_storage::removal::REMOVED_CONTACT_KIND),
+            );
             let found = match found.await {
-                Ok(found) => found,
+                Ok((occupied, erasing)) => occupied.into_iter().chain(erasing),
                 Err(error) => {
                     tracing::warn!(%error, "cannot read the list of occupied rooms; disconnected users remain occupants until their room receives a stanza");
                     return;
                 }
             };
             let is_here = |room: &BareJid| nodes.as_ref().is_none_or(|it| it.home(room).is_none());
-            let rooms = found.into_iter().map(|(room, _)| room);
+            let rooms = found.map(|(room, _)| room);
             for room in rooms.filter(is_here).filter(|room| !homes.contains(room)) {
                 context.wake(&room);
             }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_delivery::{FullJidBindStatus, HookEvent, RoutedPayload, RoutedStanzas, ServiceStanza};
+use rookery_delivery::{
+    FlowControlPermit, FullJidBindStatus, HookEvent, RoutedPayload, RoutedStanzas, ServiceStanza,
+};
 use rookery_homes::{
     ServiceCloseProgress, ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture,
     StoredServiceState,
@@ -20,6 +22,8 @@ use rookery_storage::{FencedStoreWriter, StoreError};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
+use super::deleted_authors::DeletedAuthorQueue;
+use super::membership::IndexedAuthors;
 use super::{RoomContext, erasure, opening};
 use crate::home::{LoadedRoom, RoomActionAfterWrite, RoomWritesAndActions};
 use crate::metrics::RoomMetricsGuard;
@@ -46,6 +50,10 @@ pub(super) struct RoomActorState {
     /// The next deduplication id for messages that arrive without one.
     ingress: StanzaDedupId,
     gauge_contribution: RoomMetricsGuard,
+    authors: IndexedAuthors,
+    deleted_authors: Arc<DeletedAuthorQueue>,
+    /// Whether the room does not exist, and its domain's quota allows no further one.
+    is_domain_full: bool,
 }
 
 pub(super) enum RoomActorEvent {
@@ -67,7 +75,12 @@ impl RoomActorState {
             return Err(Condition::ItemNotFound);
         }
         let from = stanza.from.as_ref();
-        if !from.is_some_and(|from| self.context.shared.may_create(from)) {
+        let may_create = |from| {
+            self.context
+                .shared
+                .may_create(from, self.handle.entity().domain())
+        };
+        if self.is_domain_full || !from.is_some_and(may_create) {
             return Err(Condition::NotAllowed);
         }
         let mut room = Room::with_default_options(
@@ -83,6 +96,7 @@ impl RoomActorState {
     fn start(
         &self,
         out: RoomActionAfterWrite,
+        permit: Option<&FlowControlPermit>,
         output: &mut ServiceOutput<Self>,
     ) -> Option<RoutedPayload> {
         let task = || (Arc::clone(&self.context), self.handle.entity().clone());
@@ -119,6 +133,12 @@ impl RoomActorState {
                         (context.store).erase(&room, &erasure.occupant, &erasure.tombstone);
                     Some(RoomActorEvent::Erased(erased.await, erasure))
                 });
+            }
+            RoomActionAfterWrite::EraseDeleted(author) => {
+                let (queue, context) =
+                    (Arc::clone(&self.deleted_authors), Arc::clone(&self.context));
+                let erased = queue.erase(context, self.handle.clone(), author, permit.cloned());
+                output.spawn(erased.map(|()| None));
             }
             RoomActionAfterWrite::CheckSession(client) => self.check_sessions(vec![client], output),
         }
@@ -165,7 +185,12 @@ impl ServiceStateMachine for RoomActorState {
     ) -> StoreFuture<(Self, Vec<RoomWritesAndActions>)> {
         Box::pin(async move {
             let (home, steps) = opening::reopen(&context, &opened).await?.unzip();
+            let is_domain_full =
+                home.is_none() && context.is_full(opened.handle.entity().domain()).await?;
             let entity = Self {
+                is_domain_full,
+                authors: IndexedAuthors::default(),
+                deleted_authors: Arc::default(),
                 gauge_contribution: context.shared.metrics.gauge_contribution(),
                 context,
                 handle: opened.handle,
@@ -233,10 +258,11 @@ impl ServiceStateMachine for RoomActorState {
     ) -> StoreFuture<Vec<StoredMessageId>> {
         let write = self.home.as_mut().map(|home| home.write(steps));
         let (write, ingress) = (write.unwrap_or_default(), self.ingress);
+        let authors = self.authors.new_records(&write, &self.context.shared.hosts);
         self.ingress.count += write.messages.len() as u64;
         let (context, handle) = (Arc::clone(&self.context), self.handle.clone());
         Box::pin(async move {
-            let written = context.store.write(&handle, write, ingress).await;
+            let written = context.store.write(&handle, write, authors, ingress).await;
             written.inspect_err(|_| context.shared.metrics.failed_writes.increment())
         })
     }
@@ -273,7 +299,9 @@ impl ServiceStateMachine for RoomActorState {
         self.home.take_if(|_| ends_room);
         let occupants = self.home.as_ref().map(|home| home.room.occupants());
         self.gauge_contribution.set(occupants);
-        let stanzas = out.into_iter().filter_map(|out| self.start(out, output));
+        let stanzas = out
+            .into_iter()
+            .filter_map(|out| self.start(out, permit.as_ref(), output));
         let permitless = stanzas.map(|content| RoutedStanzas {
             content,
             permit: None,
@@ -324,7 +352,9 @@ impl ServiceStateMachine for RoomActorState {
     fn usage(&self) -> ServiceUsageState {
         match &self.home {
             None => ServiceUsageState::Missing,
-            Some(home) if home.room.occupants() == 0 => ServiceUsageState::Idle,
+            Some(home) if home.room.occupants() == 0 && !self.deleted_authors.is_busy() => {
+                ServiceUsageState::Idle
+            }
             Some(_) => ServiceUsageState::InUse,
         }
     }

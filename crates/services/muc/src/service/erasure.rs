@@ -13,7 +13,7 @@ use crate::ns;
 use crate::room::{MessageErasureRequest, MessageRetraction, ModerationRequest, is_sent_by};
 
 /// Number of archived messages read per page when searching for a user's messages.
-const PAGE_SIZE: usize = 500;
+pub(super) const PAGE_SIZE: usize = 500;
 
 /// Handles the result of a moderator's retraction: whether the message was found.
 pub(super) fn moderated(
@@ -95,7 +95,7 @@ impl RoomStore {
     }
 
     /// Replaces a message with a tombstone, unless `sender` is set and did not write it.
-    async fn replace(
+    pub(super) async fn replace(
         &self,
         room: &BareJid,
         row: MessageRow,

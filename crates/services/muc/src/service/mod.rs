@@ -2,13 +2,17 @@
 
 mod administration;
 mod archive;
+mod deleted_authors;
 mod domain;
 mod entity;
 mod erasure;
+mod membership;
 mod opening;
+mod posting;
 mod search;
 mod store;
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -18,17 +22,19 @@ use rookery_delivery::{
     ResponsibleClusterNode, SenderCredit, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount,
     UnreachableReason,
 };
-use rookery_homes::{ServiceActorDeps, ServiceActors};
+use rookery_homes::{ServiceActorDeps, ServiceActors, is_service_of};
 use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings, TaskScope};
 use rookery_stanza::Jid;
-use rookery_storage::StoreAndMessageLog;
+use rookery_storage::{StoreAndMessageLog, StoreError};
 use rookery_telemetry::MetricRegistry;
+use tokio::sync::Semaphore;
 
 use crate::config::{MucConfig, RoomCreationPolicy};
 use crate::metrics::MucMetrics;
 use crate::room::{SharedRoomConfig, record};
 pub use administration::RoomAdminError;
 use entity::RoomActorState;
+pub use membership::{RoomMembership, rooms_of};
 use store::RoomStore;
 
 const NO_LOAD: StanzaAndByteCount = StanzaAndByteCount {
@@ -68,6 +74,8 @@ struct MucSharedState {
     searchable: DomainSet,
     clock: Clock,
     metrics: MucMetrics,
+    /// The maximum number of rooms, by domain.
+    room_quotas: ReloadableSettings<HashMap<String, u64>>,
     /// Limits the in-flight stanzas that the MUC service originates itself. No client caused them,
     /// so they cannot count against a client's limit.
     credit: Arc<SenderCredit>,
@@ -89,6 +97,7 @@ struct RoomContext {
     shared_config: Arc<SharedRoomConfig>,
     hooks: Hooks,
     search: search::SearchState,
+    erasure_turns: Semaphore,
 }
 
 // === impl MucService ===
@@ -115,6 +124,7 @@ impl MucService {
                 searchable,
                 clock,
                 metrics: MucMetrics::register(&registry),
+                room_quotas: ReloadableSettings::default(),
                 credit: SenderCredit::new(NO_LOAD),
             }),
             running: Arc::default(),
@@ -124,6 +134,11 @@ impl MucService {
     /// Applies reloaded settings, except the domains.
     pub fn configure(&self, config: MucConfig) {
         self.shared.config.set(config);
+    }
+
+    /// Limits the number of rooms of each of these domains. Rooms that are created at the same moment may exceed it.
+    pub fn set_room_quotas(&self, quotas: HashMap<String, u64>) {
+        self.shared.room_quotas.set(quotas);
     }
 
     /// Starts to accept stanzas. `scope` runs the tasks that answer requests to the MUC domain. `secret` is the
@@ -141,6 +156,7 @@ impl MucService {
             shared: Arc::clone(&self.shared),
             store: RoomStore { store, log },
             search: search::SearchState::default(),
+            erasure_turns: Semaphore::new(deleted_authors::MAX_CONCURRENT_PAGES),
             inlet: Arc::clone(&environment.inlet),
             nodes: environment.nodes.clone(),
             scope,
@@ -166,9 +182,16 @@ impl MucService {
 // === impl MucSharedState ===
 
 impl MucSharedState {
-    /// Whether the user may create a room by joining it.
-    fn may_create(&self, jid: &Jid) -> bool {
-        match self.config.get().create {
+    /// Whether the user may create a room at the domain `service` by joining it.
+    fn may_create(&self, jid: &Jid, service: &str) -> bool {
+        let config = self.config.get();
+        match config.create {
+            RoomCreationPolicy::Host => is_service_of(
+                service,
+                jid.domain(),
+                &self.hosts,
+                config.domains.as_deref(),
+            ),
             RoomCreationPolicy::Accounts => self.hosts.contains(jid.domain()),
             RoomCreationPolicy::Nobody => false,
         }
@@ -190,6 +213,21 @@ impl RoomContext {
         self.nodes
             .as_ref()
             .map_or(u64::MAX, |nodes| nodes.own_id().0)
+    }
+
+    /// Whether a domain has as many rooms as its quota allows.
+    async fn is_full(&self, domain: &str) -> Result<bool, StoreError> {
+        let Some(quota) = self.shared.room_quotas.get().get(domain).copied() else {
+            return Ok(false);
+        };
+        let quota = usize::try_from(quota).unwrap_or(usize::MAX);
+        Ok(self
+            .store
+            .store
+            .list_accounts(domain, None, quota)
+            .await?
+            .len()
+            >= quota)
     }
 
     /// Spawns a background task.

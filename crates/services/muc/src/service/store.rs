@@ -135,6 +135,7 @@ impl RoomStore {
         &self,
         handle: &FencedStoreWriter,
         write: RoomStoreWrite,
+        authors: Vec<AccountRecordWrite>,
         ingress: StanzaDedupId,
     ) -> Result<Vec<StoredMessageId>, StoreError> {
         if write.destroys {
@@ -147,6 +148,13 @@ impl RoomStore {
         // between and is retried, applying a retraction twice is harmless.
         for retraction in write.retractions {
             self.retract(handle.entity(), retraction).await?;
+        }
+        if !authors.is_empty() {
+            // The index of authors only grows, so it must leave space for the room's other records.
+            let outcome = handle.update(authors, MAX_RECORD_BYTES / 2).await?;
+            if matches!(outcome, RecordUpdateOutcome::QuotaExceeded) {
+                tracing::warn!(room = %handle.entity(), "the room's index of authors is full; export and deletion of an account may miss this room");
+            }
         }
         let rows = append(handle, write.messages, ingress).await?;
         if write.records.is_empty() {

@@ -223,7 +223,9 @@ impl PubsubNodeChange {
             node,
             ..
         } = editing;
-        outcome.writes.push(store::put(INDEX, &self.name, &index));
+        outcome
+            .writes
+            .push(store::put_index(&self.address, &self.name, &index));
         self.is_reconfigured |= node.last != before;
         Ok(outcome)
     }

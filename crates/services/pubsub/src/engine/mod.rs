@@ -7,6 +7,7 @@ mod editing;
 mod owner;
 mod publish;
 pub(crate) mod read;
+mod removal;
 mod service_discovery;
 mod subscribe;
 

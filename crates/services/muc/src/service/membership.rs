@@ -1,0 +1,108 @@
+//! Finds the rooms that hold data of an account, and keeps the index of authors that this needs.
+
+use std::collections::{BTreeMap, HashSet};
+
+use rookery_lifecycle::DomainSet;
+use rookery_stanza::BareJid;
+use rookery_storage::record::VersionedRecord as _;
+use rookery_storage::{AccountDataStore, AccountRecordWrite, StoreError, removal};
+
+use crate::affiliation::Affiliation;
+use crate::home::RoomStoreWrite;
+use crate::room::record::{AUTHOR_KIND, AffiliationRecord, OccupantRecord};
+
+/// Maximum number of authors that a loaded room remembers. Forgetting one costs a repeated write.
+const MAX_CACHED_AUTHORS: usize = 10_000;
+
+/// An account's relation to one room.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RoomMembership {
+    /// The account's own affiliation.
+    pub affiliation: Affiliation,
+    /// The nickname in use, or else the reserved one.
+    pub nick: Option<String>,
+    /// Whether one of the account's clients is in the room.
+    pub is_joined: bool,
+    /// Whether the room has archived a message of the account.
+    pub has_messages: bool,
+}
+
+/// The authors whose records a room has written since it was loaded.
+#[derive(Default)]
+pub(super) struct IndexedAuthors(HashSet<BareJid>);
+
+/// Finds the rooms at `domains` that an account is affiliated with, has joined, or has written to.
+///
+/// # Errors
+/// The store fails.
+pub async fn rooms_of(
+    store: &dyn AccountDataStore,
+    domains: &[String],
+    account: &BareJid,
+) -> Result<BTreeMap<BareJid, RoomMembership>, StoreError> {
+    let mut rooms = BTreeMap::<BareJid, RoomMembership>::new();
+    for kind in [AffiliationRecord::KIND, OccupantRecord::KIND, AUTHOR_KIND] {
+        let terms = vec![removal::account_search_term(account)];
+        for (room, record) in store.find_in_domains(domains, kind, terms).await? {
+            // The store matches by prefix.
+            if record.name.split('/').next() != Some(account.as_str()) {
+                continue;
+            }
+            let membership = rooms.entry(room).or_default();
+            match kind {
+                AffiliationRecord::KIND => {
+                    let entry = AffiliationRecord::from_record(&record.value)?.into_entry();
+                    (membership.affiliation, membership.nick) = (entry.affiliation, entry.nick);
+                }
+                OccupantRecord::KIND => {
+                    membership.nick = Some(OccupantRecord::from_record(&record.value)?.nick);
+                    membership.is_joined = true;
+                }
+                _ => membership.has_messages = true,
+            }
+        }
+    }
+    Ok(rooms)
+}
+
+impl IndexedAuthors {
+    /// Builds the records of the local accounts whose first messages are in `write`.
+    pub(super) fn new_records(
+        &mut self,
+        write: &RoomStoreWrite,
+        hosts: &DomainSet,
+    ) -> Vec<AccountRecordWrite> {
+        let authors = write
+            .messages
+            .iter()
+            .filter_map(|it| it.append.author.as_ref());
+        let mut records = Vec::new();
+        for author in authors {
+            if !self.0.contains(author) && hosts.contains(author.domain()) {
+                self.0.insert(author.clone());
+                records.push(AccountRecordWrite::Put {
+                    kind: AUTHOR_KIND,
+                    name: author.to_string(),
+                    value: Vec::new(),
+                    terms: vec![removal::account_search_term(author)],
+                });
+            }
+        }
+        let is_removal = |it: &AccountRecordWrite| {
+            matches!(
+                it,
+                AccountRecordWrite::Remove {
+                    kind: AUTHOR_KIND,
+                    ..
+                }
+            )
+        };
+        if write.destroys
+            || self.0.len() > MAX_CACHED_AUTHORS
+            || write.records.iter().any(is_removal)
+        {
+            self.0.clear();
+        }
+        records
+    }
+}
