@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use rookery_admin::AdminError;
 use rookery_admin::rooms::{
     Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room, UserRoom, UserRoomFinder,
 };
+use rookery_admin::{AdminError, ErrorCode};
 use rookery_lifecycle::{Clock, DomainSet};
 use rookery_muc::room::RoomOverview;
 use rookery_muc::{MucDependencies, MucService, RoomAdminError};
 use rookery_stanza::payload::data_form::DataForm;
-use rookery_stanza::{BareJid, Stanza};
+use rookery_stanza::{BareJid, Condition, Stanza};
 use rookery_storage::AccountDataStore;
 use rookery_telemetry::MetricRegistry;
 
@@ -72,12 +72,15 @@ fn address(field: &str, text: &str) -> Result<BareJid, AdminError> {
 fn to_room_error(error: RoomAdminError) -> AdminError {
     let text = error.to_string();
     match error {
-        RoomAdminError::NoRoom(_)
-        | RoomAdminError::Exists(_)
-        | RoomAdminError::NoDomain(_)
-        | RoomAdminError::QuotaReached(_)
-        | RoomAdminError::LastOwner(_)
-        | RoomAdminError::Refused(_) => AdminError::refused(text),
+        RoomAdminError::NoRoom(_) => ErrorCode::RoomNotFound.refuse(text),
+        RoomAdminError::Exists(_) => ErrorCode::RoomExists.refuse(text),
+        RoomAdminError::NoDomain(_) => ErrorCode::HostNotFound.refuse(text),
+        RoomAdminError::QuotaReached(_) => ErrorCode::LimitReached.refuse(text),
+        RoomAdminError::LastOwner(_) => AdminError::refused(text),
+        RoomAdminError::Refused(error) if error.condition == Condition::ItemNotFound => {
+            ErrorCode::NotFound.refuse(text)
+        }
+        RoomAdminError::Refused(_) => ErrorCode::StanzaError.refuse(text),
         RoomAdminError::Closed | RoomAdminError::Store(_) | RoomAdminError::TimedOut => {
             AdminError::failed(text)
         }

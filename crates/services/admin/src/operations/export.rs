@@ -16,6 +16,7 @@ use super::prelude::*;
 use super::rooms::rooms_of;
 use super::roster::Contact;
 use super::user_details::{ShowUser, UserDetails};
+use crate::error::ErrorCode;
 use crate::rooms::UserRoom;
 
 /// Maximum messages in one page.
@@ -222,9 +223,8 @@ pub(super) async fn archive_page(
         ..ArchivePageQuery::default()
     };
     let ArchivePageResult::Page(page) = cx.data.log.page(owner, query).await? else {
-        return Err(AdminError::refused(
-            "messages have expired during the export; start it again",
-        ));
+        return Err(ErrorCode::CursorExpired
+            .refuse("messages have expired during the export; start it again"));
     };
     let last = page.rows.last().filter(|_| !page.complete);
     let next = last.map(|row| row.id.to_string());

@@ -10,6 +10,7 @@ use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
 use super::prelude::*;
+use crate::error::ErrorCode;
 
 /// How often the store is read to see whether the service has deleted a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -97,7 +98,7 @@ impl Operation for DeletePubsubNode {
         check_has_nodes(cx, &jid).await?;
         let stored = || cx.data.store.read_data(&jid, NODES, Some(&self.node));
         if stored().await?.is_empty() {
-            return Err(AdminError::refused("there is no such pubsub node"));
+            return Err(ErrorCode::NotFound.refuse("there is no such pubsub node"));
         }
         // XEP-0060 §8.4
         let delete = Element::new("delete", OWNER).with_attribute("node", self.node.clone());
@@ -107,7 +108,7 @@ impl Operation for DeletePubsubNode {
             return Ok(Done {});
         }
         if !cx.pubsub_domains.contains(jid.as_str()) {
-            return Err(AdminError::refused(format!(
+            return Err(ErrorCode::HostNotFound.refuse(format!(
                 "{jid} is no longer served: add its host again, or erase the host"
             )));
         }
@@ -137,5 +138,5 @@ pub(super) async fn check_has_nodes(cx: &OperationContext<'_>, jid: &BareJid) ->
         || cx.data.store.entity(jid).await? == Some(StoredEntityKind::PubSub);
     is_service
         .then_some(())
-        .ok_or_else(|| AdminError::refused(format!("{jid} is not a pubsub service")))
+        .ok_or_else(|| ErrorCode::NotFound.refuse(format!("{jid} is not a pubsub service")))
 }
