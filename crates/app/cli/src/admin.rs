@@ -12,7 +12,7 @@ use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AdminCommand {
-    /// Create a token, and print it with the lines to add to the configuration
+    /// Create a token for the configuration file; `rookery token create` stores one instead
     Token {
         /// The token's owner, as logged with each operation
         name: String,

@@ -15,7 +15,7 @@ use crate::output;
 use crate::target::AdminRequestTarget;
 
 /// The groups that have only generated commands, with their help texts.
-const GROUPS: [(&str, &str); 13] = [
+const GROUPS: [(&str, &str); 14] = [
     (
         "invitation",
         "Create, list and revoke links that create an account",
@@ -31,7 +31,14 @@ const GROUPS: [(&str, &str); 13] = [
     ("motd", "Set, show and delete the message of the day"),
     ("pubsub", "List and delete pubsub and PEP nodes"),
     ("file", "List and delete uploaded files"),
-    ("host", "List, add, change and remove hosts"),
+    (
+        "host",
+        "List, add, change, suspend, export and remove hosts",
+    ),
+    (
+        "token",
+        "Create, list and revoke tokens for the API and the console",
+    ),
 ];
 
 /// Adds the generated commands to the hand-written ones.
@@ -125,7 +132,10 @@ pub(crate) fn execute(
         match target.request(operation, request.clone()) {
             Ok(page) => merge(&mut answer, page),
             Err(error) => {
-                format.print_answer(&operation.spec, &request, &answer)?;
+                // An unfinished erasure shows its counts, not the line that reports success.
+                let mut spec = operation.spec;
+                spec.message = spec.message.filter(|_| !request.contains_key("erase"));
+                format.print_answer(&spec, &request, &answer)?;
                 return Err(error);
             }
         }

@@ -162,6 +162,7 @@ impl DirectStoreAccess {
             )?,
             hooks: webhooks.hooks(),
         };
+        webhooks.set_host_webhooks(accounts.hosts.webhooks());
         let operations = AdminOperations::new(
             accounts.admin_services(&accounts.authenticator()),
             &registry,

@@ -97,6 +97,7 @@ impl AccountDependencies<'_> {
             rookery_auth::AccountManager::new(&self.config.auth, self.host_names(), store, hashing)
                 .with_clients(authenticator.clients().clone())
                 .with_log(self.stores.log())
+                .with_quotas(self.hosts.served.account_quotas.clone())
                 .with_hooks(self.hooks.clone())
                 .with_lists(self.account_lists());
         match &self.files {

@@ -36,8 +36,10 @@ pub enum AccountError {
     /// The invitation or password reset cannot be used.
     #[error("this link is unknown, was used, or has expired")]
     InvalidLink,
-    /// The host's records have reached their size limit.
-    #[error("the host has too many reserved names or open invitations; remove some")]
+    /// The host takes no more accounts, or its records have reached their size limit.
+    #[error(
+        "the host is suspended, or has reached its limit of accounts, reserved names or open invitations"
+    )]
     HostFull,
     /// No account with this JID exists.
     #[error("there is no such account")]

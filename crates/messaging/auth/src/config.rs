@@ -84,6 +84,9 @@ pub struct HostAuthConfig {
     /// weaker mechanism, because many clients try only the strongest on offer. Raise it again once
     /// the clients have upgraded those keys (XEP-0480).
     pub strongest_scram: MaxScramMechanism,
+    /// Whether all logins are refused. This comes from the store, not from the file.
+    #[serde(skip)]
+    pub is_suspended: bool,
 }
 
 /// The strongest SCRAM mechanism to offer. Each value includes its `-PLUS` variant (channel binding).
@@ -212,6 +215,7 @@ impl Default for HostAuthConfig {
             anonymous_federation: false,
             fast: true,
             strongest_scram: MaxScramMechanism::Sha512,
+            is_suspended: false,
         }
     }
 }

@@ -43,6 +43,11 @@ impl FailedLogins {
         self.0.lock().retain(|it| it.account != *account);
     }
 
+    /// Forgets the failed logins at a host.
+    pub fn remove_host(&self, host: &str) {
+        self.0.lock().retain(|it| it.account.domain() != host);
+    }
+
     /// Lists up to `limit` logins that pass `filter`, newest first.
     pub fn list(&self, limit: usize, filter: impl Fn(&FailedLogin) -> bool) -> Vec<FailedLogin> {
         let logins = self.0.lock();

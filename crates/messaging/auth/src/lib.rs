@@ -44,7 +44,9 @@ mod tests;
 mod upgrade;
 
 pub use account_error::AccountError;
-pub use accounts::{AccountManager, AccountReferenceLocations, NewAccount};
+pub use accounts::{
+    AccountManager, AccountQuotas, AccountReferenceLocations, DeferredRemoval, NewAccount,
+};
 pub use authenticator::{Authenticator, AuthenticatorDependencies, LoginStepResult};
 pub use clients::{ClientRegistry, KnownClient, RevokeClientAccessResult};
 pub use config::{

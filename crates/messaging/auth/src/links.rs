@@ -155,7 +155,7 @@ impl HostRecords<'_> {
         let marker = self.claim(invitation).await?;
         let created = self.accounts.insert(account, credentials).await;
         // After a store error the account may exist, so the invitation stays used.
-        if matches!(created, Err(AccountError::Exists)) {
+        if matches!(created, Err(AccountError::Exists | AccountError::HostFull)) {
             let writes = vec![
                 removal(INVITATION, &marker),
                 put(INVITATION, &invitation.id, invitation),

@@ -51,6 +51,24 @@ pub struct AdminTokenConfig {
     pub sha256: String,
 }
 
+/// A token of the configuration file or of the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TokenEntry {
+    /// The token's settings, with a normalised host and hash.
+    pub config: AdminTokenConfig,
+    /// `None` for a token of the file.
+    pub creation: Option<TokenCreation>,
+}
+
+/// The origin of a stored token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TokenCreation {
+    /// In Unix milliseconds.
+    pub at: u64,
+    /// The name of the caller that created the token.
+    pub by: String,
+}
+
 /// An authenticated caller of the administration API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminCaller {
@@ -64,7 +82,7 @@ pub struct AdminCaller {
     pub from: Option<IpAddr>,
 }
 
-/// The bearer tokens that are configured for the administration API.
+/// The bearer tokens that the administration API accepts.
 #[derive(Clone, Debug, Default)]
 pub struct AdminTokens {
     known: Vec<KnownToken>,

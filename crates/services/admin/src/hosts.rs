@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
+use crate::access::TokenEntry;
 use crate::error::AdminResult;
 use crate::values::Secret;
 
@@ -41,8 +45,135 @@ pub trait HostControl: Send + Sync + fmt::Debug {
         certificate: Option<PemCertificate>,
     ) -> AdminResult<PendingNodes>;
 
-    /// Stops serving a stored host. Its accounts and rooms stay in the store.
+    /// Stops serving a stored host, and deletes its settings and stored tokens. Its accounts and rooms stay.
     async fn remove(&self, host: &str) -> AdminResult<PendingNodes>;
+
+    /// Reads the changes that this node has not seen yet.
+    async fn reload(&self) -> AdminResult<()>;
+
+    /// Whether the configuration names this domain as a service, or the server uses it itself. No host owns it then.
+    fn is_reserved(&self, domain: &str) -> bool;
+
+    /// The policy of each domain that has one.
+    fn policies(&self) -> Arc<BTreeMap<String, HostPolicy>>;
+
+    /// The policy of a domain, which need not be served.
+    fn policy(&self, host: &str) -> HostPolicy {
+        self.policies().get(host).cloned().unwrap_or_default()
+    }
+
+    /// Changes the policy of a domain atomically.
+    async fn change_policy(
+        &self,
+        host: &str,
+        changes: Vec<PolicyChange>,
+    ) -> AdminResult<PendingNodes>;
+
+    /// The tokens of the file and of the store that are not revoked.
+    fn tokens(&self) -> Vec<TokenEntry>;
+
+    /// Stores a token.
+    async fn add_token(&self, token: TokenEntry) -> AdminResult<PendingNodes>;
+
+    /// Revokes tokens, also those of the file.
+    async fn revoke_tokens(&self, tokens: Vec<TokenEntry>) -> AdminResult<PendingNodes>;
+}
+
+/// The provider's settings for a host. They are in the store, even if the host is in the file.
+#[derive(Clone, Debug, Default)]
+pub struct HostPolicy {
+    /// Whether the provider has suspended the host.
+    pub is_suspended: bool,
+    /// Whether an erasure has begun and not finished.
+    pub is_erasing: bool,
+    /// Whether accounts were deleted while the domain was not served, and references to them may remain.
+    pub has_deferred_removals: bool,
+    /// The quotas that are set.
+    pub quotas: BTreeMap<HostQuota, u64>,
+    /// The host's own webhook.
+    pub webhook: Option<WebhookSettings>,
+}
+
+impl HostPolicy {
+    /// The state of the host, if it is served.
+    pub fn state(&self) -> HostState {
+        if self.is_erasing || self.has_deferred_removals {
+            HostState::Erasing
+        } else if self.is_suspended {
+            HostState::Suspended
+        } else {
+            HostState::Active
+        }
+    }
+}
+
+/// Only an active host accepts logins, new accounts and its tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HostState {
+    /// The host is in use.
+    Active,
+    /// The provider has suspended the host.
+    Suspended,
+    /// The host's data is being erased, or the references to the domain's former accounts are.
+    Erasing,
+}
+
+/// A resource that a host can have a quota for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HostQuota {
+    /// The number of accounts.
+    Accounts,
+    /// The number of rooms.
+    Rooms,
+    /// The total size of the uploaded files.
+    UploadBytes,
+}
+
+impl HostQuota {
+    /// The name in requests and in the store.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Accounts => "accounts",
+            Self::Rooms => "rooms",
+            Self::UploadBytes => "upload_bytes",
+        }
+    }
+
+    /// Finds the quota with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Accounts, Self::Rooms, Self::UploadBytes]
+            .into_iter()
+            .find(|it| it.name() == name)
+    }
+}
+
+/// Where a host's events are sent.
+#[derive(Clone, Debug)]
+pub struct WebhookSettings {
+    /// The receiver's URL, which may contain a credential.
+    pub url: Secret,
+    /// The key that signs requests.
+    pub secret: Secret,
+    /// The event types; all if empty.
+    pub events: Vec<String>,
+    /// Whether events include the content of messages.
+    pub bodies: bool,
+}
+
+/// A change to one field of a [`HostPolicy`].
+#[derive(Debug)]
+pub enum PolicyChange {
+    /// Suspends or resumes the host.
+    Suspended(bool),
+    /// Begins or finishes an erasure.
+    Erasing(bool),
+    /// Sets [`HostPolicy::has_deferred_removals`].
+    DeferredRemovals(bool),
+    /// Sets or lifts a quota.
+    Quota(HostQuota, Option<u64>),
+    /// Sets or deletes the webhook.
+    Webhook(Option<WebhookSettings>),
 }
 
 /// The settings of a host.

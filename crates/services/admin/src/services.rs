@@ -15,7 +15,7 @@ use rookery_telemetry::MetricRegistry;
 
 use crate::access::{AdminCaller, AdminRole};
 use crate::cluster::ClusterControl;
-use crate::error::{AdminError, AdminResult};
+use crate::error::{AdminError, AdminResult, ErrorCode};
 use crate::hosts::HostControl;
 use crate::landing::LinkSettings;
 use crate::login_messages::LoginMessageQueue;
@@ -166,8 +166,9 @@ impl AdminServices {
     }
 
     pub(crate) fn cluster(&self) -> AdminResult<&dyn ClusterControl> {
-        let standalone =
-            || AdminError::refused("this server is standalone: [cluster] is not configured");
+        let standalone = || {
+            ErrorCode::NotEnabled.refuse("this server is standalone: [cluster] is not configured")
+        };
         self.cluster.as_deref().ok_or_else(standalone)
     }
 

@@ -101,6 +101,13 @@ impl PubsubSharedState {
 // === impl PubsubService ===
 
 impl PubsubService {
+    /// Drops the in-memory state of the domains that are no longer served.
+    pub fn unload_removed_domains(&self) {
+        if let Some(running) = self.shared.running.get() {
+            running.homes.unload_except(&self.shared.domains);
+        }
+    }
+
     /// Creates the service. It accepts no stanzas until it is opened.
     pub fn new(parts: PubsubDependencies) -> Self {
         let PubsubDependencies {

@@ -35,7 +35,7 @@ pub(crate) struct UploadUrlSecret(Arc<[u8]>);
 pub(crate) struct FileOwnerId([u8; 16]);
 
 /// Identifies a stored file: owner, random id and expiry time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FileLocation {
     pub(crate) owner: FileOwnerId,
     random: [u8; 16],

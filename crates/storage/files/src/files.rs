@@ -26,10 +26,11 @@ use crate::file_store::{
     ByteRange, FileStore, FileStoreOpenError, FileTransferError, MAX_FAILED_REMOVALS, OpenedFile,
     UploadQuotaUsage, with_timeout,
 };
+use crate::host_quota::HostUploadQuotas;
 use crate::metrics::{UploadMetrics, UploadOutcome};
 
 /// Lifetime of an upload slot, in seconds (XEP-0363, "Implementation Notes").
-const SLOT_LIFETIME_SECONDS: u64 = 300;
+pub(crate) const SLOT_LIFETIME_SECONDS: u64 = 300;
 
 /// Interval between scans for expired files.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -54,7 +55,8 @@ pub struct UploadManager {
     /// Per-account locks that serialise uploads.
     upload_locks: Arc<Mutex<HashMap<FileOwnerId, Arc<tokio::sync::Mutex<()>>>>>,
     clock: Clock,
-    metrics: UploadMetrics,
+    pub(crate) metrics: UploadMetrics,
+    pub(crate) host_quotas: Option<Arc<HostUploadQuotas>>,
 }
 
 /// Dependencies of [`UploadManager`].
@@ -98,7 +100,7 @@ pub struct UploadSlotUrls {
 pub enum UploadSlotError {
     /// The file exceeds this maximum size in bytes.
     TooLarge(u64),
-    /// The account's storage quota would be exceeded.
+    /// The storage quota of the account or its host would be exceeded.
     StorageQuotaExceeded,
     /// The daily quota would be exceeded. The account can retry at this time, in seconds since the Unix epoch.
     DailyQuotaExceeded(u64),
@@ -138,6 +140,7 @@ impl UploadManager {
             upload_locks: Arc::default(),
             clock: parts.clock,
             metrics: UploadMetrics::register(parts.registry),
+            host_quotas: None,
         })
     }
 
@@ -194,6 +197,8 @@ impl UploadManager {
             UploadSlotError::Unavailable
         })?;
         self.check_quota(&place, request.size, now).await?;
+        self.reserve_host_bytes(account.domain(), place, request.size)
+            .await?;
         let token = place.token(&self.secret);
         let claims = SignedUploadParams {
             size: request.size,

@@ -9,6 +9,7 @@
 //! * `file_store`: a directory or a bucket; `bucket`: the S3 client and its credentials;
 //! * `backup`: copying files to and from a backup; `download`: streaming a file;
 //! * `administration`: listing and deleting single files;
+//! * `host_quota`: the limit on the files of a whole host;
 //! * `deletions`: deleted accounts whose files are still to be removed.
 
 mod address;
@@ -21,6 +22,7 @@ mod deletions;
 mod download;
 mod file_store;
 mod files;
+mod host_quota;
 mod metrics;
 
 pub use address::{SignedUploadParams, name_in_url};

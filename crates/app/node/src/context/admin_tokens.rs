@@ -2,22 +2,19 @@
 
 use super::NodeContext;
 use crate::error::NodeError;
-use rookery_admin::AdminTokens;
+use crate::hosts::ServedHosts;
+use rookery_admin::access::AdminTokenConfig;
+use rookery_admin::{AdminTokenError, AdminTokens};
+use rookery_stanza::BareJid;
 use rookery_web::{AdminApi, AdminSocket, OpsListenerDependencies, OpsListenerError, OpsServer};
 
 impl NodeContext {
     /// Creates the administration API. It executes no operations until `AdminApi::open` is called.
     pub(crate) fn administration(&self) -> Result<AdminApi, NodeError> {
-        let tokens = AdminTokens::new(&self.config.admin.token)?;
+        let tokens = usable_tokens(&self.hosts, self.config.admin.token.clone())?;
         let scope = self.scopes.admin.clone();
         let administration = AdminApi::new(tokens, scope, &self.registry)
             .with_wait_status(self.health.wait_status().clone());
-        let changed = administration.clone();
-        self.settings
-            .on_change(move |config| match AdminTokens::new(&config.admin.token) {
-                Ok(tokens) => changed.set_tokens(tokens),
-                Err(error) => tracing::error!(%error, "cannot reload the admin tokens; keeping the current ones"),
-            });
         Ok(administration)
     }
 
@@ -39,4 +36,18 @@ impl NodeContext {
             other @ OpsListenerError::Socket(_) => other.into(),
         })
     }
+}
+
+/// Leaves out the tokens of hosts that are not served, or not active.
+pub(super) fn usable_tokens(
+    hosts: &ServedHosts,
+    mut tokens: Vec<AdminTokenConfig>,
+) -> Result<AdminTokens, AdminTokenError> {
+    let is_active = |host: &str| {
+        BareJid::parse(host).is_ok_and(|it| {
+            hosts.all_domains.contains(it.as_str()) && !hosts.closed.contains(it.as_str())
+        })
+    };
+    tokens.retain(|it| it.host.as_deref().is_none_or(is_active));
+    AdminTokens::new(&tokens)
 }

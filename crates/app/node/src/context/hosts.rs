@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::SessionCloseReason;
+use rookery_delivery::{SessionCloseReason, SessionRegistry};
 use rookery_tls::CertificateStore;
+use rookery_web::AdminApi;
 
 use super::NodeContext;
+use super::admin_tokens::usable_tokens;
 use crate::error::NodeError;
-use crate::hosts::{HostRegistry, HostsChanged};
+use crate::hosts::{HostRegistry, HostsChanged, ServedHosts};
 use crate::stores::OpenedStores;
 use crate::{certificates, components};
 
@@ -24,8 +26,9 @@ impl NodeContext {
         &self,
         stores: &OpenedStores,
         certificates: &Arc<CertificateStore>,
+        administration: AdminApi,
     ) -> Result<Arc<HostRegistry>, NodeError> {
-        let registry = self.host_registry(stores, Arc::clone(certificates));
+        let registry = self.host_registry(stores, Arc::clone(certificates), administration);
         self.health
             .wait_status()
             .begin("the store to list the hosts");
@@ -50,6 +53,7 @@ impl NodeContext {
         &self,
         stores: &OpenedStores,
         store: Arc<CertificateStore>,
+        administration: AdminApi,
     ) -> Arc<HostRegistry> {
         let (served, services, sessions) = (
             self.hosts.clone(),
@@ -58,6 +62,8 @@ impl NodeContext {
         );
         let (directory, clock) = (self.directory.clone(), self.clock.clone());
         let (components, searchable) = (self.components.clone(), stores.searchable.clone());
+        let (rooms, pubsub) = (self.built_in.rooms.clone(), self.built_in.pubsub.clone());
+        let webhooks = self.webhooks.clone();
         let gauge = self
             .registry
             .gauge("hosts", "Served hosts. Equal on all nodes of a cluster.");
@@ -71,12 +77,21 @@ impl NodeContext {
                 .set_greetings(|name| components::privilege_messages(name, &served.table.get()));
             let hosts = served.names.snapshot();
             count(hosts.len());
-            if change.is_any_removed {
-                for session in
-                    sessions.list("", None, usize::MAX, |jid| !hosts.contains(jid.domain()))
-                {
-                    session.port.close(SessionCloseReason::HostGone);
+            rooms.set_room_quotas(served.room_quotas());
+            webhooks.set_host_webhooks(served.webhooks());
+            let tokens = change.tokens.iter().map(|it| it.config.clone()).collect();
+            match usable_tokens(&served, tokens) {
+                Ok(tokens) => administration.set_tokens(tokens),
+                Err(error) => {
+                    tracing::error!(%error, "cannot reload the admin tokens; keeping the current ones")
                 }
+            }
+            if change.is_any_removed || change.is_any_closed {
+                close_sessions(&sessions, &served);
+            }
+            if change.is_any_removed {
+                rooms.unload_removed_domains();
+                pubsub.unload_removed_domains();
             }
             if let Err(error) = certificates::reload(&store, change, &directory, &clock) {
                 tracing::error!(%error, "cannot reload the certificates; keeping the current ones");
@@ -89,5 +104,26 @@ impl NodeContext {
             certificates,
             on_change,
         )
+    }
+}
+
+/// Ends the sessions of the hosts that are removed, suspended or being erased.
+fn close_sessions(sessions: &SessionRegistry, hosts: &ServedHosts) {
+    let (names, policies) = (hosts.names.snapshot(), hosts.policies.snapshot());
+    let reason_for = |host: &str| match policies.get(host) {
+        _ if !names.contains(host) => Some(SessionCloseReason::HostGone),
+        Some(policy) if policy.is_erasing => Some(SessionCloseReason::HostGone),
+        Some(policy) if policy.is_suspended => Some(SessionCloseReason::Administrator),
+        _ => None,
+    };
+    for reason in [
+        SessionCloseReason::HostGone,
+        SessionCloseReason::Administrator,
+    ] {
+        for session in sessions.list("", None, usize::MAX, |jid| {
+            reason_for(jid.domain()) == Some(reason)
+        }) {
+            session.port.close(reason);
+        }
     }
 }

@@ -255,9 +255,11 @@ impl NodeContext {
     }
 
     /// Opens the upload store, if uploads are enabled, and starts the sweep of expired files.
-    pub(crate) fn files(&self) -> Result<Option<UploadManager>, NodeError> {
+    pub(crate) fn files(&self, stores: &OpenedStores) -> Result<Option<UploadManager>, NodeError> {
         let files = files::open(&self.config, &self.directory, &self.registry)?;
         let files = files.map(|it| it.with_token_key(self.token_key.clone()));
+        let quotas = self.hosts.upload_quotas.clone();
+        let files = files.map(|it| it.with_host_quotas(quotas, stores.store()));
         if let Some(warning) = files::warning(&self.config) {
             tracing::warn!("{warning}");
         }

@@ -30,7 +30,7 @@ use crate::{federation, pubsub, relay, rooms, sip};
 #[derive(Debug)]
 pub(crate) struct BuiltInServices {
     pub(crate) rooms: MucService,
-    pubsub: PubsubService,
+    pub(crate) pubsub: PubsubService,
     pub(crate) relay: Socks5ProxyXmppService,
     pub(crate) pass: ProxyAcceptSocketService,
     pub(crate) sip: SipGateway,

@@ -12,11 +12,13 @@ use rookery_admin::hosts::PemCertificate;
 use rookery_config::HostOptions;
 use rookery_identity::WrappingKeys;
 use rookery_stanza::BareJid;
-use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, StoreError,
     StoredEntityKind, WriteFencingToken,
 };
+
+use super::provider::{self, ProviderSettings, ProviderWrite};
 
 /// The entity's address. No real domain ends in `.invalid` (RFC 6761 §6.4).
 pub(super) const ADDRESS: &str = "hosts.invalid";
@@ -36,7 +38,13 @@ pub(super) type Revision = Vec<u8>;
 pub(super) struct HostCatalog {
     store: Arc<dyn AccountDataStore>,
     address: BareJid,
-    wrapping: WrappingKeys,
+    pub(super) wrapping: WrappingKeys,
+}
+
+/// A consistent view of the catalog.
+pub(super) struct CatalogSnapshot {
+    pub(super) hosts: BTreeMap<String, CatalogEntry>,
+    pub(super) provider: ProviderSettings,
 }
 
 /// A stored host, without its certificate.
@@ -54,6 +62,8 @@ pub(super) enum HostChange {
     SetOptions(HostOptions),
     SetCertificate(Option<PemCertificate>),
     Remove,
+    /// Changes policies or tokens. The host need not be stored.
+    Provider(Vec<ProviderWrite>),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -102,15 +112,18 @@ impl HostCatalog {
             .unwrap_or_default())
     }
 
-    /// A consistent snapshot of all hosts.
-    pub(super) async fn entries(&self) -> Result<BTreeMap<String, CatalogEntry>, StoreError> {
+    /// Reads all but the certificates. With `rewrap`, also stores the webhook keys again if `store.key_file` has changed.
+    pub(super) async fn snapshot(&self, rewrap: bool) -> Result<CatalogSnapshot, StoreError> {
         let state = self
             .store
             .load_account(&self.address, &[OPTION, REVISION])
             .await?;
         let mut entries = BTreeMap::<String, CatalogEntry>::new();
+        let mut of_provider = BTreeMap::new();
         for record in state.unwrap_or_default().data {
-            if let Some((host, option)) = record.name.split_once('/') {
+            if record.name.starts_with(provider::PREFIX) {
+                of_provider.insert(record.name, record.value);
+            } else if let Some((host, option)) = record.name.split_once('/') {
                 entries
                     .entry(host.to_owned())
                     .or_default()
@@ -121,7 +134,15 @@ impl HostCatalog {
             }
         }
         entries.retain(|_, entry| entry.options.remove("").is_some());
-        Ok(entries)
+        let mut provider = ProviderSettings::decode(&of_provider, &self.wrapping);
+        let rewrapped = std::mem::take(&mut provider.rewrapped);
+        if rewrap && !rewrapped.is_empty() {
+            self.update(set_provider_records(rewrapped)).await?;
+        }
+        Ok(CatalogSnapshot {
+            hosts: entries,
+            provider,
+        })
     }
 
     pub(super) async fn contains(&self, host: &str) -> Result<bool, StoreError> {
@@ -174,7 +195,6 @@ impl HostCatalog {
         let random =
             getrandom::u64().map_err(|error| StoreError::Unavailable(error.to_string()))?;
         let revision = random.to_be_bytes();
-        let exists = |is: bool| set(OPTION, &format!("{host}/"), is.then(Vec::new));
         let certificate = |pem: Option<PemCertificate>| {
             let record = pem.map(|it| self.encode(&it)).transpose()?;
             Ok::<_, StoreError>(vec![
@@ -184,13 +204,11 @@ impl HostCatalog {
         };
         let mut writes = match change {
             HostChange::Add(options, pem) => {
-                self.store
-                    .create_entities(vec![(self.address.clone(), StoredEntityKind::Host)])
-                    .await?;
+                self.create().await?;
                 let mut all = HostOptions::all_default();
                 all.0.extend(options.0);
                 [
-                    vec![exists(true)],
+                    vec![set(OPTION, &format!("{host}/"), Some(Vec::new()))],
                     set_options(host, all),
                     certificate(pem)?,
                 ]
@@ -198,26 +216,31 @@ impl HostCatalog {
             }
             HostChange::SetOptions(options) => set_options(host, options),
             HostChange::SetCertificate(pem) => certificate(pem)?,
-            HostChange::Remove => {
-                // The store may have options that only a later version knows.
-                let stored = self
-                    .entries()
-                    .await?
-                    .remove(host)
-                    .unwrap_or_default()
-                    .options
-                    .into_keys();
-                let cleared = HostOptions(stored.map(|name| (name, String::new())).collect());
-                [
-                    vec![exists(false)],
-                    set_options(host, cleared),
-                    certificate(None)?,
-                ]
-                .concat()
+            HostChange::Provider(writes) => {
+                self.create().await?;
+                set_provider_records(writes)
             }
+            HostChange::Remove => [self.clear(host).await?, certificate(None)?].concat(),
         };
         writes.push(set(REVISION, WHOLE_CATALOG, Some(revision.to_vec())));
         self.update(writes).await
+    }
+
+    async fn create(&self) -> Result<(), StoreError> {
+        let entity = vec![(self.address.clone(), StoredEntityKind::Host)];
+        self.store.create_entities(entity).await.map(drop)
+    }
+
+    /// Removes a host's options, policy and tokens, including those that only a later version knows.
+    async fn clear(&self, host: &str) -> Result<Vec<AccountRecordWrite>, StoreError> {
+        let (records, prefix) = (
+            self.store.read_data(&self.address, OPTION, None).await?,
+            format!("{host}/"),
+        );
+        let own = records
+            .iter()
+            .filter(|it| it.name.starts_with(&prefix) || provider::ends_with_host(&it.name, host));
+        Ok(own.map(|it| set(OPTION, &it.name, None)).collect())
     }
 
     async fn update(&self, writes: Vec<AccountRecordWrite>) -> Result<(), StoreError> {
@@ -247,6 +270,13 @@ impl HostCatalog {
     }
 }
 
+fn set_provider_records(writes: Vec<ProviderWrite>) -> Vec<AccountRecordWrite> {
+    writes
+        .into_iter()
+        .map(|it| set(OPTION, &it.name, it.value))
+        .collect()
+}
+
 fn set_options(host: &str, options: HostOptions) -> Vec<AccountRecordWrite> {
     let write = |(name, value): (String, String)| {
         set(
@@ -272,28 +302,26 @@ fn set(kind: &'static str, name: &str, value: Option<Vec<u8>>) -> AccountRecordW
     }
 }
 
-impl VersionedRecord for HostOptionProto {
-    const NAME: &'static str = "host option";
-    const VERSION: u32 = 1;
+/// Implements `VersionedRecord` for a protobuf message.
+macro_rules! record {
+    ($type:ty, $name:literal) => {
+        impl rookery_storage::record::VersionedRecord for $type {
+            const NAME: &'static str = $name;
+            const VERSION: u32 = 1;
 
-    fn encode_body(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
+            fn encode_body(&self) -> Vec<u8> {
+                self.encode_to_vec()
+            }
 
-    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
-        Ok(Self::decode(body)?)
-    }
+            fn decode_body(
+                body: &[u8],
+            ) -> Result<Self, rookery_storage::record::RecordDecodeError> {
+                Ok(Self::decode(body)?)
+            }
+        }
+    };
 }
+pub(super) use record;
 
-impl VersionedRecord for HostCertificateProto {
-    const NAME: &'static str = "host certificate";
-    const VERSION: u32 = 1;
-
-    fn encode_body(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
-
-    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
-        Ok(Self::decode(body)?)
-    }
-}
+record!(HostOptionProto, "host option");
+record!(HostCertificateProto, "host certificate");

@@ -1,19 +1,23 @@
 //! Validates and stores changes to hosts, and has all nodes apply them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use rookery_admin::access::TokenEntry;
 use rookery_admin::hosts::{
-    CertificateSummary, HostControl, HostSettings, PemCertificate, PendingNodes,
+    CertificateSummary, HostControl, HostPolicy, HostSettings, PemCertificate, PendingNodes,
+    PolicyChange, WebhookSettings,
 };
-use rookery_admin::{AdminError, AdminResult};
+use rookery_admin::{AdminError, AdminResult, ErrorCode};
 use rookery_cluster::ClusterSessionTransfer;
 use rookery_config::HostOptions;
 use rookery_lifecycle::Clock;
 use rookery_tls::{CertificateError, PemBlockKind, UploadedCertificate};
 
 use super::catalog::{ADDRESS, HostChange};
+use super::provider::{ProviderWrite, to_host_webhook};
 use super::registry::{HostDefinition, HostRegistry};
 
 /// Asks another node to reload the stored hosts. It answers with the same bytes when it has done so.
@@ -107,9 +111,7 @@ impl HostControl for HostAdmin {
             .ok_or_else(|| unknown(host))?
         {
             HostDefinition::Store(_) => Ok(()),
-            HostDefinition::File(_) => Err(AdminError::refused(format!(
-                "{host} is in the configuration file: change it there"
-            ))),
+            HostDefinition::File(_) => Err(in_file(host)),
         }
     }
 
@@ -120,24 +122,33 @@ impl HostControl for HostAdmin {
         certificate: Option<PemCertificate>,
     ) -> AdminResult<PendingNodes> {
         if host == ADDRESS {
-            return Err(AdminError::refused(format!("{host} is reserved")));
+            return Err(ErrorCode::NameReserved.refuse(format!("{host} is reserved")));
         }
         let options = parse_options(host, options)?;
         check_certificate(host, certificate.as_ref())?;
         let served = &self.registry.served;
         if served.all_domains.contains(host) || self.registry.catalog.contains(host).await? {
-            return Err(AdminError::refused(format!(
+            return Err(ErrorCode::HostExists.refuse(format!(
                 "{host} is already a host or a service of this server"
             )));
         }
         if served.names.snapshot().len() >= MAX_HOSTS {
-            return Err(AdminError::refused(format!(
-                "a server has at most {MAX_HOSTS} hosts"
-            )));
+            return Err(
+                ErrorCode::LimitReached.refuse(format!("a server has at most {MAX_HOSTS} hosts"))
+            );
         }
         // A node that cannot reload would get the host's accounts and rooms without knowing the host.
         if let Some(node) = self.reload_peers().await.first() {
             return Err(AdminError::node_missing(*node));
+        }
+        // The domain has a policy or tokens if it was removed from the file, or by release 0.1.0.
+        let is_own =
+            |it: &TokenEntry| it.config.host.as_deref() == Some(host) && it.creation.is_some();
+        if self.policies().contains_key(host) || self.tokens().iter().any(is_own) {
+            self.registry
+                .catalog
+                .write(host, HostChange::Remove)
+                .await?;
         }
         self.commit(host, HostChange::Add(options, certificate))
             .await
@@ -161,13 +172,87 @@ impl HostControl for HostAdmin {
     }
 
     async fn remove(&self, host: &str) -> AdminResult<PendingNodes> {
-        self.check_is_stored(host).await?;
+        if let Some(HostDefinition::File(_)) = self.registry.definition(host) {
+            return Err(in_file(host));
+        }
         self.commit(host, HostChange::Remove).await
+    }
+
+    async fn reload(&self) -> AdminResult<()> {
+        Ok(self.registry.reload().await?)
+    }
+
+    fn is_reserved(&self, domain: &str) -> bool {
+        domain == ADDRESS || self.registry.served.configured_services.contains(domain)
+    }
+
+    fn policies(&self) -> Arc<BTreeMap<String, HostPolicy>> {
+        self.registry.served.policies.snapshot()
+    }
+
+    async fn change_policy(
+        &self,
+        host: &str,
+        changes: Vec<PolicyChange>,
+    ) -> AdminResult<PendingNodes> {
+        let mut writes = Vec::new();
+        for change in changes {
+            if let PolicyChange::Webhook(Some(webhook)) = &change {
+                check_webhook(webhook)?;
+            }
+            writes.push(ProviderWrite::policy(
+                host,
+                change,
+                &self.registry.catalog.wrapping,
+            )?);
+        }
+        self.commit(host, HostChange::Provider(writes)).await
+    }
+
+    fn tokens(&self) -> Vec<TokenEntry> {
+        self.registry.tokens()
+    }
+
+    async fn add_token(&self, token: TokenEntry) -> AdminResult<PendingNodes> {
+        let writes = vec![ProviderWrite::add_token(token)];
+        self.commit(ADDRESS, HostChange::Provider(writes)).await
+    }
+
+    async fn revoke_tokens(&self, tokens: Vec<TokenEntry>) -> AdminResult<PendingNodes> {
+        let writes = tokens
+            .into_iter()
+            .map(ProviderWrite::revoke_token)
+            .collect();
+        self.commit(ADDRESS, HostChange::Provider(writes)).await
     }
 }
 
 fn unknown(host: &str) -> AdminError {
-    AdminError::refused(format!("there is no host {host}"))
+    ErrorCode::HostNotFound.refuse(format!("there is no host {host}"))
+}
+
+fn in_file(host: &str) -> AdminError {
+    ErrorCode::HostInConfiguration.refuse(format!(
+        "{host} is in the configuration file: change it there"
+    ))
+}
+
+fn check_webhook(webhook: &WebhookSettings) -> AdminResult<()> {
+    let events = webhook.events.concat();
+    for (field, text) in [
+        ("url", &webhook.url.0),
+        ("secret", &webhook.secret.0),
+        ("events", &events),
+    ] {
+        if text.len() > MAX_OPTION_BYTES {
+            return Err(AdminError::invalid(
+                field,
+                format!("must have at most {MAX_OPTION_BYTES} bytes"),
+            ));
+        }
+    }
+    let checked = to_host_webhook(webhook).validate();
+    checked.map_err(|error| AdminError::invalid(error.key(), error.problem()))
 }
 
 fn parse_options(host: &str, assignments: &[String]) -> AdminResult<HostOptions> {

@@ -1,12 +1,14 @@
 //! The served hosts: those of the configuration file, and those that were added to the store.
 //!
 //! * `catalog.rs` reads and writes the stored hosts;
+//! * `provider.rs` encodes the hosts' policies and the tokens, which are stored with them;
 //! * `registry.rs` merges them with the file's, and follows changes;
 //! * `served.rs` has the tables through which the subsystems see the result;
 //! * `control.rs` implements the administrative operations.
 
 mod catalog;
 mod control;
+mod provider;
 mod registry;
 mod served;
 

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
+use rookery_admin::access::TokenEntry;
 use rookery_config::{HostSection, RookeryConfig};
 use rookery_storage::StoreError;
 use rookery_tls::{CertificateStore, UploadedCertificate};
 
-use super::catalog::{CatalogEntry, HostCatalog, Revision};
+use super::catalog::{CatalogEntry, CatalogSnapshot, HostCatalog, Revision};
+use super::provider::ProviderSettings;
 use super::served::{ServedHosts, host_names, normalized_hosts};
 use crate::service_names;
 use crate::stores::OpenedStores;
@@ -45,6 +47,10 @@ pub(crate) struct HostsChanged<'a> {
     /// The stored hosts that have no certificate of their own.
     pub(crate) without_certificate: Vec<String>,
     pub(crate) is_any_removed: bool,
+    /// Whether a host has stopped being active.
+    pub(crate) is_any_closed: bool,
+    /// The tokens that are not revoked.
+    pub(crate) tokens: Vec<TokenEntry>,
 }
 
 #[derive(Default)]
@@ -58,6 +64,7 @@ struct CompletedReload {
 struct HostSources {
     file: RookeryConfig,
     stored: BTreeMap<String, StoredHost>,
+    provider: ProviderSettings,
 }
 
 struct StoredHost {
@@ -99,6 +106,7 @@ impl HostRegistry {
             sources: Mutex::new(HostSources {
                 file: config.clone(),
                 stored: BTreeMap::new(),
+                provider: ProviderSettings::default(),
             }),
             requests: AtomicU64::new(0),
             last_reload: Arc::default(),
@@ -126,7 +134,12 @@ impl HostRegistry {
             last.requests = requests;
             return Ok(());
         }
-        let current = self.catalog.entries().await?;
+        // Only a starting server rewraps, so that nodes with different key files do not undo each other's work.
+        let rewrap = self.certificates.is_some() && last.revision.is_empty();
+        let CatalogSnapshot {
+            hosts: current,
+            provider,
+        } = self.catalog.snapshot(rewrap).await?;
         let changed = self.sources.lock().outdated(&current);
         let reads = stream::iter(changed).map(|(name, entry)| self.read(name, entry));
         let changed: Vec<_> = reads
@@ -138,6 +151,7 @@ impl HostRegistry {
             let mut sources = registry.sources.lock();
             sources.stored.retain(|name, _| current.contains_key(name));
             sources.stored.extend(changed);
+            sources.provider = provider;
             registry.apply(&sources);
             *last = CompletedReload { revision, requests };
         });
@@ -154,6 +168,17 @@ impl HostRegistry {
                 tracing::debug!(%error, "cannot check the store for changed hosts");
             }
         }
+    }
+
+    /// The webhooks of the served hosts.
+    pub fn webhooks(&self) -> BTreeMap<String, rookery_webhooks::HostWebhook> {
+        self.served.webhooks()
+    }
+
+    /// The tokens that are not revoked.
+    pub(super) fn tokens(&self) -> Vec<TokenEntry> {
+        let sources = self.sources.lock();
+        sources.provider.tokens(&sources.file.admin.token)
     }
 
     /// Finds a host, with the values that it inherits filled in. The file takes precedence over the store.
@@ -239,6 +264,8 @@ impl HostRegistry {
             }
         }
         let before = self.served.names.snapshot();
+        let closed = self.served.closed.snapshot();
+        self.served.policies.set(sources.provider.policies.clone());
         self.served.update(&merged);
         let is_any_removed = !before.is_subset(&self.served.names.snapshot());
         (self.on_change)(HostsChanged {
@@ -246,6 +273,8 @@ impl HostRegistry {
             certificates,
             without_certificate,
             is_any_removed,
+            is_any_closed: !self.served.closed.snapshot().is_subset(&closed),
+            tokens: sources.provider.tokens(&file.admin.token),
         });
     }
 }

@@ -1,15 +1,18 @@
 //! Derives from a configuration the tables in which the subsystems look up hosts and their services' domains.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
-use rookery_auth::HostAuthConfig;
+use rookery_admin::hosts::{HostPolicy, HostQuota, HostState};
+use rookery_auth::{AccountQuotas, HostAuthConfig};
 use rookery_config::{self as config, RookeryConfig};
 use rookery_extension::{ContactAddressKind, HostContactAddresses, VirtualHost, VirtualHosts};
 use rookery_features::archive::ArchiveConfig;
 use rookery_lifecycle::{DomainSet, ReloadableSettings};
 use rookery_relay::StreamHosts;
 use rookery_stanza::BareJid;
+use rookery_webhooks::HostWebhook;
 
+use super::provider::to_host_webhook;
 use crate::{components, files, relay, service_names};
 
 /// The current hosts and service domains. Cheap to clone, and every clone sees each change.
@@ -28,6 +31,13 @@ pub(crate) struct ServedHosts {
     pub(crate) searchable: DomainSet,
     pub(crate) auth: ReloadableSettings<HashMap<String, HostAuthConfig>>,
     pub(crate) retention: ReloadableSettings<Vec<(String, ArchiveConfig)>>,
+    /// The service domains that the configuration names itself.
+    pub(super) configured_services: DomainSet,
+    pub(crate) policies: ReloadableSettings<BTreeMap<String, HostPolicy>>,
+    /// The domains that are suspended or being erased.
+    pub(crate) closed: DomainSet,
+    pub(crate) account_quotas: AccountQuotas,
+    pub(crate) upload_quotas: ReloadableSettings<HashMap<String, u64>>,
 }
 
 impl ServedHosts {
@@ -37,7 +47,39 @@ impl ServedHosts {
         hosts
     }
 
-    /// Replaces all tables.
+    /// The room quotas, by the domain of the rooms.
+    pub(crate) fn room_quotas(&self) -> HashMap<String, u64> {
+        let quotas = self.quotas(HostQuota::Rooms).into_iter();
+        let quotas = quotas.map(|(host, max)| (format!("conference.{host}"), max));
+        quotas
+            .filter(|(domain, _)| !self.configured_services.contains(domain))
+            .collect()
+    }
+
+    pub(crate) fn webhooks(&self) -> BTreeMap<String, HostWebhook> {
+        let policies = self.policies.get();
+        let served = policies
+            .iter()
+            .filter(|(host, it)| self.names.contains(host) && !it.is_erasing);
+        served
+            .filter_map(|(host, it)| Some((host.clone(), to_host_webhook(it.webhook.as_ref()?))))
+            .collect()
+    }
+
+    /// The quota of each host that has one. It is 0 unless the host is active.
+    fn quotas(&self, quota: HostQuota) -> HashMap<String, u64> {
+        let max = |policy: &HostPolicy| match policy.state() {
+            HostState::Active => policy.quotas.get(&quota).copied(),
+            HostState::Suspended | HostState::Erasing => Some(0),
+        };
+        let policies = self.policies.get();
+        policies
+            .iter()
+            .filter_map(|(host, it)| Some((host.clone(), max(it)?)))
+            .collect()
+    }
+
+    /// Replaces all tables but `policies`, which must be set first.
     pub(super) fn update(&self, config: &RookeryConfig) {
         let names = host_names(config);
         self.rooms.set(service_names::rooms(config, &names));
@@ -49,13 +91,25 @@ impl ServedHosts {
         self.proxy.set(relay::stream_hosts(config, &names));
         self.searchable.set(service_names::searchable(config));
         self.retention.set(archive_configs(config));
-        let auth = normalized_hosts(config).map(|(jid, host)| (jid.to_string(), host.auth.clone()));
+        let policies = self.policies.get();
+        let closed = policies
+            .iter()
+            .filter(|(_, it)| it.state() != HostState::Active);
+        self.closed.set(closed.map(|(host, _)| host.clone()));
+        self.account_quotas.set(self.quotas(HostQuota::Accounts));
+        self.upload_quotas.set(self.quotas(HostQuota::UploadBytes));
+        let auth = normalized_hosts(config).map(|(jid, host)| {
+            let mut auth = host.auth.clone();
+            auth.is_suspended = self.closed.contains(jid.as_str());
+            (jid.to_string(), auth)
+        });
         self.auth.set(auth.collect());
 
         let built_in = [&self.rooms, &self.pubsub, &self.upload, &self.pass];
         let mut services: Vec<_> = built_in.into_iter().flat_map(DomainSet::to_vec).collect();
         services.extend(self.proxy.get().keys().cloned());
         let configured = service_names::configured(config);
+        self.configured_services.set(configured.clone());
         let gateways = service_names::sip(config);
         self.all_domains
             .set(names.iter().chain(&services).chain(&configured).cloned());

@@ -131,8 +131,9 @@ impl ServerNode {
             administration,
             ..
         } = &mut base;
-        let hosts = context.load_hosts(stores, certificates).await?;
-        let files = context.files()?;
+        let api = administration.clone();
+        let hosts = context.load_hosts(stores, certificates, api).await?;
+        let files = context.files(stores)?;
         let accounts = context.accounts(hosts, stores, files.clone())?;
         let authenticator = accounts.authenticator();
         let features =
@@ -160,6 +161,8 @@ impl ServerNode {
         administration.open(operations.clone());
         watch.lap(StartupPhase::Listeners);
         let handover = JoinedCluster::serve(cluster.as_ref(), context, &router, &listening).await?;
+        let removals = operations.clone().apply_deferred_removals();
+        context.scopes.node.spawn("deferred removals", removals)?;
         let workers = arbiters.handles().len();
         context.serve(stores, cluster.as_ref(), certificates, &listening, workers)?;
         Ok(Self {

@@ -168,7 +168,12 @@ impl C2sConnection {
         answer: Result<Box<SessionBindSuccess>, BindRefused>,
         ctx: &mut ConnectionActorContext,
     ) {
+        let host = self.negotiation.host().unwrap_or_default();
         match answer {
+            // The client authenticated before its host was suspended.
+            Ok(_) if self.context.authenticator.is_suspended(host) => {
+                self.shut_down(SessionCloseReason::Administrator, ctx);
+            }
             Ok(bound) => {
                 let SessionBindSuccess { jid, outcomes } = *bound;
                 let stream = self.negotiation.stream_id();

@@ -62,10 +62,14 @@ impl AccountManager {
                     .await
                     .map(|()| (account, credentials))
             });
-        for new in checks.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await {
-            answers.push(new.map(|(account, credentials)| {
+        let checked: Vec<_> = checks.buffered(CONCURRENT_CHECKS).collect().await;
+        let hosts = checked.iter().flatten().map(|it| it.0.domain()).collect();
+        let mut places = self.free_places(hosts).await;
+        for new in checked {
+            answers.push(new.and_then(|(account, credentials)| {
+                places.take(&account)?;
                 ready.push((account.clone(), credentials));
-                account
+                Ok(account)
             }));
         }
         let created = match self.store.create_accounts(ready).await {

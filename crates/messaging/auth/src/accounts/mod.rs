@@ -1,6 +1,8 @@
 //! Account management: creation, password changes and removal.
 
 mod import;
+mod quota;
+mod unserved;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,6 +27,8 @@ use crate::hashing::PasswordHashingPool;
 use crate::password::{ScramSalts, derive};
 use crate::status::{AccountBan, AccountStatus, StatusChange};
 pub use import::NewAccount;
+pub use quota::AccountQuotas;
+pub use unserved::DeferredRemoval;
 
 /// Number of contacts updated concurrently when an account is removed.
 const CONCURRENT_CONTACT_WRITES: usize = 64;
@@ -43,6 +47,7 @@ pub struct AccountManager {
     parallel_hash_jobs: usize,
     clients: Option<ClientRegistry>,
     lists: Vec<AccountReferenceLocations>,
+    quotas: AccountQuotas,
     pub(crate) clock: Clock,
     reserves_deleted_names: bool,
 }
@@ -96,6 +101,7 @@ impl AccountManager {
             parallel_hash_jobs: config.hashers(),
             clients: None,
             lists: Vec::new(),
+            quotas: AccountQuotas::default(),
             clock: Clock::system(),
             reserves_deleted_names: config.reserve_deleted_names,
         }
@@ -160,6 +166,7 @@ impl AccountManager {
         account: BareJid,
         credentials: ScramCredentials,
     ) -> Result<BareJid, AccountError> {
+        let _places = self.take_place(&account).await?;
         let created = self
             .store
             .create_accounts(vec![(account.clone(), credentials)])
@@ -216,7 +223,11 @@ impl AccountManager {
         if self.reserves_deleted_names {
             self.reserve_before_deletion(&account).await?;
         }
-        self.write_removal_records(&account).await?;
+        if self.hosts.contains(account.domain())
+            && let Some(contacts) = self.roster_contacts(&account).await?
+        {
+            self.write_removal_records(&account, contacts).await?;
+        }
         if let Some(belongings) = &self.external_data {
             belongings.remove_account_data(&account).await?;
         }
@@ -243,13 +254,21 @@ impl AccountManager {
             .collect())
     }
 
-    /// Stores a "contact removed" record for every local contact or room that still refers to the removed account.
-    async fn write_removal_records(&self, account: &BareJid) -> Result<(), StoreError> {
-        let Some(state) = self.store.load_account(account, &[]).await? else {
-            return Ok(());
-        };
-        let roster = state.roster.items.into_iter().map(|item| item.jid);
-        let mut contacts: BTreeSet<BareJid> = roster.collect();
+    /// The JIDs in an account's roster; `None` if the account does not exist.
+    async fn roster_contacts(
+        &self,
+        account: &BareJid,
+    ) -> Result<Option<BTreeSet<BareJid>>, StoreError> {
+        let state = self.store.load_account(account, &[]).await?;
+        Ok(state.map(|it| it.roster.items.into_iter().map(|item| item.jid).collect()))
+    }
+
+    /// Finds the served accounts, rooms and services that refer to an account with these contacts.
+    async fn find_references(
+        &self,
+        account: &BareJid,
+        mut contacts: BTreeSet<BareJid>,
+    ) -> Result<BTreeSet<BareJid>, StoreError> {
         contacts.extend(self.find_pre_approvers(account).await?);
         contacts.retain(|contact| self.hosts.contains(contact.domain()));
         for list in &self.lists {
@@ -260,6 +279,16 @@ impl AccountManager {
                 contacts.extend(found.await?.into_iter().map(|(naming, _)| naming));
             }
         }
+        Ok(contacts)
+    }
+
+    /// Stores a "contact removed" record for every local contact or room that still refers to the removed account.
+    async fn write_removal_records(
+        &self,
+        account: &BareJid,
+        contacts: BTreeSet<BareJid>,
+    ) -> Result<(), StoreError> {
+        let contacts = self.find_references(account, contacts).await?;
         let notes = contacts.into_iter().map(|contact| AccountRecordUpdate {
             account: contact,
             writes: vec![AccountRecordWrite::Put {

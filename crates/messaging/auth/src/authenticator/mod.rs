@@ -286,6 +286,7 @@ impl Authenticator {
                 login.set_sasl2_options(wishes);
                 let mechanism = require_offered_mechanism(login, &mechanism)?;
                 self.check_address_not_blocked(login, mechanism)?;
+                self.refuse_if_suspended(login, mechanism)?;
                 let entropy = SaslEntropy::random().map_err(|_| LoginFailure::internal())?;
                 login.set_exchange(Some(SaslExchange::new(mechanism, entropy)));
                 Ok(login.with_exchange(|exchange, context| match &initial {

@@ -12,6 +12,28 @@ use crate::metrics::LoginResult;
 use crate::status::{AccountStatus, StatusChange};
 
 impl Authenticator {
+    /// Whether a host refuses all logins.
+    pub fn is_suspended(&self, host: &str) -> bool {
+        let hosts = self.inner.hosts.get();
+        hosts.get(host).is_some_and(|it| it.is_suspended)
+    }
+
+    /// Refuses a login to a suspended host (RFC 6120 §6.5.2).
+    pub(super) fn refuse_if_suspended(
+        &self,
+        login: &SaslLogin,
+        mechanism: SaslMechanism,
+    ) -> Result<(), LoginFailure> {
+        if !self.is_suspended(login.host()) {
+            return Ok(());
+        }
+        Err(LoginFailure {
+            text: Some("this domain is suspended".to_owned()),
+            mechanism: Some(mechanism),
+            ..LoginFailure::new(SaslCondition::AccountDisabled.into(), LoginResult::Policy)
+        })
+    }
+
     /// Reads the status of the account that a client claims.
     pub(crate) async fn read_status(
         &self,
@@ -81,6 +103,7 @@ pub(crate) fn refuse_if_banned(login: &SaslLogin) -> Result<(), LoginFailure> {
 fn cause(login: &SaslLogin, refusal: &LoginFailure) -> &'static str {
     let (claimed, exists) = (login.claimed(), login.stored_key_info().salt.is_some());
     match (refusal.failure.condition, refusal.result) {
+        (SaslCondition::AccountDisabled, _) if claimed.account.is_none() => "host_suspended",
         (SaslCondition::AccountDisabled, _) => "banned",
         (SaslCondition::CredentialsExpired, _) => "invalid_token",
         (SaslCondition::NotAuthorized, _) if claimed.has_keys => "wrong_password",

@@ -15,6 +15,10 @@ pub(super) struct DeliverEvent<V>(pub(super) V);
 #[rtype(result = "()")]
 pub(super) struct NodesChanged;
 
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Unload;
+
 pub(super) enum ServiceActorInput<V> {
     Stanza(ServiceStanza),
     /// The result of one of the state machine's own timers or tasks.
@@ -23,6 +27,8 @@ pub(super) enum ServiceActorInput<V> {
     /// the state to be loaded from the store if necessary.
     ExternalEvent(V),
     NodesChanged,
+    /// Drops the state in memory.
+    Unload,
 }
 
 impl<V> ServiceActorInput<V> {

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use rookery_delivery::{
     ClusterPeerRouting, RejectedStanza, ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
-use rookery_lifecycle::Clock;
+use rookery_lifecycle::{Clock, DomainSet};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreAndMessageLog;
 use tokio::time::sleep;
@@ -29,7 +29,7 @@ pub use entity::{
     ServiceCloseProgress, ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture,
     StoredServiceState,
 };
-use input::{DeliverEvent, DeliverStanza, NodesChanged};
+use input::{DeliverEvent, DeliverStanza, NodesChanged, Unload};
 
 /// How often a stopping node checks whether its room and pubsub actors have stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -163,6 +163,15 @@ impl<E: ServiceStateMachine> ServiceActors<E> {
     pub fn nodes_changed(&self) {
         for entry in self.homes.lock().values_mut() {
             entry.sent += u64::from(entry.address.try_send(NodesChanged).is_ok());
+        }
+    }
+
+    /// Drops the state of the entities outside `domains`, which may be erased before their domain is served again.
+    pub fn unload_except(&self, domains: &DomainSet) {
+        for (key, entry) in &mut *self.homes.lock() {
+            if !domains.contains(key.domain()) {
+                entry.sent += u64::from(entry.address.try_send(Unload).is_ok());
+            }
         }
     }
 

@@ -74,6 +74,8 @@ impl WorkerLocalAccounts {
         if !hosts.is_same(&self.env.hosts) {
             Arc::make_mut(&mut self.env).hosts.clone_from(&hosts);
             self.dispatcher.env = Arc::clone(&self.env);
+            // The accounts of a removed host are deleted without a notice to their homes.
+            self.slots.sweep(u64::MAX);
         }
     }
 

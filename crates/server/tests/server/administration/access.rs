@@ -21,7 +21,7 @@ const ALLOWED: [(&str, &str); 6] = [
     (
         "viewer support",
         "user_exists list_users search_users show_user list_sessions list_failed_logins list_rooms show_room \
-         list_room_options list_reserved_names list_invitations show_motd show_host",
+         list_room_options list_reserved_names list_invitations show_motd show_host show_host_usage",
     ),
     (
         "support",
@@ -34,7 +34,9 @@ const ALLOWED: [(&str, &str); 6] = [
         "",
         "add_user delete_user import_users export_user remove_unused_users send_message send_stanza announce \
          create_room destroy_room remove_node reserve_name release_name create_invitation set_motd delete_motd \
-         post_to_room add_host configure_host set_host_certificate remove_host",
+         post_to_room add_host configure_host set_host_certificate remove_host \
+         suspend_host resume_host set_host_quotas set_host_webhook delete_host_webhook export_host \
+         create_token list_tokens revoke_token",
     ),
 ];
 

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::fixture::{TENANT, column, expect, online, options, request, run, try_run, until};
 
-const HOST: &str = "shop.example";
-const JOIN: &str = "<x xmlns='http://jabber.org/protocol/muc'/></presence>";
+pub(super) const HOST: &str = "shop.example";
+pub(super) const JOIN: &str = "<x xmlns='http://jabber.org/protocol/muc'/></presence>";
 
 /// Writes a certificate for `host` and its key, and returns the options that name the files.
 pub(crate) fn certificate_files(
@@ -23,7 +23,7 @@ pub(crate) fn certificate_files(
     format!("--certificate {} --key {}", chain.display(), key.display())
 }
 
-async fn eve(server: &Server, trust: &TestTlsConnector) -> Client {
+pub(super) async fn eve(server: &Server, trust: &TestTlsConnector) -> Client {
     let mut client = Client::log_in(server.c2s, trust, "eve", HOST, Server::PASSWORD, "pc")
         .await
         .unwrap();
@@ -31,7 +31,7 @@ async fn eve(server: &Server, trust: &TestTlsConnector) -> Client {
     client
 }
 
-fn add_eve(server: &Server) {
+pub(super) fn add_eve(server: &Server) {
     run(
         server,
         &format!("user add eve@{HOST} --password {}", Server::PASSWORD),
@@ -39,7 +39,7 @@ fn add_eve(server: &Server) {
 }
 
 /// Opens an encrypted stream to the host, and returns it with its features.
-async fn stream(server: &Server, trust: &TestTlsConnector) -> (Client, String) {
+pub(super) async fn stream(server: &Server, trust: &TestTlsConnector) -> (Client, String) {
     let mut client = Client::connect(server.c2s).await.unwrap();
     client.open(HOST).await.unwrap();
     client.start_tls(trust, HOST).await.unwrap();

@@ -6,6 +6,8 @@ mod console;
 mod files;
 mod fixture;
 mod host_data;
+mod host_erasure;
+mod host_policy;
 mod hosts;
 mod links;
 mod manual;
@@ -13,6 +15,7 @@ mod messages;
 mod room_posts;
 mod service_data;
 mod sessions;
+mod tokens;
 mod users;
 
 pub(crate) use hosts::certificate_files;

@@ -34,7 +34,7 @@ pub(super) struct FailedLogin {
     /// The claimed account, or only the host if the login failed before the client named one.
     jid: String,
     /// `wrong_password`, `unknown_account`, `banned`, `invalid_token`, `no_keys_for_mechanism`, `address_blocked`,
-    /// `store_unavailable`, `server_busy`, or a SASL condition of RFC 6120 §6.5.
+    /// `host_suspended`, `store_unavailable`, `server_busy`, or a SASL condition of RFC 6120 §6.5.
     cause: String,
     address: String,
     mechanism: Option<String>,

@@ -1,7 +1,11 @@
 //! Lists hosts, and shows the details of one.
 
 use super::prelude::*;
+use crate::hosts::{HostQuota, HostState};
 use crate::values::DomainName;
+
+/// Number of accounts or rooms that are counted in one read.
+const COUNT_PAGE: usize = 5000;
 
 /// List the served hosts.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -61,6 +65,7 @@ pub(super) struct FoundHosts {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 struct FoundHost {
     host: String,
+    state: HostState,
     certificate_expires: Option<Timestamp>,
     /// False if the certificate has expired, lacks its issuer, or does not name the host.
     certificate_usable: Option<bool>,
@@ -89,6 +94,7 @@ impl Operation for SearchHosts {
             let certificate = control.certificate(host);
             FoundHost {
                 host: host.clone(),
+                state: control.policy(host).state(),
                 certificate_expires: certificate.as_ref().map(|it| Timestamp(it.expires)),
                 certificate_usable: certificate.map(|it| it.problems.is_empty()),
             }
@@ -99,7 +105,7 @@ impl Operation for SearchHosts {
     }
 }
 
-/// Show a host's options, services and certificate.
+/// Show a host's state, quotas, options, services and certificate.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ShowHost {
@@ -113,6 +119,14 @@ pub(super) struct HostDetails {
     host: String,
     /// Where the host is defined: `file` or `store`.
     source: String,
+    state: HostState,
+    max_accounts: Option<u64>,
+    max_rooms: Option<u64>,
+    max_upload_bytes: Option<u64>,
+    /// The URL of the host's own webhook. Only the role `admin` for the whole server sees it.
+    webhook_url: Option<String>,
+    webhook_events: Vec<String>,
+    webhook_bodies: bool,
     services: Vec<String>,
     certificate_expires: Option<Timestamp>,
     certificate_names: Vec<String>,
@@ -147,8 +161,21 @@ impl Operation for ShowHost {
                     vec!["the certificate is not valid for this host".to_owned()];
             }
         }
+        let policy = control.policy(&host);
+        let (quota, webhook) = (
+            |it| policy.quotas.get(&it).copied(),
+            policy.webhook.as_ref(),
+        );
+        let is_provider = cx.caller.host.is_none() && cx.caller.role == AdminRole::Admin;
         Ok(HostDetails {
             host,
+            state: policy.state(),
+            max_accounts: quota(HostQuota::Accounts),
+            max_rooms: quota(HostQuota::Rooms),
+            max_upload_bytes: quota(HostQuota::UploadBytes),
+            webhook_url: webhook.filter(|_| is_provider).map(|it| it.url.0.clone()),
+            webhook_events: webhook.map(|it| it.events.clone()).unwrap_or_default(),
+            webhook_bodies: webhook.is_some_and(|it| it.bodies),
             source: if settings.is_stored { "store" } else { "file" }.to_owned(),
             services: settings.services,
             certificate_expires,
@@ -160,5 +187,65 @@ impl Operation for ShowHost {
                 .map(|(option, value)| HostOption { option, value })
                 .collect(),
         })
+    }
+}
+
+/// Count a host's accounts and rooms.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ShowHostUsage {
+    /// The host's domain.
+    host: DomainName,
+    /// Also sum the sizes of its uploaded files, which lists the files of each account.
+    #[serde(default)]
+    uploads: bool,
+}
+
+/// The resources that count against a host's quotas.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct HostUsage {
+    accounts: usize,
+    rooms: usize,
+    /// Absent without `uploads`, or if uploads are off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upload_bytes: Option<u64>,
+}
+
+impl Operation for ShowHostUsage {
+    type Answer = HostUsage;
+    const SPEC: OperationSpec = OperationSpec::read("show_host_usage", "host_usage", VIEWERS)
+        .host_field("host")
+        .command("host", "usage");
+
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostUsage> {
+        let host = cx.host(&self.host.0)?;
+        let host = host.as_str();
+        Ok(HostUsage {
+            accounts: count(cx, host).await?,
+            rooms: match super::host_remains::room_domain(cx, host)? {
+                Some(domain) => count(cx, &domain).await?,
+                None => 0,
+            },
+            upload_bytes: match cx.files.as_ref().filter(|_| self.uploads) {
+                Some(files) => Some(files.host_bytes(&*cx.data.store, host).await?),
+                None => None,
+            },
+        })
+    }
+}
+
+/// Counts the accounts or rooms of a domain.
+async fn count(cx: &OperationContext<'_>, domain: &str) -> AdminResult<usize> {
+    let (mut total, mut after) = (0, None);
+    loop {
+        let page = cx
+            .accounts
+            .list(domain, after.as_deref(), COUNT_PAGE)
+            .await?;
+        total += page.len();
+        if page.len() < COUNT_PAGE {
+            return Ok(total);
+        }
+        after = page.last().and_then(|it| it.local().map(str::to_owned));
     }
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use rookery_delivery::SessionCloseReason;
+use rookery_delivery::{HookEvent, SessionCloseReason};
 use rookery_stanza::BareJid;
 
 use super::hosts::HostChanged;
 use super::prelude::*;
+use super::{host_erasure, host_remains};
 use crate::rooms::RoomControl;
 use crate::values::DomainName;
 
@@ -21,56 +22,106 @@ const CONCURRENT_KICKS: usize = 8;
 
 /// Stop serving a host that is not in the configuration file, end its sessions and empty its rooms.
 ///
-/// Its options and certificate are deleted. Its accounts and rooms stay in the store, and return if it is added again.
+/// Its settings and stored tokens are deleted. Without `erase`, its other data stays in the store, and returns if it is
+/// added again.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RemoveHost {
     /// The host's domain.
     host: DomainName,
-    /// Remove the host although it has accounts or sessions.
+    /// Remove the host although it has accounts or sessions. An erasure always needs this.
     #[serde(default)]
     confirmed: bool,
+    /// Erase all that the host owns, even if it was removed earlier. To finish an interrupted erasure, repeat it.
+    #[serde(default)]
+    erase: bool,
+    /// The value of `next` in the previous answer.
+    after: Option<String>,
+}
+
+/// The host is removed, unless the answer has `next`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(super) struct HostRemoval {
+    /// The number of accounts that this request has erased.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) erased_accounts: Option<usize>,
+    /// The number of rooms that this request has erased.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) erased_rooms: Option<usize>,
+    /// Present while an erasure is unfinished: repeat the request with this as `after`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) next: Option<String>,
+    #[serde(flatten)]
+    pub(super) changed: HostChanged,
 }
 
 impl Operation for RemoveHost {
-    type Answer = HostChanged;
+    type Answer = HostRemoval;
     const SPEC: OperationSpec = OperationSpec::write("remove_host", "done", ADMINS)
         .command("host", "remove")
         .message("{host} removed");
 
-    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostChanged> {
+    async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostRemoval> {
         let (control, host) = (cx.host_control()?, self.host.0);
+        control.reload().await?;
+        // A late continuation must not erase the domain's next customer.
+        if self.after.is_some() && !(self.erase && control.policy(&host).is_erasing) {
+            return Err(AdminError::invalid(
+                "after",
+                "there is no erasure to continue",
+            ));
+        }
+        if self.erase {
+            return Box::pin(host_erasure::erase(cx, &host, self.confirmed)).await;
+        }
         control.check_is_stored(&host).await?;
         if !self.confirmed {
             check_unused(cx, &host).await?;
         }
-        // End the sessions while the host is still served, so that other servers accept their unavailable presence.
-        // Each node ends the remaining ones when it applies the removal.
-        let closing = async {
-            while cx
-                .on_all_nodes(CloseHostSessions(host.clone()))
-                .await
-                .is_ok_and(|open| open.rows.contains(&true))
-            {
-                tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
-            }
-        };
-        if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
-            tracing::debug!(host, "removing a host that may still have sessions");
-        }
+        close_sessions(cx, &host).await;
         let is_empty = match cx.rooms.as_deref() {
             Some(rooms) => {
                 tokio::time::timeout(KICK_TIMEOUT, empty_rooms(rooms, &host)).await == Ok(Ok(()))
             }
             None => true,
         };
+        let remains = host_remains::describe(cx, &host).await?;
         let mut changed = HostChanged::new(cx, &host, control.remove(&host).await?)?;
+        cx.accounts
+            .hooks()
+            .report(HookEvent::HostRemoved(host.clone()));
         if !is_empty {
             changed
                 .warnings
                 .push("some occupants of the host's rooms were not told of the removal".to_owned());
         }
-        Ok(changed)
+        changed.warnings.extend(remains.map(|remains| {
+            format!("the host leaves {remains} to the domain's next customer; `rookery host remove {host} --erase` erases them")
+        }));
+        changed
+            .warnings
+            .extend(host_remains::administrators_warning(cx, &host));
+        Ok(HostRemoval {
+            changed,
+            ..HostRemoval::default()
+        })
+    }
+}
+
+/// Ends the sessions while the host is still served, so that other servers accept their unavailable presence. Each node
+/// ends the remaining ones when it applies the removal.
+pub(super) async fn close_sessions(cx: &OperationContext<'_>, host: &str) {
+    let closing = async {
+        while cx
+            .on_all_nodes(CloseHostSessions(host.to_owned()))
+            .await
+            .is_ok_and(|open| open.rows.contains(&true))
+        {
+            tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
+        }
+    };
+    if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
+        tracing::debug!(host, "removing a host that may still have sessions");
     }
 }
 

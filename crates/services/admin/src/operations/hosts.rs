@@ -1,6 +1,10 @@
 //! Adds and changes hosts while the server runs.
 
+use rookery_delivery::HookEvent;
+
+use super::host_policy::{KnowsHostPolicies, check_not_erasing};
 use super::prelude::*;
+use super::{host_remains, unserved_accounts};
 use crate::hosts::{PemCertificate, PendingNodes};
 use crate::values::{DomainName, Pem};
 
@@ -8,7 +12,7 @@ use crate::values::{DomainName, Pem};
 const FEDERATED_SERVICES: [&str; 2] = ["conference", "pubsub"];
 
 /// The change is stored and in effect.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct HostChanged {
     /// Warnings, such as a node that has not confirmed the change, or an unusable certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -26,13 +30,29 @@ impl HostChanged {
         } else {
             Vec::new()
         };
-        warnings.extend(pending.iter().map(|node| {
-            format!(
-                "node {node} did not answer; it applies the change when it next reads the store"
-            )
-        }));
+        warnings.extend(pending.into_iter().map(pending_warning));
         Ok(Self { warnings })
     }
+
+    /// Reports a change of a policy or a token.
+    pub(super) async fn of_policy(cx: &OperationContext<'_>, pending: PendingNodes) -> Self {
+        let asked = cx.on_all_nodes(KnowsHostPolicies).await;
+        let mut outdated = asked.map(|it| it.missing_nodes).unwrap_or_default();
+        outdated.retain(|node| !pending.contains(node));
+        let outdated = outdated
+            .iter()
+            .map(|node| format!("node {node} ignores the change until it is upgraded"));
+        let warnings = pending
+            .into_iter()
+            .map(pending_warning)
+            .chain(outdated)
+            .collect();
+        Self { warnings }
+    }
+}
+
+fn pending_warning(node: u64) -> String {
+    format!("node {node} did not answer; it applies the change when it next reads the store")
 }
 
 /// Why clients or other servers cannot use a served host or its services.
@@ -84,18 +104,23 @@ impl Operation for AddHost {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<HostChanged> {
         let certificate = pair(self.certificate, self.key)?;
-        let has_accounts = !cx.accounts.list(&self.host.0, None, 1).await?.is_empty();
-        let pending = cx
-            .host_control()?
-            .add(&self.host.0, &self.options, certificate)
-            .await?;
-        let mut changed = HostChanged::new(cx, &self.host.0, pending)?;
-        if has_accounts {
-            changed.warnings.push(
-                "the store has accounts of this host from earlier, which can now log in again"
-                    .to_owned(),
-            );
-        }
+        let (control, host) = (cx.host_control()?, self.host.0);
+        check_not_erasing(cx, &host).await?;
+        let remains = host_remains::describe(cx, &host).await?;
+        let pending = control.add(&host, &self.options, certificate).await?;
+        cx.accounts
+            .hooks()
+            .report(HookEvent::HostAdded(host.clone()));
+        let mut changed = HostChanged::new(cx, &host, pending)?;
+        changed.warnings.extend(remains.map(|remains| {
+            format!("the host has {remains} from earlier, and any former user can now log in again; for a new customer, run `rookery host remove {host} --erase` and add it again")
+        }));
+        changed
+            .warnings
+            .extend(host_remains::administrators_warning(cx, &host));
+        changed
+            .warnings
+            .extend(unserved_accounts::open_host(cx, &host).await);
         Ok(changed)
     }
 }

@@ -9,6 +9,10 @@ mod export_services;
 mod failed_logins;
 mod files;
 mod host_details;
+mod host_erasure;
+mod host_export;
+mod host_policy;
+mod host_remains;
 mod host_removal;
 mod hosts;
 mod links;
@@ -23,7 +27,9 @@ mod server;
 mod sessions;
 mod stored_xml;
 mod streams;
+mod tokens;
 mod trace;
+mod unserved_accounts;
 mod unused_users;
 mod user_details;
 mod users;
@@ -110,7 +116,17 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<hosts::AddHost>(),
     AnyOperation::of::<hosts::ConfigureHost>(),
     AnyOperation::of::<hosts::SetHostCertificate>(),
+    AnyOperation::of::<host_details::ShowHostUsage>(),
+    AnyOperation::of::<host_policy::SetHostQuotas>(),
+    AnyOperation::of::<host_policy::SetHostWebhook>(),
+    AnyOperation::of::<host_policy::DeleteHostWebhook>(),
+    AnyOperation::of::<host_policy::SuspendHost>(),
+    AnyOperation::of::<host_policy::ResumeHost>(),
+    AnyOperation::of::<host_export::ExportHost>(),
     AnyOperation::of::<host_removal::RemoveHost>(),
+    AnyOperation::of::<tokens::CreateToken>(),
+    AnyOperation::of::<tokens::ListTokens>(),
+    AnyOperation::of::<tokens::RevokeToken>(),
     AnyOperation::of::<server::NodeHealth>(),
     AnyOperation::of::<CompareSettings>(),
     AnyOperation::of::<ListStreams>(),
@@ -132,6 +148,9 @@ pub(crate) const NODE_QUERIES: &[AnyNodeQuery] = &[
     AnyNodeQuery::of::<sessions::Disconnect>(),
     AnyNodeQuery::of::<host_removal::CloseHostSessions>(),
     AnyNodeQuery::of::<host_removal::HasHostSessions>(),
+    AnyNodeQuery::of::<host_erasure::ForgetHost>(),
+    AnyNodeQuery::of::<host_erasure::HasQueuedStanzas>(),
+    AnyNodeQuery::of::<host_policy::KnowsHostPolicies>(),
     AnyNodeQuery::of::<failed_logins::ListFailedLogins>(),
     AnyNodeQuery::of::<failed_logins::DiscardFailedLogins>(),
     AnyNodeQuery::of::<motd::ReloadMessages>(),

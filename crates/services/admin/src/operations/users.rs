@@ -64,6 +64,10 @@ impl Operation for DeleteUser {
                 .reserve(&account)
                 .await?;
         }
+        if !cx.is_host(account.domain()) {
+            super::unserved_accounts::delete(cx, &account).await?;
+            return Ok(Done {});
+        }
         // End the sessions first, while the server still knows the account's contacts and can send them unavailable
         // presence.
         cx.end_sessions(&account).await;

@@ -103,6 +103,13 @@ struct RoomContext {
 // === impl MucService ===
 
 impl MucService {
+    /// Drops the in-memory state of the domains that are no longer served.
+    pub fn unload_removed_domains(&self) {
+        if let Some(running) = self.running.get() {
+            running.homes.unload_except(&self.shared.domains);
+        }
+    }
+
     /// The kinds of room records that refer to accounts, and must be updated when an account is deleted.
     pub const LISTS: &'static [&'static str] = record::LISTS;
 

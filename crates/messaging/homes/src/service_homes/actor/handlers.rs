@@ -6,7 +6,9 @@ use rookery_delivery::UnreachableReason;
 
 use super::ServiceActor;
 use crate::service_homes::ServiceStateMachine;
-use crate::service_homes::input::{DeliverEvent, DeliverStanza, NodesChanged, ServiceActorInput};
+use crate::service_homes::input::{
+    DeliverEvent, DeliverStanza, NodesChanged, ServiceActorInput, Unload,
+};
 
 impl<E: ServiceStateMachine> Handler<DeliverStanza> for ServiceActor<E> {
     type Result = ();
@@ -52,6 +54,16 @@ impl<E: ServiceStateMachine> Handler<NodesChanged> for ServiceActor<E> {
         if !matches!(self.queue.back(), Some(ServiceActorInput::NodesChanged)) {
             self.queue.push_back(ServiceActorInput::NodesChanged);
         }
+        self.process_queue(Vec::new(), context);
+    }
+}
+
+impl<E: ServiceStateMachine> Handler<Unload> for ServiceActor<E> {
+    type Result = ();
+
+    fn handle(&mut self, _: Unload, context: &mut Self::Context) {
+        self.received += 1;
+        self.queue.push_back(ServiceActorInput::Unload);
         self.process_queue(Vec::new(), context);
     }
 }

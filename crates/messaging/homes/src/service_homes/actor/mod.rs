@@ -135,6 +135,7 @@ impl<E: ServiceStateMachine> ServiceActor<E> {
                     self.perform_or_hold(turn, (step, None));
                 }
             }
+            ServiceActorInput::Unload => self.output.is_stale = true,
             ServiceActorInput::NodesChanged if self.homes.is_stopping() => {}
             ServiceActorInput::NodesChanged => entity.nodes_changed(&mut self.output),
         }
