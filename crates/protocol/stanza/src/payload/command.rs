@@ -6,7 +6,7 @@
 use rookery_xml::Element;
 
 use crate::ns;
-use crate::payload::data_form::DataForm;
+use crate::payload::data_form::{DataForm, FormType};
 use crate::{Condition, StanzaError};
 
 /// A request to execute a command (§2.4).
@@ -73,11 +73,17 @@ impl AdHocCommandPayload {
         if session == Some("") {
             return Err(AdHocCommandError::BadSession);
         }
+        let form = DataForm::child_of(command).map_err(|_| AdHocCommandError::BadPayload)?;
+        // A cancelled form may still have its fields, which must not be acted on (XEP-0004 §3.1).
+        let is_canceled = is_canceled
+            || form
+                .as_ref()
+                .is_some_and(|it| it.form_type == FormType::Cancel);
         Ok(Self {
             node: node.into(),
             session: session.map(Into::into),
             is_canceled,
-            form: DataForm::child_of(command).map_err(|_| AdHocCommandError::BadPayload)?,
+            form: form.filter(|_| !is_canceled),
         })
     }
 
@@ -163,6 +169,14 @@ mod tests {
             status='completed'><note type='info'>a &lt; b</note></command>";
         assert_eq!(answer.to_bytes(ns::CLIENT), expected.as_bytes());
         assert!(parse("node='list' action='cancel'").unwrap().is_canceled);
+    }
+
+    #[test]
+    fn a_cancelled_form_cancels_the_command() {
+        let xml = "<command xmlns='http://jabber.org/protocol/commands' node='delete' action='complete'>\
+            <x xmlns='jabber:x:data' type='cancel'><field var='a'><value>b</value></field></x></command>";
+        let command = AdHocCommandPayload::parse(&Element::parse_str(xml).unwrap()).unwrap();
+        assert!(command.is_canceled && command.form.is_none());
     }
 
     #[test]

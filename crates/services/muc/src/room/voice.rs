@@ -26,6 +26,8 @@ impl Room {
             return Ok(false);
         };
         match form.kind() {
+            // A cancelled form may still have its fields (XEP-0004 §3.1).
+            Some(ns::REQUEST | ns::REGISTER_FORM) if form.form_type == FormType::Cancel => Ok(()),
             Some(ns::REQUEST) if form.value(ALLOW).is_some() => {
                 self.decide_voice(&form, from, step)
             }
