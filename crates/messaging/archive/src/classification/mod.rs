@@ -259,6 +259,11 @@ impl MessagePayloadFlags {
         marks
     }
 
+    /// Whether the content is an app's own payload that the sender has marked as worth storing.
+    fn has_app_content(&self) -> bool {
+        self.content == MessageContentKind::Other && self.store
+    }
+
     fn add(&mut self, namespace: &str, name: &str) {
         match ProcessingHint::of(namespace, name) {
             Some(ProcessingHint::NoCopy) => self.no_copy = true,
@@ -318,6 +323,7 @@ impl MessageClassification {
                     {
                         PushUrgency::Alert
                     }
+                    _ if marks.has_app_content() && !marks.no_store => PushUrgency::Alert,
                     _ => PushUrgency::No,
                 },
                 ..Self::NONE
@@ -409,6 +415,9 @@ impl MessageClassification {
         if marks.store {
             self.archived = true;
             self.stored_until_delivered |= kind != MessageType::Headline;
+            if marks.has_app_content() && self.stored_until_delivered {
+                self.push = PushUrgency::Alert;
+            }
         }
         if marks.no_permanent_store {
             self.archived = false;
