@@ -61,6 +61,7 @@ fn view(jid: &BareJid) -> AccountView<'_> {
     AccountView {
         jid,
         fence: WriteFencingToken::NONE,
+        access: rookery_storage::AccountAccess::INITIAL,
         feature_state: FeatureStateMap::EMPTY,
         roster: &EmptyRoster,
         sessions: &EmptySessionsView,

@@ -15,7 +15,11 @@ use crate::output;
 use crate::target::AdminRequestTarget;
 
 /// The groups that have only generated commands, with their help texts.
-const GROUPS: [(&str, &str); 14] = [
+const GROUPS: [(&str, &str); 15] = [
+    (
+        "device",
+        "List and remove an account's clients and push registrations",
+    ),
     (
         "invitation",
         "Create, list and revoke links that create an account",

@@ -161,6 +161,7 @@ impl DirectStoreAccess {
                 &registry,
             )?,
             hooks: webhooks.hooks(),
+            administrators: rookery_lifecycle::ReloadableSettings::default(),
         };
         webhooks.set_host_webhooks(accounts.hosts.webhooks());
         let operations = AdminOperations::new(

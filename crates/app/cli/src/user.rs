@@ -114,7 +114,11 @@ fn list(
         None => target.call(&ListHosts { host })?.hosts,
     };
     for host in hosts {
-        let mut request = ListUsers { host, after: None };
+        let mut request = ListUsers {
+            limit: None,
+            host,
+            after: None,
+        };
         loop {
             let page = target.call(&request)?;
             match format {

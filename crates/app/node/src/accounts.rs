@@ -41,6 +41,8 @@ pub struct AccountDependencies<'a> {
     pub files: Option<UploadManager>,
     /// The receiver of account events.
     pub hooks: rookery_delivery::Hooks,
+    /// The setting `admin.accounts`.
+    pub administrators: ReloadableSettings<Vec<rookery_stanza::BareJid>>,
 }
 
 // === impl AccountDependencies ===
@@ -67,6 +69,7 @@ impl AccountDependencies<'_> {
         };
         AdminServices {
             secret: self.token_key.clone(),
+            admin_accounts: self.administrators.clone(),
             files: self.files.clone(),
             all_domains: self.hosts.served.all_domains.clone(),
             host_control: Some(Arc::new(HostAdmin {
@@ -99,6 +102,7 @@ impl AccountDependencies<'_> {
                 .with_log(self.stores.log())
                 .with_quotas(self.hosts.served.account_quotas.clone())
                 .with_hooks(self.hooks.clone())
+                .with_administrators(self.administrators.clone())
                 .with_lists(self.account_lists());
         match &self.files {
             Some(files) => accounts.with_external_data(Arc::new(files.clone())),

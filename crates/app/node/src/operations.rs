@@ -98,10 +98,6 @@ impl NodeContext {
     ) -> AdminOperations {
         let mut services = accounts.admin_services(authenticator);
         services.node = Some(self.local_node(accounts, authenticator, homes, cluster));
-        let admins = services.admin_accounts.clone();
-        admins.set(self.config.admin.parse_accounts().unwrap_or_default());
-        self.settings
-            .on_change(move |config| admins.set(config.admin.parse_accounts().unwrap_or_default()));
         services.sessions = Some(Arc::new(SessionAdmin(router.clone())));
         services.rooms = Some(Arc::new(RoomAdmin(self.built_in.rooms.clone())));
         services.host_control = Some(Arc::new(HostAdmin {
@@ -124,6 +120,10 @@ impl NodeContext {
         if let Err(error) = self.scopes.node.spawn("login messages", sender) {
             tracing::error!(%error, "this node sends no messages of the day");
         }
+        let recorder = operations.clone().record_connected_accounts();
+        if let Err(error) = self.scopes.node.spawn("connected accounts", recorder) {
+            tracing::error!(%error, "this node does not record which accounts are in use");
+        }
         if let Some(cluster) = cluster {
             cluster
                 .peer_sessions()
@@ -140,6 +140,10 @@ impl NodeContext {
 impl SessionControl for SessionAdmin {
     async fn end(&self, account: &BareJid) {
         self.0.close_account(account).await;
+    }
+
+    async fn reload(&self, account: &BareJid) {
+        self.0.reload_account(account).await;
     }
 
     async fn send(&self, stanzas: Vec<Stanza>) {

@@ -202,7 +202,12 @@ pub async fn open_account(
     fence: WriteFencingToken,
     kinds: &[&'static str],
 ) -> Result<(OpenForWritingResult, UnackedMessageSummary), StoreError> {
-    let kinds = [kinds, &[removal::REMOVED_CONTACT_KIND, DIRECTED]].concat();
+    let own = [
+        removal::REMOVED_CONTACT_KIND,
+        DIRECTED,
+        rookery_storage::access::KIND,
+    ];
+    let kinds = [kinds, &own].concat();
     let opening = entities.open(account, fence, &kinds).await?;
     let owed_summary = match &opening {
         OpenForWritingResult::Found(_, tail) if tail.owed > 0 => {

@@ -15,9 +15,9 @@ use crate::host_records::{HostRecords, NameReservation, RESERVED_NAME, put, reco
 /// The kind of a host's invitations. A record is named after the hash of its token.
 const INVITATION: &str = "host.invitation";
 /// The kind of an account's one password reset.
-const PASSWORD_RESET: &str = "password_reset";
+pub(crate) const PASSWORD_RESET: &str = "password_reset";
 /// Maximum open invitations of a host.
-const MAX_INVITATIONS: usize = 10_000;
+pub(crate) const MAX_INVITATIONS: usize = 10_000;
 /// Maximum expired invitations that are removed with each new one.
 const MAX_PRUNED: usize = 16;
 
@@ -249,8 +249,11 @@ impl AccountManager {
             &stored.first().ok_or(AccountError::InvalidLink)?.value,
         )?;
         let credentials = self.store.credentials(account).await?;
+        let is_banned = self.status(account).await?.ban.is_some();
         let credentials = credentials.filter(|it| {
-            hash(token, it.salt()) == record.hash && self.clock.unix_millis() < record.expires
+            !is_banned
+                && hash(token, it.salt()) == record.hash
+                && self.clock.unix_millis() < record.expires
         });
         Ok(PasswordReset {
             is_privileged: record.is_privileged,
@@ -265,10 +268,7 @@ impl AccountManager {
         reset: PasswordReset,
         password: String,
     ) -> Result<(), AccountError> {
-        let new = self.hash(password).await?;
-        let replaced = self
-            .store
-            .replace_credentials(&reset.account, reset.credentials, new);
+        let replaced = self.reset_password(&reset.account, Some(reset.credentials), password);
         replaced
             .await?
             .then_some(())
@@ -284,7 +284,7 @@ fn new_token() -> Result<String, AccountError> {
 }
 
 /// The first 128 bits of the SHA-256 hash, in hexadecimal.
-fn hash(token: &str, salt: &[u8]) -> String {
+pub(crate) fn hash(token: &str, salt: &[u8]) -> String {
     let digest = Sha256::new()
         .chain_update(token)
         .chain_update(salt)

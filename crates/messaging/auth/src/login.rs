@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use rookery_stanza::BareJid;
+use rookery_stanza::{BareJid, ClientId};
 use rookery_storage::ScramHash;
 use rookery_stream::{Sasl2Options, SaslCondition};
 use rookery_xml::Element;
@@ -199,6 +199,11 @@ impl SaslLogin {
 
     pub(crate) fn set_claimed(&mut self, claimed: ClaimedAccount) {
         self.0.claimed = claimed;
+    }
+
+    /// The credential version under which this client has authenticated.
+    pub fn credential_version(&self, client: Option<ClientId>) -> u64 {
+        self.0.claimed.status.access.version(client)
     }
 
     /// The software that a SASL2 client has named (XEP-0388).

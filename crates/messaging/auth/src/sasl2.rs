@@ -36,9 +36,19 @@ impl Authenticator {
         let account = claim.account().unwrap_or(&nobody);
         login.set_claimed(ClaimedAccount::named(claim.account()));
         check_from(login, account)?;
+        let status = self.read_status(claim.account()).await;
+        login.set_claimed(ClaimedAccount {
+            status: status.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?,
+            ..ClaimedAccount::named(claim.account())
+        });
         let clients = &self.inner.clients;
         let held = clients
-            .lock_for_token_login(account, agent, mechanism.name())
+            .lock_for_token_login(
+                account,
+                agent,
+                mechanism.name(),
+                &login.claimed().status.access,
+            )
             .await;
         let held = held.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
         let mut slot = None;
@@ -52,11 +62,6 @@ impl Authenticator {
         let (SaslStepOutcome::Success(mut success), Some(slot)) = (outcome, slot) else {
             return Err(SaslCondition::CredentialsExpired.into());
         };
-        let status = self.read_status(claim.account()).await;
-        login.set_claimed(ClaimedAccount {
-            status: status.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?,
-            ..ClaimedAccount::named(claim.account())
-        });
         refuse_if_banned(login)?;
         let wanted = requested_token_mechanism(login);
         let granted = clients
@@ -158,6 +163,7 @@ impl Authenticator {
         let token = requested_token_mechanism(login);
         let arrival = LoginWithoutFastToken {
             account: &success.account,
+            access: &login.claimed().status.access,
             salt: login.stored_key_info().salt.as_deref(),
             knows_password: success.mechanism.proves_password(),
             sasl2_options: wishes,

@@ -1,20 +1,20 @@
-//! The stored status of an account: when it was created, its last login, and its ban.
+//! The stored status of an account: when it was created, its last use, its credential version and its ban.
 
 use prost::Message;
 use rookery_stanza::BareJid;
+use rookery_storage::access::{AccountAccess, AccountBan, BAN, KIND};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
     AccountDataStore, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, StoreError,
     WriteFencingToken,
 };
 
-use crate::host_records::{HostMessageKind, record};
+use crate::host_records::{HostMessageKind, put, record, removal};
 
-/// The record kind. Each fact has a record of its own, so that a login cannot overwrite a concurrent ban.
-const KIND: &str = "account_status";
 const CREATED: &str = "created";
 const LAST_LOGIN: &str = "last_login";
-const BAN: &str = "ban";
+const LAST_USE: &str = "last_use";
+pub(crate) const PASSWORD_LOCK: &str = "password_lock";
 const MOTD: &str = "motd";
 const WELCOME: &str = "welcome";
 
@@ -28,6 +28,12 @@ pub struct AccountStatus {
     pub created: Option<u64>,
     /// The last login, accurate to an hour.
     pub last_login: Option<u64>,
+    /// When the account last had a long-lived connection, or sent through the API.
+    pub last_use: Option<u64>,
+    /// The state against which the account's grants are checked.
+    pub access: AccountAccess,
+    /// Until when users cannot change the password, because an administrator is changing it.
+    pub password_lock: Option<u64>,
     /// The ban in force.
     pub ban: Option<AccountBan>,
     /// The `since` of the last message of the day that the account was sent.
@@ -36,28 +42,13 @@ pub struct AccountStatus {
     pub is_welcomed: bool,
 }
 
-/// A ban, which keeps an account from logging in.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct AccountBan {
-    /// When the ban began.
-    #[prost(uint64, tag = "1")]
-    pub since: u64,
-    /// When the ban ends; `None` if it is permanent.
-    #[prost(uint64, optional, tag = "2")]
-    pub until: Option<u64>,
-    /// The reason, which the user's client gets at login.
-    #[prost(string, optional, tag = "3")]
-    pub reason: Option<String>,
-    /// The name of the administrator.
-    #[prost(string, tag = "4")]
-    pub by: String,
-}
-
 /// A change to an account's status.
 #[derive(Debug)]
 pub(crate) enum StatusChange {
     Created(u64),
     LoggedIn(u64),
+    Used(u64),
+    PasswordLock(u64),
     Ban(Option<AccountBan>),
     Notified(HostMessageKind, u64),
 }
@@ -75,12 +66,18 @@ impl AccountStatus {
         account: &BareJid,
         now: u64,
     ) -> Result<Self, StoreError> {
-        let mut status = Self::default();
-        for record in store.read_data(account, KIND, None).await? {
+        let records = store.read_data(account, KIND, None).await?;
+        let mut status = Self {
+            access: AccountAccess::from_records(&records)?,
+            ..Self::default()
+        };
+        for record in records {
             let time = || TimeRecord::from_record(&record.value).map(|it| Some(it.at));
             match record.name.as_str() {
                 CREATED => status.created = time()?,
                 LAST_LOGIN => status.last_login = time()?,
+                LAST_USE => status.last_use = time()?,
+                PASSWORD_LOCK => status.password_lock = time()?.filter(|it| now < *it),
                 MOTD => status.motd = time()?,
                 WELCOME => status.is_welcomed = true,
                 BAN => status.ban = Some(AccountBan::from_record(&record.value)?),
@@ -108,37 +105,53 @@ impl StatusChange {
         store: &dyn AccountDataStore,
         account: BareJid,
     ) -> Result<bool, StoreError> {
-        let (name, value) = match self {
-            Self::Created(at) => (CREATED, Some(TimeRecord { at }.to_record())),
-            Self::LoggedIn(at) => (LAST_LOGIN, Some(TimeRecord { at }.to_record())),
-            Self::Notified(HostMessageKind::Motd, at) => {
-                (MOTD, Some(TimeRecord { at }.to_record()))
-            }
-            Self::Notified(HostMessageKind::Welcome, at) => {
-                (WELCOME, Some(TimeRecord { at }.to_record()))
-            }
-            Self::Ban(ban) => (BAN, ban.as_ref().map(AccountBan::to_record)),
+        write_records(store, account, vec![self.into_write()]).await
+    }
+
+    pub(crate) fn into_write(self) -> AccountRecordWrite {
+        let (name, at) = match self {
+            Self::Created(at) => (CREATED, at),
+            Self::LoggedIn(at) => (LAST_LOGIN, at),
+            Self::Used(at) => (LAST_USE, at),
+            Self::PasswordLock(until) => (PASSWORD_LOCK, until),
+            Self::Notified(HostMessageKind::Motd, at) => (MOTD, at),
+            Self::Notified(HostMessageKind::Welcome, at) => (WELCOME, at),
+            Self::Ban(Some(ban)) => return put(KIND, BAN, &ban),
+            Self::Ban(None) => return removal(KIND, BAN),
         };
-        let (kind, name, terms) = (KIND, name.to_owned(), Vec::new());
-        let write = match value {
-            Some(value) => AccountRecordWrite::Put {
-                kind,
-                name,
-                value,
-                terms,
-            },
-            None => AccountRecordWrite::Remove { kind, name },
-        };
-        // No quota applies, or a user could avoid a ban by filling the account.
-        let update = AccountRecordUpdate {
-            account,
-            writes: vec![write],
-            limit: u64::MAX,
-        };
-        let outcome = store.update_data(update, WriteFencingToken::NONE).await?;
-        Ok(outcome == RecordUpdateOutcome::Done)
+        put(KIND, name, &TimeRecord { at })
     }
 }
 
-record!(AccountBan, "ban");
+/// Changes an account's records atomically. Returns false if the account does not exist.
+pub(crate) async fn write_records(
+    store: &dyn AccountDataStore,
+    account: BareJid,
+    writes: Vec<AccountRecordWrite>,
+) -> Result<bool, StoreError> {
+    // No quota applies, or a user could avoid a ban by filling the account.
+    let update = AccountRecordUpdate {
+        account,
+        writes,
+        limit: u64::MAX,
+    };
+    let outcome = store.update_data(update, WriteFencingToken::NONE).await?;
+    Ok(outcome == RecordUpdateOutcome::Done)
+}
+
+impl crate::AccountManager {
+    /// Stores that an account is in use, unless a login or use of the last hour is stored.
+    pub async fn record_use(&self, account: &BareJid) -> Result<(), StoreError> {
+        let (status, now) = (self.status(account).await?, self.clock.unix_millis());
+        if status.last_login.max(status.last_use)
+            < Some(now.saturating_sub(LAST_LOGIN_PRECISION_MILLIS))
+        {
+            StatusChange::Used(now)
+                .write(&*self.store, account.clone())
+                .await?;
+        }
+        Ok(())
+    }
+}
+
 record!(TimeRecord, "account status");

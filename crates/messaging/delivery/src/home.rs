@@ -32,9 +32,11 @@ pub struct BindRequest {
 /// Options of a Bind 2 request (XEP-0386 §"Performing the bind"). A plain RFC 6120 bind enables none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BindParams {
-    /// When the client connected, in Unix milliseconds, if known. The bind is rejected if the
-    /// account was removed or its password was changed after that time.
+    /// When the client connected, in Unix milliseconds. `None` for a session that the server opens itself, which no
+    /// revocation or ban affects. Only release 0.1.0 compares the time.
     pub connected_at: Option<u64>,
+    /// The account's credential version when the client authenticated. The bind is refused if it has changed.
+    pub credential_version: Option<u64>,
     /// The client's id, if known. Earlier sessions of the same client are closed.
     pub client: Option<ClientId>,
     /// Whether to enable message carbons (XEP-0280).

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::{AccountRecord, StoreError, Subscription, WriteFencingToken};
+use rookery_storage::{AccountAccess, AccountRecord, StoreError, Subscription, WriteFencingToken};
 
 use crate::session_data::{SerializedSessionData, SessionData, SessionDataSerializer};
 use crate::sessions::{AccountSessionsView, SessionView};
@@ -81,6 +81,8 @@ pub struct AccountView<'a> {
     /// The fencing token of the account's actor. Store writes carry it, so that the store can
     /// reject writes from an earlier actor of the same account.
     pub fence: WriteFencingToken,
+    /// The account's credential version and ban.
+    pub access: &'a AccountAccess,
     /// The features' state for the account.
     pub feature_state: &'a FeatureStateMap,
     /// The account's roster.

@@ -60,6 +60,8 @@ pub enum FeatureAction {
     EndSession(Jid, SessionCloseReason),
     /// End all sessions of the account except the requesting one, after a password change.
     EndOtherSessions(SessionCloseReason),
+    /// Give the requesting session this credential version, because it has changed the password itself.
+    RenewSession(u64),
     /// End the sessions of one client of the account.
     EndClientSessions(ClientId, SessionCloseReason),
 }

@@ -15,6 +15,8 @@ pub struct PresenceEvent<'a> {
     pub stanza: &'a Stanza,
     /// Whether the session was not available before.
     pub initial: bool,
+    /// When a client was last connected, in Unix milliseconds. It is in the past if a detached session has expired.
+    pub last_seen: u64,
 }
 
 /// Reacts to events of an account's sessions.

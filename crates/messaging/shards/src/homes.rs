@@ -182,6 +182,11 @@ impl AccountRouter {
                 CloseAccount(account.clone(), SessionCloseReason::NotAuthorized),
             )
             .await;
+        self.reload_account(account).await;
+    }
+
+    /// Makes an account's home load it again, which closes the sessions that have been revoked.
+    pub async fn reload_account(&self, account: &BareJid) {
         let removal = AccountRemovalNotifier {
             shards: Arc::clone(&self.shards),
             store: Arc::clone(&self.store),

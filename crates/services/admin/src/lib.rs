@@ -20,6 +20,7 @@ mod executor;
 pub mod fields;
 pub mod hosts;
 pub mod landing;
+mod last_use;
 mod login_messages;
 mod metrics;
 mod node_queries;

@@ -29,6 +29,9 @@ pub trait SessionControl: Send + Sync + fmt::Debug {
     /// Ends all sessions of an account, after its deletion, its ban or a password change.
     async fn end(&self, account: &BareJid);
 
+    /// Applies a change to an account's stored grants or ban. Ends only the sessions that it has revoked.
+    async fn reload(&self, account: &BareJid);
+
     /// Routes stanzas of a host or of a deleted account.
     async fn send(&self, stanzas: Vec<Stanza>);
 }
@@ -193,6 +196,12 @@ impl AdminServices {
     pub(crate) async fn end_sessions(&self, account: &BareJid) {
         if let Some(sessions) = &self.sessions {
             sessions.end(account).await;
+        }
+    }
+
+    pub(crate) async fn reload_account(&self, account: &BareJid) {
+        if let Some(sessions) = &self.sessions {
+            sessions.reload(account).await;
         }
     }
 

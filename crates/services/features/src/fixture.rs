@@ -177,6 +177,7 @@ impl TestHost {
         let session = Jid::parse("juliet@montague.lit/balcony").unwrap();
         let before = std::mem::replace(&mut self.home.lock().available, available);
         let event = PresenceEvent {
+            last_seen: now,
             session: &session,
             stanza: &presence,
             initial: !before,
@@ -228,6 +229,7 @@ impl TestHost {
         look(AccountView {
             jid: &juliet(),
             fence: WriteFencingToken::NONE,
+            access: rookery_storage::AccountAccess::INITIAL,
             feature_state: &kept,
             roster: &EmptyRoster,
             sessions: &EmptySessionsView,

@@ -178,7 +178,7 @@ impl SessionEventHandler for LogoutRecorder {
         match event.stanza.kind {
             StanzaType::Presence(PresenceType::Unavailable) if !account.available => {
                 let departure = LastLogout {
-                    at: account.now,
+                    at: event.last_seen,
                     status: status(event.stanza),
                 };
                 let update = AccountRecordUpdate {

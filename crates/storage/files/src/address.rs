@@ -26,6 +26,9 @@ const EXPIRY_BYTES: usize = 5;
 /// The largest expiry time that can be encoded. A file with this expiry time never expires.
 pub(crate) const NEVER_EXPIRES: u64 = (1 << (8 * EXPIRY_BYTES)) - 1;
 
+/// The end of the random id of a file whose slot has a grant. The slots of release 0.1.0 have none, and are signed alike.
+const GRANT_MARK: [u8; 4] = [0x67, 0x72, 0x61, 0x01];
+
 /// The cluster-wide key that signs upload URLs and hides which account uploaded a file.
 #[derive(Clone)]
 pub(crate) struct UploadUrlSecret(Arc<[u8]>);
@@ -52,8 +55,10 @@ pub struct SignedUploadParams {
     pub until: u64,
     /// The content type; empty if none was given.
     pub content_type: String,
-    /// The server's signature over the other fields and the file's URL token.
+    /// The server's signature over the fields above and the file's URL token.
     pub signature: String,
+    /// The masked account and its credential version.
+    pub grant: String,
 }
 
 // === impl UploadUrlSecret ===
@@ -74,7 +79,7 @@ impl UploadUrlSecret {
         Some(hash)
     }
 
-    fn truncated_hash(&self, parts: &[&[u8]]) -> [u8; 16] {
+    pub(crate) fn truncated_hash(&self, parts: &[&[u8]]) -> [u8; 16] {
         let hash = self.hash(parts).map(|hash| hash.finalize().into_bytes());
         let half = hash.and_then(|hash| hash.first_chunk().copied());
         half.unwrap_or_default()
@@ -107,12 +112,18 @@ impl FileLocation {
     /// Generates a location that cannot be guessed.
     pub(crate) fn new(owner: FileOwnerId, expires: u64) -> Result<Self, getrandom::Error> {
         let mut random = [0; 16];
-        getrandom::fill(&mut random)?;
+        let (id, mark) = random.split_at_mut(16 - GRANT_MARK.len());
+        getrandom::fill(id)?;
+        mark.copy_from_slice(&GRANT_MARK);
         Ok(Self {
             owner,
             random,
             expires: expires.min(NEVER_EXPIRES),
         })
+    }
+
+    pub(crate) fn needs_grant(&self) -> bool {
+        self.random.ends_with(&GRANT_MARK)
     }
 
     /// Parses a file name in the owner's folder; `None` if it is not the name of an upload.
@@ -225,9 +236,10 @@ impl SignedUploadParams {
             until,
             content_type,
             signature,
+            grant,
         } = self;
         let content_type = utf8_percent_encode(content_type, RESERVED);
-        format!("size={size}&until={until}&type={content_type}&signature={signature}")
+        format!("size={size}&until={until}&type={content_type}&grant={grant}&signature={signature}")
     }
 }
 
@@ -290,6 +302,7 @@ mod tests {
     #[test]
     fn tampered_upload_claims_fail_verification() {
         let claims = SignedUploadParams {
+            grant: String::new(),
             size: 10,
             until: 1_700_000_300,
             content_type: "image/png".to_owned(),

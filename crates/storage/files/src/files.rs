@@ -26,6 +26,7 @@ use crate::file_store::{
     ByteRange, FileStore, FileStoreOpenError, FileTransferError, MAX_FAILED_REMOVALS, OpenedFile,
     UploadQuotaUsage, with_timeout,
 };
+use crate::grant::{self, UploadAccounts};
 use crate::host_quota::HostUploadQuotas;
 use crate::metrics::{UploadMetrics, UploadOutcome};
 
@@ -52,6 +53,7 @@ pub struct UploadManager {
     pub(crate) secret: UploadUrlSecret,
     /// Signs upload slots instead of `secret`.
     token_key: Option<ReloadableSettings<[u8; 32]>>,
+    pub(crate) accounts: Option<UploadAccounts>,
     /// Per-account locks that serialise uploads.
     upload_locks: Arc<Mutex<HashMap<FileOwnerId, Arc<tokio::sync::Mutex<()>>>>>,
     clock: Clock,
@@ -84,6 +86,8 @@ pub struct UploadSlotRequest {
     pub content_type: Option<String>,
     /// The latest expiry time that the client wants, in seconds since the Unix epoch.
     pub expires: Option<u64>,
+    /// The account's credential version, with which the slot ends.
+    pub credential_version: u64,
 }
 
 /// The URLs of an upload slot.
@@ -137,6 +141,7 @@ impl UploadManager {
             },
             secret: UploadUrlSecret::new(parts.secret),
             token_key: None,
+            accounts: None,
             upload_locks: Arc::default(),
             clock: parts.clock,
             metrics: UploadMetrics::register(parts.registry),
@@ -205,6 +210,7 @@ impl UploadManager {
             until: now + SLOT_LIFETIME_SECONDS,
             content_type: request.content_type.unwrap_or_default(),
             signature: String::new(),
+            grant: grant::encode(account, request.credential_version, &place, &self.secret),
         };
         let claims = claims.sign(&token, &self.slot_key());
         let get = format!("{base}/upload/{token}/{}", name_in_url(&request.name));
@@ -293,9 +299,13 @@ impl UploadManager {
         if is_for_deleted_account(usage) {
             return Err(FileTransferError::NotAllowed);
         }
+        self.check_grant(&place, &claims.grant).await?;
         self.file_store.put(&place, claims.size, bytes).await?;
-        // Check again whether the account was deleted, because that may have happened during the upload.
-        if is_for_deleted_account(self.file_store.usage(place.owner, now).await?) {
+        // Check again, because the account may have been deleted or revoked during the upload.
+        let grant = self.check_grant(&place, &claims.grant).await;
+        if matches!(grant, Err(FileTransferError::NotAllowed))
+            || is_for_deleted_account(self.file_store.usage(place.owner, now).await?)
+        {
             self.file_store.remove_one(&place).await?;
             return Err(FileTransferError::NotAllowed);
         }

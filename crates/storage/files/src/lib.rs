@@ -5,7 +5,7 @@
 //!
 //! * [`UploadManager`] is the entry point: [`slot`](UploadManager::slot) serves XMPP requests, and [`receive`](UploadManager::receive) and
 //!   [`find`](UploadManager::find) serve HTTP;
-//! * `address`: URLs and their upload signatures;
+//! * `address`: URLs and their upload signatures; `grant`: the revocation of slots;
 //! * `file_store`: a directory or a bucket; `bucket`: the S3 client and its credentials;
 //! * `backup`: copying files to and from a backup; `download`: streaming a file;
 //! * `administration`: listing and deleting single files;
@@ -22,6 +22,7 @@ mod deletions;
 mod download;
 mod file_store;
 mod files;
+mod grant;
 mod host_quota;
 mod metrics;
 

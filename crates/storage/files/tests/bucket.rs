@@ -105,6 +105,7 @@ fn claims(put: &str) -> (String, SignedUploadParams) {
         until: value("until").parse().unwrap(),
         content_type: value("type"),
         signature: value("signature"),
+        grant: value("grant"),
     };
     (token, claims)
 }
@@ -120,6 +121,7 @@ async fn slot(
     size: usize,
 ) -> Result<(String, SignedUploadParams), UploadSlotError> {
     let request = UploadSlotRequest {
+        credential_version: 1,
         name: "a.png".to_owned(),
         size: size as u64,
         content_type: None,

@@ -13,6 +13,8 @@ pub struct StoredClient {
     /// Changing the password changes the salt. If this salt is not the account's current one, the
     /// client's tokens and `knows_password` are outdated.
     pub salt: Vec<u8>,
+    /// The [credential version](crate::access) of the client's tokens.
+    pub credential_version: Option<u64>,
     /// Time of the client's first login.
     pub first_seen: u64,
     /// Time of the client's last login, accurate to about an hour.

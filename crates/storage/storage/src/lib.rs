@@ -3,6 +3,7 @@
 //! A write that returns `Ok` is durable, as the backend's configuration defines it. A failed write takes effect
 //! completely or not at all.
 
+pub mod access;
 mod account;
 pub mod backup;
 mod burst_limit;
@@ -26,6 +27,7 @@ mod roster;
 
 use std::fmt;
 
+pub use access::AccountAccess;
 pub use account::{AccountStore, EntityCreateOutcome};
 pub use burst_limit::{StoreBurstKind, StoreBurstLimit};
 pub use claims::ClusterBootstrapStore;

@@ -260,6 +260,7 @@ impl NodeContext {
         let files = files.map(|it| it.with_token_key(self.token_key.clone()));
         let quotas = self.hosts.upload_quotas.clone();
         let files = files.map(|it| it.with_host_quotas(quotas, stores.store()));
+        let files = files.map(|it| it.with_accounts(stores.store(), self.hosts.names.clone()));
         if let Some(warning) = files::warning(&self.config) {
             tracing::warn!("{warning}");
         }
@@ -283,7 +284,14 @@ impl NodeContext {
         // The check of the store has copied the store's secret to `data_dir`.
         let secret = self.directory.secret()?;
         Tracer::of(&self.registry).set_hash_secret(secret);
+        let administrators =
+            ReloadableSettings::new(self.config.admin.parse_accounts().unwrap_or_default());
+        let changed = administrators.clone();
+        self.settings.on_change(move |config| {
+            changed.set(config.admin.parse_accounts().unwrap_or_default())
+        });
         Ok(AccountDependencies {
+            administrators,
             config: &self.config,
             hosts,
             stores: stores.clone(),

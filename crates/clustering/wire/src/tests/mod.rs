@@ -320,6 +320,7 @@ fn from_session(lines: &mut GoldenBytesChecker) {
         carbons: true,
         archive: true,
         connected: Some(1_700_000_000_000),
+        credential_version: None,
     };
     lines.add(bind.clone());
     for said in [
@@ -486,6 +487,10 @@ fn added_fields(lines: &mut GoldenBytesChecker) {
     lines.add(Progress {
         original_indexes: true,
         ..Progress::default()
+    });
+    lines.add(Bind {
+        credential_version: Some(7),
+        ..Bind::default()
     });
 }
 

@@ -138,6 +138,12 @@ impl C2sConnection {
             resource: wish.resource,
             options: BindParams {
                 connected_at: Some(now.saturating_sub(age)),
+                credential_version: Some(
+                    self.info
+                        .login
+                        .as_ref()
+                        .map_or(0, |it| it.credential_version),
+                ),
                 client: wish.client,
                 carbons: wish.bind2.as_ref().is_some_and(|bind2| bind2.carbons),
                 archive: wish.bind2.is_some(),

@@ -233,6 +233,7 @@ impl C2sConnection {
                 let telemetry = self.info.login.get_or_insert_default();
                 telemetry.authenticated = Some(authenticated);
                 telemetry.software = login.software().map(Box::from);
+                telemetry.credential_version = login.credential_version(success.grants.client);
                 self.info.permit.authenticated();
                 if let Some(span) = self.info.login_span() {
                     span.set_account(success.account.as_str());

@@ -124,6 +124,8 @@ struct LoginTelemetry {
     span: Option<TraceSpan>,
     /// The software that the client has named (XEP-0388).
     software: Option<Box<str>>,
+    /// The account's credential version when the client authenticated.
+    credential_version: u64,
 }
 
 /// Counts a connection as open in the metrics. Dropping it records the close, even while the connection is moving

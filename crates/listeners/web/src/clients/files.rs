@@ -61,6 +61,8 @@ pub(super) struct UploadSlotQuery {
     #[serde(default, rename = "type")]
     content_type: String,
     signature: String,
+    #[serde(default)]
+    grant: String,
 }
 
 /// Path parameters of a file URL: the server-generated id and the file name.
@@ -128,12 +130,14 @@ pub(super) async fn put(
         until,
         content_type,
         signature,
+        grant,
     } = query;
     let claims = SignedUploadParams {
         size,
         until,
         content_type,
         signature,
+        grant,
     };
     let UploadTasks { tasks, stopping } = &clients.uploads;
     let body = chunks_with_timeout(payload, HttpConnectionActivity::of(&request))

@@ -41,6 +41,8 @@ impl SessionControl for EndedSessions {
         self.0.send(account.clone()).await.unwrap();
     }
 
+    async fn reload(&self, _: &BareJid) {}
+
     async fn send(&self, stanzas: Vec<rookery_stanza::Stanza>) {
         assert!(stanzas.is_empty(), "nobody here has contacts");
     }

@@ -64,6 +64,9 @@ impl Account {
         cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
     ) -> Result<(Jid, Option<SessionId>), StanzaError> {
+        if self.refuses(&bind.params, cx.now) {
+            return Err(Condition::NotAuthorized.into());
+        }
         // The host may have been removed since the client authenticated.
         let host = self.host(cx).ok_or(Condition::NotAllowed)?;
         if !self.exists() {
@@ -129,6 +132,9 @@ impl Account {
         self.sessions.add(key.clone());
         if let Some(bound) = self.sessions.get_mut(session) {
             bound.client = terms.client;
+            bound.credential_version = terms
+                .connected_at
+                .map(|_| self.access.version(terms.client));
             bound.after = self.owed.last;
             if terms.carbons {
                 bound.features().follow(ns::CARBONS);
@@ -183,7 +189,7 @@ impl Account {
             let error = Box::new(Condition::NotAuthorized.into());
             out.push(AccountEffect::Bound(pending.session, Err(error)));
         }
-        out.push(AccountEffect::Revoke);
+        out.push(AccountEffect::Reload);
     }
 
     /// Closes a session and stops delivering to it.
@@ -238,8 +244,8 @@ impl Account {
         self.notify_of_expected(cx, step);
     }
 
-    /// Gives a resource that became free to the session that waits for it, unless the account was removed in
-    /// the meantime.
+    /// Gives a resource that became free to the session that waits for it, unless the account was removed or
+    /// the login revoked in the meantime.
     fn bind_next_pending(
         &mut self,
         jid: &Jid,
@@ -250,7 +256,7 @@ impl Account {
             return;
         };
         let next = self.pending.swap_remove(at);
-        if self.exists() {
+        if self.exists() && !self.refuses(&next.params, cx.now) {
             self.add_bound_session(next.session, next.jid, next.params, cx, step);
         } else {
             let error = Box::new(Condition::NotAllowed.into());

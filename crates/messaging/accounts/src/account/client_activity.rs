@@ -103,6 +103,7 @@ impl Account {
             ClientState::Inactive => session.attention.reports_state = true,
         }
         (session.detached, session.client_state) = (false, state);
+        session.detached_at = None;
         (session.suspended, session.is_resuming) = (false, false);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));

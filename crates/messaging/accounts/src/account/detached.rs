@@ -27,6 +27,7 @@ impl Account {
         };
         self.owed.allow_renotify(session);
         (session.detached, session.suspended) = (true, false);
+        session.detached_at.get_or_insert(cx.now);
         step.next_effects()
             .push(AccountEffect::State(id, session.state()));
         let messages = waiting.into_iter().filter_map(|delivery| {

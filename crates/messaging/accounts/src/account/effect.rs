@@ -77,8 +77,8 @@ pub enum AccountEffect {
     Close(SessionId, SessionCloseReason),
     /// Ask all sessions of the account to end, and reload the account from the store.
     End(SessionCloseReason),
-    /// Revoke the logins of the account's clients that have authenticated but not yet bound a resource.
-    Revoke,
+    /// Load the account again before its next input, because its credential version or ban has changed.
+    Reload,
     /// Start the timer after which a closing session is unbound by force.
     Expire(SessionId),
     /// Record that a session has become active, inactive or detached.
@@ -437,7 +437,7 @@ impl fmt::Debug for AccountEffect {
             Self::Close(session, why) => write!(f, "Close({session:?}, {why:?})"),
             Self::End(why) => f.debug_tuple("End").field(why).finish(),
             Self::Report(event) => write!(f, "Report({event:?})"),
-            Self::Revoke => f.write_str("Revoke"),
+            Self::Reload => f.write_str("Reload"),
             Self::Expire(session) => f.debug_tuple("Expire").field(session).finish(),
             Self::State(session, state) => write!(f, "State({session:?}, {state:?})"),
             Self::Forget(session) => f.debug_tuple("Forget").field(session).finish(),

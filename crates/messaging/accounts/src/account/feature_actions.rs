@@ -22,6 +22,7 @@ impl Account {
         AccountView {
             jid: &self.jid,
             fence: WriteFencingToken::at(self.epoch()),
+            access: &self.access,
             feature_state: &self.feature_state,
             roster: &self.roster,
             sessions: &self.sessions,
@@ -98,63 +99,70 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         for order in orders {
-            match order {
-                FeatureAction::UpdateState(keep) => self.feature_state.apply(keep),
-                FeatureAction::UpdateSessionState(keep) => {
-                    self.with_requester(asker, |session| session.features().update_state(keep));
+            self.run_order(order, asker, cx, step);
+        }
+    }
+
+    fn run_order(
+        &mut self,
+        order: FeatureAction,
+        asker: Option<&Jid>,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        let out = step.next_effects();
+        match order {
+            FeatureAction::UpdateState(keep) => self.feature_state.apply(keep),
+            FeatureAction::UpdateSessionState(keep) => {
+                self.with_requester(asker, |session| session.features().update_state(keep));
+            }
+            FeatureAction::Store(update) => {
+                let operation = AccountStoreOperation::Data(Box::new(update));
+                step.write(StoreOperationWithEffects::new(operation));
+            }
+            FeatureAction::SubscribeToPushes(topic) => {
+                self.with_requester(asker, |session| session.features().follow(topic));
+            }
+            FeatureAction::UnsubscribeFromPushes(topic) => {
+                self.with_requester(asker, |session| session.unfollow(topic));
+            }
+            FeatureAction::Push { topic, payload } => {
+                self.push_to(payload, |it| it.follows(topic), out)
+            }
+            FeatureAction::PushToAll(payload) => self.push_to(payload, |_| true, out),
+            FeatureAction::DeliverToSession(session, stanza) => {
+                if let Some(session) = self.sessions.at_mut(&session) {
+                    session.deliver(stanza, out);
                 }
-                FeatureAction::Store(update) => {
-                    let operation = AccountStoreOperation::Data(Box::new(update));
-                    step.write(StoreOperationWithEffects::new(operation));
+            }
+            FeatureAction::HidePresence(from) => self.hide_from(&from, out),
+            FeatureAction::ShowPresence(to) => self.show_to(&to, cx, out),
+            FeatureAction::QueryClient(question) => self.query_client(question, out),
+            FeatureAction::Send(stanza) => self.send(stanza, cx, step),
+            FeatureAction::SendToMany(stanza, mut to) => {
+                self.retain_allowed(&stanza, &mut to, cx);
+                send_to_many(stanza, to, out);
+            }
+            FeatureAction::FeaturesDiscovered(session, features) => {
+                let (handlers, view) = (&cx.env.features, self.view(cx));
+                let features = handlers.on_features_discovered(&session, &features, view);
+                self.run_orders(features, Some(&session), cx, step);
+            }
+            FeatureAction::Displayed(chat, row) => self.owed.displayed(&chat, row),
+            FeatureAction::OfflineMessagesRemoved(rows, bytes) => self.removed(&rows, bytes),
+            FeatureAction::EndAllSessions(reason) => out.push(AccountEffect::End(reason)),
+            FeatureAction::EndSession(jid, reason) => {
+                if let Some(session) = self.session_at(&jid) {
+                    self.displace(session, reason, out);
                 }
-                FeatureAction::SubscribeToPushes(topic) => {
-                    self.with_requester(asker, |session| session.features().follow(topic));
-                }
-                FeatureAction::UnsubscribeFromPushes(topic) => {
-                    self.with_requester(asker, |session| session.unfollow(topic));
-                }
-                FeatureAction::Push { topic, payload } => {
-                    self.push_to(payload, |it| it.follows(topic), step.next_effects());
-                }
-                FeatureAction::PushToAll(payload) => {
-                    self.push_to(payload, |_| true, step.next_effects());
-                }
-                FeatureAction::DeliverToSession(session, stanza) => {
-                    if let Some(session) = self.sessions.at_mut(&session) {
-                        session.deliver(stanza, step.next_effects());
-                    }
-                }
-                FeatureAction::HidePresence(from) => self.hide_from(&from, step.next_effects()),
-                FeatureAction::ShowPresence(to) => self.show_to(&to, cx, step.next_effects()),
-                FeatureAction::QueryClient(question) => {
-                    self.query_client(question, step.next_effects());
-                }
-                FeatureAction::Send(stanza) => self.send(stanza, cx, step),
-                FeatureAction::SendToMany(stanza, mut to) => {
-                    self.retain_allowed(&stanza, &mut to, cx);
-                    send_to_many(stanza, to, step.next_effects());
-                }
-                FeatureAction::FeaturesDiscovered(session, features) => {
-                    let (handlers, view) = (&cx.env.features, self.view(cx));
-                    let features = handlers.on_features_discovered(&session, &features, view);
-                    self.run_orders(features, Some(&session), cx, step);
-                }
-                FeatureAction::Displayed(chat, row) => self.owed.displayed(&chat, row),
-                FeatureAction::OfflineMessagesRemoved(rows, bytes) => self.removed(&rows, bytes),
-                FeatureAction::EndAllSessions(reason) => {
-                    step.next_effects().push(AccountEffect::End(reason));
-                }
-                FeatureAction::EndSession(jid, reason) => {
-                    if let Some(session) = self.session_at(&jid) {
-                        self.displace(session, reason, step.next_effects());
-                    }
-                }
-                FeatureAction::EndOtherSessions(reason) => {
-                    self.end_others(asker, reason, step.next_effects());
-                }
-                FeatureAction::EndClientSessions(client, reason) => {
-                    self.end_client(client, None, reason, step.next_effects());
-                }
+            }
+            FeatureAction::EndOtherSessions(reason) => self.end_others(asker, reason, out),
+            FeatureAction::EndClientSessions(client, reason) => {
+                self.end_client(client, None, reason, out);
+                out.push(AccountEffect::Reload);
+            }
+            FeatureAction::RenewSession(version) => {
+                self.with_requester(asker, |it| it.credential_version = Some(version));
             }
         }
     }

@@ -6,8 +6,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rookery_extension::FeatureStateMap;
 use rookery_homes::StoreJobScheduler;
-use rookery_storage::StoredAccountState;
 use rookery_storage::message_log::LastIdAndUndeliveredCount;
+use rookery_storage::{AccountAccess, StoredAccountState};
 
 use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
 use super::subscription::removed_contacts;
@@ -102,6 +102,15 @@ impl AccountActorState {
                 .push_front((nobody_new, InputSourceAndPermit::default()));
         }
         self.scheduler.is_stale = false;
+    }
+
+    /// Sets the credential version and ban that were loaded. The sessions that they revoke are closed next.
+    pub fn access_loaded(&mut self, access: AccountAccess, now: u64) {
+        if self.account.set_access(access, now) {
+            let check = AccountInput::Registered(Vec::new());
+            self.queue
+                .push_front((check, InputSourceAndPermit::default()));
+        }
     }
 
     /// Handles a failure to load the account from the store. The account's next input retries the

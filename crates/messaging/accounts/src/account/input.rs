@@ -104,6 +104,8 @@ pub struct ResourceBindRequest {
     pub random: String,
     /// Options of the bind request.
     pub params: BindParams,
+    /// Whether the account was loaded again for this request, because its credential version differed.
+    pub is_rechecked: bool,
 }
 
 // === impl AccountInput ===

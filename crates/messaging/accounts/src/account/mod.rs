@@ -15,6 +15,7 @@
 //! * `bind` (RFC 6120 §7), `log_summary` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `client_activity`: which
 //!   clients the user is actively using;
 //! * `anonymous`: keeps anonymous logins from federating (XEP-0175);
+//! * `revocation`: ends logins and sessions after a new password or a ban;
 //! * `registration`: existing sessions, which a node learns of when it takes over the account;
 //! * `feature_actions`: actions that features request; `notifications`: reports pending messages to features.
 
@@ -48,6 +49,7 @@ mod presence;
 mod privileged;
 mod probe;
 mod registration;
+mod revocation;
 mod roster;
 mod session;
 mod session_state;
@@ -66,8 +68,8 @@ use rookery_delivery::SessionId;
 use rookery_extension::{FeatureStateMap, InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::StoredAccountState;
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageIdAssigner};
+use rookery_storage::{AccountAccess, StoredAccountState};
 
 pub use appending::DeduplicationIdGenerator;
 pub(crate) use backlog::PAGE_ROWS;
@@ -145,6 +147,7 @@ enum AccountExistence {
 pub struct Account {
     jid: BareJid,
     existence: AccountExistence,
+    access: AccountAccess,
     roster: AccountRoster,
     sessions: AccountSessions,
     pending: Vec<PendingBind>,
@@ -174,6 +177,7 @@ impl Account {
         Self {
             jid,
             existence: AccountExistence::Unknown,
+            access: AccountAccess::default(),
             roster: AccountRoster::default(),
             sessions: AccountSessions::default(),
             pending: Vec::new(),

@@ -28,8 +28,8 @@ impl Account {
             }
             // Forward an IQ reply even if the sending session has ended, because the requester is waiting for it.
             StanzaType::Iq(IqType::Result | IqType::Error) => {}
-            // Drop the stanza: its session is no longer bound, because a newer session has replaced it.
-            _ if self.sessions.get(session.id).is_none() => {
+            // Drop the stanza: a newer session has replaced its session, or that was revoked and must get no new grant.
+            _ if (self.sessions.get(session.id)).is_none_or(|it| self.is_revoked(it, cx.now)) => {
                 return step.next_effects().ignore(&stanza);
             }
             _ => {}

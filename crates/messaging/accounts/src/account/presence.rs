@@ -17,6 +17,7 @@ struct UnavailableSessionState {
     /// `None` if the session was lost in a crash.
     id: Option<SessionId>,
     was_available: bool,
+    detached_at: Option<u64>,
     /// The recipients of the session's directed presence.
     directed_recipients: BTreeSet<Jid>,
     /// The features' state for the session.
@@ -31,6 +32,7 @@ impl UnavailableSessionState {
         let (was_available, shared) = session.end_presence();
         Self {
             id: Some(session.key.id),
+            detached_at: session.detached_at,
             was_available,
             directed_recipients: shared,
             feature_state: kept,
@@ -199,6 +201,7 @@ impl Account {
             let stanza = Stanza::presence(PresenceType::Unavailable).with_from(jid.clone());
             let ended = UnavailableSessionState {
                 id: None,
+                detached_at: None,
                 was_available,
                 directed_recipients: shared,
                 feature_state: FeatureStateMap::default(),
@@ -254,7 +257,9 @@ impl Account {
             });
         }
         if ended.was_available {
-            self.last_unavailable = Some(cx.now);
+            self.last_unavailable = self
+                .last_unavailable
+                .max(ended.detached_at.or(Some(cx.now)));
             shared.retain(|jid| !self.may_see(jid));
             self.broadcast_to_subscribers(
                 stanza.clone(),
@@ -341,10 +346,15 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        let is_offline = self.sessions.available().next().is_none();
         let event = PresenceEvent {
             session,
             stanza,
             initial,
+            last_seen: self
+                .last_unavailable
+                .filter(|_| is_offline)
+                .unwrap_or(cx.now),
         };
         let orders = cx.env.features.on_presence(event, self.view(cx));
         self.run_orders(orders, Some(session), cx, step);

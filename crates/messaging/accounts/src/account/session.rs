@@ -33,6 +33,8 @@ pub(crate) struct AccountSession {
     pub(crate) key: SessionKey,
     /// The id of the client that owns the session, if known.
     pub(crate) client: Option<ClientId>,
+    /// The credential version of the client's login; `None` if the server has opened the session itself.
+    pub(super) credential_version: Option<u64>,
     /// Whether the client has requested the roster, which makes it an interested resource (RFC 6121 §2.2).
     pub(crate) interested: bool,
     /// The session's last broadcast presence, while it is an available resource (RFC 6121 §4.1).
@@ -48,6 +50,8 @@ pub(crate) struct AccountSession {
     pub(super) held: Option<Box<StanzasToRerouteAfterUnbind>>,
     /// Whether the session has lost its connection, and waits for its client to resume (XEP-0198 §5).
     pub(super) detached: bool,
+    /// When a detached session lost its connection, in Unix milliseconds.
+    pub(super) detached_at: Option<u64>,
     /// Whether the report that the client is connected waits in the account's queue.
     pub(super) is_resuming: bool,
     /// Whether the connected client is active or inactive (XEP-0352).
@@ -110,6 +114,7 @@ impl AccountSession {
         Self {
             key,
             client: None,
+            credential_version: None,
             interested: false,
             presence: None,
             highest_priority: i8::MIN,
@@ -117,6 +122,7 @@ impl AccountSession {
             directed_recipients: BTreeSet::new(),
             held: None,
             detached: false,
+            detached_at: None,
             is_resuming: false,
             client_state: ClientState::Active,
             attention: ClientActivityState::default(),

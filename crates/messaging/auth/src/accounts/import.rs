@@ -19,6 +19,8 @@ const IMPORT_BATCH: usize = 512;
 const HASH_BATCH: usize = 8;
 /// Number of names that are checked in the store at a time.
 const CONCURRENT_CHECKS: usize = 16;
+/// Number of credential versions that are stored at a time.
+const CONCURRENT_WRITES: usize = 64;
 
 /// An account to create.
 pub struct NewAccount {
@@ -84,6 +86,11 @@ impl AccountManager {
         for answer in answers {
             settled.push(answer.and_then(|account| creation_result(account, created.next())));
         }
+        let new: Vec<_> = settled.iter().flatten().cloned().collect();
+        let store = |account| async move { self.store_first_version(&account, None).await };
+        stream::iter(new)
+            .for_each_concurrent(CONCURRENT_WRITES, store)
+            .await;
         for account in settled.iter().flatten() {
             self.hooks
                 .report(HookEvent::AccountCreated(account.clone()));

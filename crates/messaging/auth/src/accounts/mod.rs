@@ -1,4 +1,4 @@
-//! Account management: creation, password changes and removal.
+//! Account management: creation, bans and removal.
 
 mod import;
 mod quota;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use rookery_delivery::{HookEvent, Hooks};
-use rookery_lifecycle::{Clock, DomainSet};
+use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings};
 use rookery_stanza::jid::enforce_localpart;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{LastIdAndUndeliveredCount, MessageLog};
@@ -21,11 +21,12 @@ use rookery_storage::{
 };
 use zeroize::Zeroizing;
 
+use crate::AccountBan;
 use crate::account_error::AccountError;
 use crate::clients::ClientRegistry;
 use crate::hashing::PasswordHashingPool;
 use crate::password::{ScramSalts, derive};
-use crate::status::{AccountBan, AccountStatus, StatusChange};
+use crate::status::{AccountStatus, StatusChange};
 pub use import::NewAccount;
 pub use quota::AccountQuotas;
 pub use unserved::DeferredRemoval;
@@ -50,6 +51,7 @@ pub struct AccountManager {
     quotas: AccountQuotas,
     pub(crate) clock: Clock,
     reserves_deleted_names: bool,
+    administrators: ReloadableSettings<Vec<BareJid>>,
 }
 
 /// Where to look for references to a removed account, such as the affiliation lists of rooms.
@@ -104,6 +106,7 @@ impl AccountManager {
             quotas: AccountQuotas::default(),
             clock: Clock::system(),
             reserves_deleted_names: config.reserve_deleted_names,
+            administrators: ReloadableSettings::default(),
         }
     }
 
@@ -142,6 +145,20 @@ impl AccountManager {
         Self { hooks, ..self }
     }
 
+    /// Sets the names that have administrator rights, whether or not their accounts exist.
+    #[must_use]
+    pub fn with_administrators(self, administrators: ReloadableSettings<Vec<BareJid>>) -> Self {
+        Self {
+            administrators,
+            ..self
+        }
+    }
+
+    /// Whether this name has administrator rights, so that users must not register it.
+    pub fn is_administrator(&self, account: &BareJid) -> bool {
+        self.administrators.get().contains(account)
+    }
+
     /// The hooks, which also check registrations.
     pub fn hooks(&self) -> &Hooks {
         &self.hooks
@@ -174,10 +191,8 @@ impl AccountManager {
         let account = creation_result(account, created.first())?;
         self.hooks
             .report(HookEvent::AccountCreated(account.clone()));
-        let now = StatusChange::Created(self.clock.unix_millis());
-        if let Err(error) = now.write(&*self.store, account.clone()).await {
-            tracing::warn!(%account, %error, "the account was created, but the time of its creation is not stored");
-        }
+        self.store_first_version(&account, Some(self.clock.unix_millis()))
+            .await;
         Ok(account)
     }
 
@@ -200,26 +215,13 @@ impl AccountManager {
             .map(|()| self.hooks.report(event))
     }
 
-    /// Replaces an account's password.
-    pub async fn set_password(&self, jid: &str, password: String) -> Result<(), AccountError> {
-        let account = self.parse_account_jid(jid)?;
-        let credentials = self.hash(password).await?;
-        require_account_existed(self.store.set_credentials(&account, credentials).await?)
-    }
-
     /// Removes an account and all its data.
     ///
     /// First stores a "contact removed" record for each of its contacts, which makes them drop their subscriptions. So
     /// even after a crash, a new account with the same name inherits no presence subscriptions.
     pub async fn delete(&self, jid: &str) -> Result<BareJid, AccountError> {
         let account = BareJid::parse(jid)?;
-        // The records of a host, and the list of stored hosts, must not be deleted as if they were an account.
-        if account.local().is_none()
-            && (self.hosts.contains(account.domain())
-                || self.store.entity(&account).await? == Some(StoredEntityKind::Host))
-        {
-            return Err(AccountError::NoSuchAccount);
-        }
+        self.check_deletable(&account).await?;
         if self.reserves_deleted_names {
             self.reserve_before_deletion(&account).await?;
         }
@@ -238,6 +240,15 @@ impl AccountManager {
         }
         self.erase_messages(&account).await?;
         require_account_existed(existed).map(|()| account)
+    }
+
+    /// Fails unless the address is an account, or a free name at a host, where an interrupted deletion may have left
+    /// messages. Rooms, services and hosts are in the same store.
+    pub async fn check_deletable(&self, account: &BareJid) -> Result<(), AccountError> {
+        require_account_existed(match self.store.entity(account).await? {
+            Some(entity) => matches!(entity, StoredEntityKind::Account(_)),
+            None => account.local().is_some() && self.hosts.contains(account.domain()),
+        })
     }
 
     /// Builds the stanzas that cancel a removed account's subscriptions with contacts on components and remote
@@ -354,7 +365,7 @@ impl AccountManager {
     /// Whether an account with this JID exists.
     pub async fn exists(&self, jid: &str) -> Result<bool, AccountError> {
         let account = BareJid::parse(jid)?;
-        Ok(account.local().is_some() && self.store.account_exists(&account).await?)
+        Ok(self.store.credentials(&account).await?.is_some())
     }
 
     /// Lists up to `limit` accounts of `host`, ordered by localpart and starting after `after`.

@@ -9,7 +9,6 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures_util::future::try_join;
 use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, IpRateLimiter, ReloadableSettings, TaskScope};
 use rookery_storage::{AccountDataStore, ScramHash, StoreBurstKind, StoreBurstLimit, StoreError};
@@ -317,10 +316,11 @@ impl Authenticator {
     ) -> Result<SaslStepOutcome, LoginFailure> {
         let account = wanted.claim.account();
         login.set_claimed(ClaimedAccount::named(account));
-        let read = try_join(
-            self.look_up(login.host(), &wanted),
-            self.read_status(account),
-        );
+        // In this order, old keys never come with a new credential version.
+        let read = async {
+            let status = self.read_status(account).await?;
+            Ok((self.look_up(login.host(), &wanted).await?, status))
+        };
         let read = self.inner.lookups.run(read).await.flatten();
         let ((found, known), status) =
             read.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;

@@ -2,7 +2,7 @@
 
 use rookery_stanza::{BareJid, ClientId};
 use rookery_storage::record::VersionedRecord as _;
-use rookery_storage::{AccountRecordWrite, StoreError, StoredClient};
+use rookery_storage::{StoreError, StoredClient};
 
 use super::{CLIENT_RECORD_KIND, ClientRegistry, tokens};
 use crate::metrics::FastTokenEvent;
@@ -76,13 +76,12 @@ impl ClientRegistry {
         Ok(known)
     }
 
-    /// Revokes a client's access by deleting its record and tokens. Does not end its sessions.
+    /// Like [`Self::remove`], but refuses a client that could log in again with the password.
     pub async fn revoke(
         &self,
         account: &BareJid,
         id: ClientId,
     ) -> Result<RevokeClientAccessResult, StoreError> {
-        let _writing = self.lock_client(id).await;
         let salt = self.salt(account).await?;
         let Some(client) = self.read(account, id).await? else {
             return Ok(RevokeClientAccessResult::Unknown);
@@ -90,14 +89,17 @@ impl ClientRegistry {
         if client.knows_password && client.salt == salt {
             return Ok(RevokeClientAccessResult::KnowsPassword);
         }
-        let name = id.to_string();
-        let remove = AccountRecordWrite::Remove {
-            kind: CLIENT_RECORD_KIND,
-            name,
-        };
-        self.write(account, vec![remove]).await?;
-        self.count(FastTokenEvent::Revoked);
+        self.remove(account, id).await?;
         Ok(RevokeClientAccessResult::Done)
+    }
+
+    /// Revokes a client's logins, tokens and push registrations. Its sessions end when the account's home reloads.
+    pub async fn remove(&self, account: &BareJid, id: ClientId) -> Result<(), StoreError> {
+        let _writing = self.lock_client(id).await;
+        let now = self.inner.clock.unix_millis();
+        crate::revocation::revoke_client(&*self.inner.store, account, id, now).await?;
+        self.count(FastTokenEvent::Revoked);
+        Ok(())
     }
 
     /// The salt of the account's password.

@@ -1,7 +1,7 @@
 //! Registry of each account's clients (XEP-0494) and their FAST tokens (XEP-0484).
 //!
 //! A client is an installed app with a user agent id (XEP-0388 §"Initiation"). Its record is deleted with the account.
-//! The record contains the password's salt. A new password has a new salt, which invalidates the client's tokens.
+//! Its tokens end with its credential version, and with the password's salt, which is all that release 0.1.0 changes.
 //!
 //! * `identity` derives ids, resources and tokens from the server secret;
 //! * `tokens` implements the token lifecycle, without I/O.
@@ -13,12 +13,13 @@ pub(crate) mod tokens;
 use std::fmt;
 use std::sync::Arc;
 
+use futures_util::future::try_join;
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::{BareJid, ClientId};
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{
-    AccountDataStore, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, StoreError,
-    StoredClient, StoredFastToken, WriteFencingToken,
+    AccountAccess, AccountDataStore, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome,
+    StoreError, StoredClient, StoredFastToken, WriteFencingToken,
 };
 use rookery_stream::{GrantedFastToken, Sasl2Options, Sasl2SuccessDetails};
 use rookery_telemetry::CounterFamily;
@@ -32,7 +33,7 @@ use crate::hashed_token::FastTokenSecret;
 use crate::metrics::FastTokenEvent;
 
 /// The value of the `kind` field of the store records that describe an account's client apps.
-const CLIENT_RECORD_KIND: &str = "client";
+pub(crate) const CLIENT_RECORD_KIND: &str = "client";
 /// Number of locks that serialise writes to client records. Clients that map to the same lock wait for each other.
 const WRITE_LOCKS: usize = 64;
 /// Minimum interval between updates of a client's `last_seen`, in seconds.
@@ -78,6 +79,8 @@ pub(crate) struct FastTokenCandidate {
 pub(crate) struct LoginWithoutFastToken<'a> {
     /// The account that the client logged in to.
     pub(crate) account: &'a BareJid,
+    /// The account's credential version at the time of the login.
+    pub(crate) access: &'a AccountAccess,
     /// The salt of the account's password at the time of the login. A different salt later reveals a password change.
     pub(crate) salt: Option<&'a [u8]>,
     /// Whether the client has shown that it knows the password.
@@ -136,12 +139,15 @@ impl ClientRegistry {
         account: &BareJid,
         agent: &str,
         mechanism: &str,
+        access: &AccountAccess,
     ) -> Result<ClientRecordWriteGuard<'_>, StoreError> {
         let inner = &self.inner;
         let id = inner.client_secret.client(account, agent);
         let writing = self.lock_client(id).await;
-        let credentials = inner.store.credentials(account).await?;
-        let client = self.read(account, id).await?.unwrap_or_default();
+        let (credentials, client) =
+            try_join(inner.store.credentials(account), self.read(account, id)).await?;
+        let mut client = client.unwrap_or_default();
+        tokens::drop_revoked(&mut client, access.version(Some(id)));
         let tokens = SLOTS.map(|slot| {
             let token = tokens::token_in_slot(&client, slot, mechanism);
             let made_up = StoredFastToken {
@@ -271,6 +277,7 @@ impl ClientRegistry {
                 ..client
             };
         }
+        tokens::drop_revoked(&mut client, arrival.access.version(Some(id)));
         client.knows_password |= arrival.knows_password;
         update(&mut client, arrival.sasl2_options, now);
         let token = arrival

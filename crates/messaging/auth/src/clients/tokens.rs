@@ -53,6 +53,17 @@ pub(crate) fn token_in_slot<'a>(
     token.filter(|token| token.mechanism == mechanism)
 }
 
+/// Drops the tokens of another credential version. Further tokens then belong to `version`.
+pub(crate) fn drop_revoked(client: &mut StoredClient, version: u64) {
+    if client
+        .credential_version
+        .replace(version)
+        .is_some_and(|it| it != version)
+    {
+        (client.current_token, client.unused_token) = (None, None);
+    }
+}
+
 /// Validates and records a login with the FAST token that `slot` selects. The first use of a newly issued token
 /// invalidates the previous one (XEP-0484 §"Server initiates token rotation").
 pub(crate) fn validate_and_use(

@@ -267,3 +267,53 @@ async fn an_invitation_that_two_clients_have_presented_creates_one_account() {
     ));
     assert_eq!(accounts.list("localhost", None, 9).await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn a_session_cannot_change_the_password_during_or_after_a_reset() {
+    let (store, accounts) = accounts();
+    let romeo = accounts
+        .create("romeo@localhost", "old".into())
+        .await
+        .unwrap();
+    let version = async || accounts.status(&romeo).await.unwrap().access.version(None);
+    let change = async |credential_version| {
+        let session = crate::PasswordChanger {
+            resource: String::new(),
+            client: None,
+            credential_version,
+        };
+        accounts
+            .change_password(&romeo, &session, "own".into())
+            .await
+            .unwrap()
+    };
+    let old = version().await;
+    let lock = crate::status::StatusChange::PasswordLock(u64::MAX);
+    lock.write(&*store, romeo.clone()).await.unwrap();
+    assert_eq!(change(old).await, None);
+    accounts
+        .set_password(romeo.as_str(), "new".into())
+        .await
+        .unwrap();
+    assert_eq!(change(old).await, None);
+    assert_eq!(change(version().await).await, Some(version().await));
+}
+
+#[tokio::test]
+async fn each_account_of_a_name_has_a_version_of_its_own() {
+    let (_, accounts) = accounts();
+    let mut versions = std::collections::BTreeSet::new();
+    for is_imported in [true, true, false, false] {
+        let romeo = if is_imported {
+            accounts
+                .import(vec![new("romeo@localhost", "same")])
+                .await
+                .remove(0)
+        } else {
+            accounts.create("romeo@localhost", "same".into()).await
+        };
+        let access = accounts.status(&romeo.unwrap()).await.unwrap().access;
+        assert!(versions.insert(access.version(None)));
+        accounts.delete("romeo@localhost").await.unwrap();
+    }
+}

@@ -49,7 +49,7 @@ impl WorkerLocalAccounts {
             }
             // Close the account's sessions later, once their pending stanzas have been sent.
             AccountEffect::End(reason) => self.ending.push((account.clone(), reason)),
-            AccountEffect::Revoke => self.revoked.revoke(account, self.now),
+            AccountEffect::Reload => self.mark_stale(account),
             AccountEffect::Expire(session) => {
                 self.sessions.expire(account, session, self.clock.now());
             }
@@ -209,9 +209,14 @@ impl WorkerLocalAccounts {
         None
     }
 
+    fn mark_stale(&mut self, account: &BareJid) {
+        if let Some(slot) = self.slots.of(account) {
+            slot.home.scheduler.is_stale = true;
+        }
+    }
+
     /// Closes all sessions of an account, including those still binding, and marks its data for reloading.
     pub(super) fn close_account(&mut self, account: &BareJid, reason: SessionCloseReason) {
-        self.revoked.revoke(account, self.now);
         let Some(slot) = self.slots.of(account) else {
             return;
         };

@@ -152,6 +152,7 @@ impl Handler<BindSession> for AccountWorkerActor {
                 return drop(answer.send(Err(rookery_delivery::BindRefused(error))));
             };
             let bind = account::ResourceBindRequest {
+                is_rechecked: false,
                 session: request.session,
                 resource: request.resource,
                 random,

@@ -3,7 +3,7 @@
 use rookery_accounts::{AccountInput, AccountInputContext, EffectsAwaitingStoreWrite};
 use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
-use rookery_storage::OpenForWritingResult;
+use rookery_storage::{AccountAccess, OpenForWritingResult};
 
 use super::WorkerLocalAccounts;
 use super::message::AccountLoaded;
@@ -24,9 +24,10 @@ impl WorkerLocalAccounts {
         let kept = |(opening, debt)| match opening {
             OpenForWritingResult::Found(state, tail) => {
                 let kept = self.env.features.load_account_data(&state.data)?;
-                Ok(Ok((Some((state, kept, tail)), debt)))
+                let access = AccountAccess::from_records(&state.data)?;
+                Ok(Ok((Some((state, kept, tail)), access, debt)))
             }
-            OpenForWritingResult::Missing => Ok(Ok((None, debt))),
+            OpenForWritingResult::Missing => Ok(Ok((None, AccountAccess::default(), debt))),
             OpenForWritingResult::Fenced { epoch } => Ok(Err(epoch)),
         };
         match state.and_then(kept) {
@@ -36,8 +37,9 @@ impl WorkerLocalAccounts {
                     remote.fenced(slot, epoch);
                 }
             }
-            Ok(Ok((stored, debt))) => {
+            Ok(Ok((stored, access, debt))) => {
                 slot.home.loaded(stored, debt);
+                slot.home.access_loaded(access, self.now);
                 self.process_queue(place, None, EffectsAwaitingStoreWrite::new());
             }
             Err(error) => {

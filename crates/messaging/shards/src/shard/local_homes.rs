@@ -14,7 +14,6 @@ use tokio::runtime::Handle;
 use super::AccountWorkerDeps;
 use super::dispatcher::StanzaDispatcher;
 use super::remote::ShardClusterState;
-use super::revoked::RevokedLogins;
 use super::sessions::ShardSessions;
 use super::slots::LoadedAccountTable;
 use super::store_jobs::StoreJobBatcher;
@@ -33,7 +32,6 @@ pub(super) struct WorkerLocalAccounts {
     pub(super) sessions: ShardSessions,
     pub(super) dispatcher: StanzaDispatcher,
     pub(super) store: StoreJobBatcher,
-    pub(super) revoked: RevokedLogins,
     /// Accounts whose sessions are closed once all pending deliveries are sent.
     pub(super) ending: Vec<(BareJid, SessionCloseReason)>,
     /// Accounts with delivery confirmations that could not be persisted.
@@ -118,7 +116,6 @@ impl WorkerLocalAccounts {
             clock,
             metrics,
             numbers,
-            revoked: RevokedLogins::default(),
             ending: Vec::new(),
             unpersisted: BTreeSet::new(),
             failed_loads: BTreeSet::new(),

@@ -28,7 +28,6 @@ mod message;
 mod remote;
 mod removal;
 mod results;
-mod revoked;
 mod sessions;
 mod slot;
 mod slots;
@@ -130,7 +129,6 @@ impl AccountWorkerActor {
             self.local.clock.now(),
             &mut self.local.dispatcher.follow_ups,
         );
-        self.local.revoked.forget(self.local.now);
         self.local.retry_confirmations();
         for account in std::mem::take(&mut self.local.failed_loads) {
             self.local.resume_account(&account);

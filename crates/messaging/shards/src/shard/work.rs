@@ -22,11 +22,6 @@ impl WorkerLocalAccounts {
         input: AccountInput,
         cause: InputSourceAndPermit,
     ) {
-        if let AccountInput::Bind(bind) = &input
-            && self.revoked.includes(account, bind.params.connected_at)
-        {
-            return self.refuse(input, Condition::NotAuthorized, cause.permit.as_ref());
-        }
         if (self.remote.as_ref()).is_some_and(|it| !it.admits(account, &input, cause.source)) {
             return;
         }
@@ -165,6 +160,14 @@ impl WorkerLocalAccounts {
                     if self.remote.is_some() && slot.is_persisting_confirmations() =>
                 {
                     self.store.resume_after_confirmations(slot);
+                    first = Some((input, cause));
+                    break;
+                }
+                // The login may have read a newer version than the account has, so load it again before refusing.
+                AccountInput::Bind(bind)
+                    if !bind.is_rechecked && slot.home.account.refuses(&bind.params, self.now) =>
+                {
+                    (bind.is_rechecked, slot.home.scheduler.is_stale) = (true, true);
                     first = Some((input, cause));
                     break;
                 }

@@ -2,9 +2,11 @@
 
 mod access;
 mod ad_hoc;
+mod addresses;
 mod console;
 mod files;
 mod fixture;
+mod grants;
 mod host_data;
 mod host_erasure;
 mod host_policy;
@@ -12,6 +14,7 @@ mod hosts;
 mod links;
 mod manual;
 mod messages;
+mod revocation;
 mod room_posts;
 mod service_data;
 mod sessions;

@@ -167,8 +167,20 @@ async fn an_export_has_every_message_and_no_secret() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_accounts_without_any_sign_of_use_are_removed_and_only_if_confirmed() {
-    // The fixture imports its accounts, so they have no time of creation.
-    let server = Server::start(options()).await.unwrap();
+    // The fixture imports its accounts, so they have no time of creation. Carol is an administrator.
+    let mut options = options();
+    options
+        .accounts
+        .extend(["idle", "notices"].map(str::to_owned));
+    let server = Server::start(options).await.unwrap();
+    let message = json!({ "from": "notices@localhost", "to": "idle@localhost", "body": "hello" });
+    assert_eq!(
+        super::fixture::request(&server, "admin", "send_message", &message)
+            .await
+            .0,
+        200
+    );
+    run(&server, "roster list idle@localhost");
     run(
         &server,
         "user add fresh@localhost --password fresh-password",
@@ -196,12 +208,18 @@ async fn only_accounts_without_any_sign_of_use_are_removed_and_only_if_confirmed
         );
         assert_eq!(
             found["users"],
-            json!([{ "jid": "carol@localhost", "last_used": null, "erased": erased }])
+            json!([{ "jid": "idle@localhost", "last_used": null, "erased": erased }])
         );
     }
     assert_eq!(
         run(&server, "user list")["users"],
-        json!(["alice@localhost", "bob@localhost", "fresh@localhost"])
+        json!([
+            "alice@localhost",
+            "bob@localhost",
+            "carol@localhost",
+            "fresh@localhost",
+            "notices@localhost"
+        ])
     );
 }
 

@@ -458,6 +458,12 @@ fn rights_probes() -> Vec<StoredDataQuery> {
             &format!("<pubsub xmlns='{PUBSUB}'><affiliations/></pubsub>"),
             "owner",
         ),
+        (
+            "get",
+            NEWS,
+            &format!("<pubsub xmlns='{PUBSUB}'><items node='news'/></pubsub>"),
+            "news text",
+        ),
     ])
 }
 
@@ -474,12 +480,6 @@ pub(crate) fn shared_probes() -> Vec<StoredDataQuery> {
         ("get", ROOM, info, "room subject"),
         ("get", ROOM, info, "hats#hash"),
         ("get", ROOM, "<vCard xmlns='vcard-temp'/>", "room card"),
-        (
-            "get",
-            NEWS,
-            &format!("<pubsub xmlns='{PUBSUB}'><items node='news'/></pubsub>"),
-            "news text",
-        ),
     ])
 }
 

@@ -1,6 +1,7 @@
 //! Bans accounts from logging in.
 
 use rookery_auth::AccountBan;
+use rookery_stanza::BareJid;
 
 use super::prelude::*;
 
@@ -9,7 +10,8 @@ const HOUR_MILLIS: u64 = 60 * 60 * 1000;
 
 /// Keep an account from logging in, and end its sessions.
 ///
-/// Its data stays, and messages for it are stored. A new ban replaces the current one.
+/// Its data stays, and messages for it are stored. Its push notifications, invitations and links are suspended. A new ban
+/// replaces the current one.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BanUser {
@@ -59,12 +61,13 @@ impl Operation for BanUser {
             ));
         }
         cx.check_sessions_can_end()?;
-        cx.check_account(&account).await?;
+        check_may_change_ban(cx, &account).await?;
         let ban = AccountBan {
             since: now,
             until,
             reason: self.reason,
             by: cx.caller.name.clone(),
+            is_from_provider: cx.caller.host.is_none(),
         };
         cx.accounts.set_ban(account.clone(), Some(ban)).await?;
         cx.end_sessions(&account).await;
@@ -88,8 +91,21 @@ impl Operation for UnbanUser {
         .message("{jid} may log in");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
-        cx.check_account(&self.jid.0).await?;
-        cx.accounts.set_ban(self.jid.0, None).await?;
+        check_may_change_ban(cx, &self.jid.0).await?;
+        cx.accounts.set_ban(self.jid.0.clone(), None).await?;
+        cx.reload_account(&self.jid.0).await;
         Ok(Done {})
     }
+}
+
+/// Fails unless the account exists, or if a host's administrator would replace or lift the provider's ban.
+async fn check_may_change_ban(cx: &OperationContext<'_>, account: &BareJid) -> AdminResult<()> {
+    cx.check_account(account).await?;
+    let ban = cx.accounts.status(account).await?.ban;
+    if cx.caller.host.is_some() && ban.is_some_and(|it| it.is_from_provider) {
+        let reason =
+            "the provider has banned this account, and only it can change the ban".to_owned();
+        return Err(AdminError::Forbidden { reason });
+    }
+    Ok(())
 }

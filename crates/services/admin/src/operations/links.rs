@@ -1,6 +1,7 @@
 //! Creates the links that invite a user or reset a password.
 
 use super::prelude::*;
+use crate::error::ErrorCode;
 use crate::landing::{LinkKind, registration_uri};
 
 const HOUR_MILLIS: u64 = 60 * 60 * 1000;
@@ -76,9 +77,11 @@ pub(super) struct Invitation {
     /// Null if the invitee chooses the name.
     name: Option<String>,
     expires: Timestamp,
+    /// The user who created the invitation; null for an administrator.
+    inviter: Option<BareAddress>,
 }
 
-/// List the open invitations that administrators have created.
+/// List the open invitations of administrators and users.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListInvitations {
@@ -99,18 +102,25 @@ impl Operation for ListInvitations {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Invitations> {
         let records = cx.accounts.host_records(cx.host(&self.host)?.domain());
-        let mut found = records.invitations().await?;
-        found.retain(|it| Some(&it.id) > self.after.as_ref());
-        let next = cut_page(&mut found, self.limit.count(), |it| it.id.clone());
-        let found = found.into_iter().map(|it| Invitation {
+        let own = records
+            .invitations()
+            .await?
+            .into_iter()
+            .map(|it| (None, it));
+        let of_users = records.user_invitations().await?.into_iter();
+        let found = own.chain(of_users.map(|(inviter, it)| (Some(BareAddress(inviter)), it)));
+        let found = found.map(|(inviter, it)| Invitation {
             id: it.id,
             name: it.name,
-            expires: Timestamp(it.expires),
+            expires: Timestamp::rounded(it.expires),
+            inviter,
         });
-        Ok(Invitations {
-            invitations: found.collect(),
-            next,
-        })
+        let mut invitations: Vec<_> = found
+            .filter(|it| Some(&it.id) > self.after.as_ref())
+            .collect();
+        invitations.sort_by(|one, other| one.id.cmp(&other.id));
+        let next = cut_page(&mut invitations, self.limit.count(), |it| it.id.clone());
+        Ok(Invitations { invitations, next })
     }
 }
 
@@ -133,8 +143,16 @@ impl Operation for RevokeInvitation {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         let records = cx.accounts.host_records(cx.host(&self.host)?.domain());
-        let revoked = records.revoke(&self.id).await?.then_some(Done {});
-        revoked.ok_or_else(|| AdminError::refused("there is no such invitation"))
+        if records.revoke(&self.id).await? {
+            return Ok(Done {});
+        }
+        let of_users = records.user_invitations().await?;
+        let Some((inviter, _)) = of_users.iter().find(|(_, it)| it.id == self.id) else {
+            return Err(ErrorCode::NotFound.refuse("there is no such invitation"));
+        };
+        cx.accounts.remove_invitation(inviter, &self.id).await?;
+        cx.reload_account(inviter).await;
+        Ok(Done {})
     }
 }
 
@@ -147,7 +165,8 @@ pub(super) struct ResetLink {
 
 /// Create a link with which a user sets a new password.
 ///
-/// The current password works until then. A newer link or any new password revokes the link.
+/// The current password works until then. A newer link, a new password or `log_out` revokes the link, and a ban
+/// suspends it.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CreateResetLink {
@@ -186,7 +205,6 @@ impl Operation for CreateResetLink {
 }
 
 fn no_url() -> AdminError {
-    AdminError::refused(
-        "a link needs a public URL: set listener.http.url or listener.http.tls_address",
-    )
+    ErrorCode::NotEnabled
+        .refuse("a link needs a public URL: set listener.http.url or listener.http.tls_address")
 }

@@ -169,7 +169,7 @@ pub(super) async fn post(
         return cx.rooms()?.post(room, message).await;
     }
     let message = cx.rooms()?.mark_post(room, message, from, nick).await?;
-    check_no_error(&cx.send_as(from, vec![message]).await?)
+    check_no_error(&send_for_user(cx, from, message).await?)
 }
 
 async fn send(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> AdminResult<Sent> {
@@ -195,6 +195,17 @@ async fn send(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> Admi
     }
 }
 
+/// Sends a stanza as an account, which then counts as used.
+async fn send_for_user(
+    cx: &OperationContext<'_>,
+    from: &BareJid,
+    stanza: Stanza,
+) -> AdminResult<Vec<Stanza>> {
+    let replies = cx.send_as(from, vec![stanza]).await?;
+    cx.record_use(from).await;
+    Ok(replies)
+}
+
 async fn route(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> AdminResult<Sent> {
     let id = stanza.id.as_deref().unwrap_or_default().to_owned();
     if from.local().is_none() {
@@ -208,7 +219,7 @@ async fn route(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> Adm
             replies: Vec::new(),
         });
     }
-    let replies = cx.send_as(from, vec![stanza]).await?;
+    let replies = send_for_user(cx, from, stanza).await?;
     check_no_error(&replies)?;
     let replies = replies.iter().map(|reply| {
         let mut xml = Vec::new();

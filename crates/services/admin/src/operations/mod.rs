@@ -4,6 +4,7 @@ mod announce;
 mod bans;
 mod blocking;
 mod cluster;
+mod devices;
 mod export;
 mod export_services;
 mod failed_logins;
@@ -63,6 +64,9 @@ pub(crate) const ALL: &[AnyOperation] = &[
     AnyOperation::of::<user_details::ShowUser>(),
     AnyOperation::of::<bans::BanUser>(),
     AnyOperation::of::<bans::UnbanUser>(),
+    AnyOperation::of::<devices::LogOut>(),
+    AnyOperation::of::<devices::ListDevices>(),
+    AnyOperation::of::<devices::RemoveDevice>(),
     AnyOperation::of::<export::ExportUser>(),
     AnyOperation::of::<unused_users::RemoveUnusedUsers>(),
     AnyOperation::of::<reserved_names::ListReservedNames>(),

@@ -15,13 +15,13 @@ const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
 
 /// List a host's unused accounts, and erase them if confirmed.
 ///
-/// Accounts that are online or banned are kept.
+/// Accounts that are online, banned or in `admin.accounts` are kept.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RemoveUnusedUsers {
     /// The domain whose accounts are examined.
     host: String,
-    /// An account is unused after this many days without its creation, a login or a logout.
+    /// An account is unused after this many days without its creation, a connection, or a message through the API.
     days: Bounded<36_500, 1>,
     /// Also take accounts for which none of these times is known, such as imported ones.
     #[serde(default)]
@@ -78,10 +78,11 @@ impl RemoveUnusedUsers {
         cx: &OperationContext<'_>,
         account: BareJid,
     ) -> AdminResult<Option<UnusedUser>> {
-        let cutoff = Some(cx.now().saturating_sub(u64::from(self.days.0) * DAY_MILLIS));
+        let age = u64::from(self.days.0) * DAY_MILLIS + crate::last_use::PRECISION_MILLIS;
+        let cutoff = Some(cx.now().saturating_sub(age));
         let status = cx.accounts.status(&account).await?;
-        let mut last_used = status.created.max(status.last_login);
-        if last_used >= cutoff || status.ban.is_some() {
+        let mut last_used = status.created.max(status.last_login).max(status.last_use);
+        if last_used >= cutoff || status.ban.is_some() || cx.is_admin_account(&account) {
             return Ok(None);
         }
         let Some(stored) = cx.data.store.load_account(&account, kinds::ALL).await? else {

@@ -1,5 +1,7 @@
 //! Creates, lists and deletes accounts, and changes their passwords.
 
+use std::num::NonZeroU32;
+
 use rookery_auth::{AccountError, NewAccount};
 use rookery_stanza::BareJid;
 
@@ -57,6 +59,7 @@ impl Operation for DeleteUser {
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         cx.check_sessions_can_end()?;
         let account = BareJid::parse(&self.jid).map_err(AccountError::from)?;
+        cx.accounts.check_deletable(&account).await?;
         if self.reserve {
             cx.check_account(&account).await?;
             cx.accounts
@@ -90,7 +93,7 @@ impl Operation for DeleteUser {
     }
 }
 
-/// Change a password and end the account's sessions.
+/// Change a password, and log the account out everywhere.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetPassword {
@@ -150,6 +153,9 @@ pub struct ListUsers {
     pub host: String,
     /// Start after this localpart.
     pub after: Option<String>,
+    /// The maximum number of accounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<NonZeroU32>,
 }
 
 /// A page of accounts.
@@ -169,7 +175,9 @@ impl Operation for ListUsers {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<UserPage> {
         let host = served_or_removed_host(cx, &self.host).await?;
-        let (users, next) = page(cx, &host, self.after.as_deref(), MAX_USERS_PER_BATCH).await?;
+        let limit = self.limit.and_then(|it| usize::try_from(it.get()).ok());
+        let limit = limit.unwrap_or(usize::MAX).min(MAX_USERS_PER_BATCH);
+        let (users, next) = page(cx, &host, self.after.as_deref(), limit).await?;
         let users = users.iter().map(BareJid::to_string).collect();
         Ok(UserPage { users, next })
     }
@@ -223,9 +231,10 @@ impl Operation for ImportUsers {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<ImportResult> {
         if self.users.len() > MAX_USERS_PER_BATCH {
-            return Err(AdminError::refused(format!(
-                "users: at most {MAX_USERS_PER_BATCH} accounts can be imported in one request"
-            )));
+            return Err(AdminError::invalid(
+                "users",
+                format!("at most {MAX_USERS_PER_BATCH} accounts can be imported in one request"),
+            ));
         }
         let new = |user: NewUser| NewAccount {
             jid: user.jid,

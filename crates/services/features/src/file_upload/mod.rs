@@ -110,12 +110,13 @@ impl IqHandler for FileUploadFeature {
 
     fn handle(
         &self,
-        UploadSlotIqRequest(wish): UploadSlotIqRequest,
+        UploadSlotIqRequest(mut wish): UploadSlotIqRequest,
         context: IqContext<'_>,
     ) -> IqAnswer {
         let (Some(files), Some(uploads)) = (self.files.clone(), &context.host.uploads) else {
             return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         };
+        wish.credential_version = context.account.access.version(None);
         let (url, store, account) = (
             uploads.url.clone(),
             self.store.clone(),
@@ -208,6 +209,7 @@ impl IqRequest for UploadSlotIqRequest {
             }
         };
         Ok(Self(UploadSlotRequest {
+            credential_version: 0,
             name: name
                 .ok_or_else(|| bad("the upload request has no file name"))?
                 .to_owned(),

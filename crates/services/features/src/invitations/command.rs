@@ -48,6 +48,7 @@ impl AdHocCommand for InviteCommand {
             token,
             expires: now + u64::from(config.invitations.days) * MILLIS_OF_A_DAY,
             has_registered: false,
+            credential_version: Some(context.account.access.version(None)),
         };
         let link = link(&account, &invitation, context.host.invitations);
         let mut writes: Vec<_> = expired.iter().map(ContactInvitation::removal).collect();

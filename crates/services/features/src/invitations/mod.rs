@@ -147,7 +147,7 @@ impl SessionEventHandler for InvitationEventHandler {
     ) -> Option<Vec<FeatureAction>> {
         let preauth = request.child(PREAUTH, NAMESPACE).ok()??;
         let open = account.feature_state.get::<OpenInvitations>()?;
-        let invitation = open.find(preauth.attribute("token")?, account.now)?;
+        let invitation = open.find(preauth.attribute("token")?, account)?;
         Some(vec![
             FeatureAction::UpdateState(FeatureStateUpdate::new(open.without(invitation))),
             FeatureAction::Store(self.0.update(account.jid, vec![invitation.removal()])),

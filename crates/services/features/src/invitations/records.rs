@@ -2,21 +2,20 @@
 
 use std::sync::Arc;
 
-use prost::Message;
-use rookery_auth::AccountManager;
-use rookery_extension::AccountData;
+use rookery_auth::{AccountManager, StoredInvitation};
+use rookery_extension::{AccountData, AccountView};
 use rookery_stanza::BareJid;
-use rookery_storage::record::{RecordDecodeError, VersionedRecord};
+use rookery_storage::record::VersionedRecord;
 use rookery_storage::records::{QuotaLimitedRecordStore, StoredElement};
 use rookery_storage::{
-    AccountDataStore, AccountRecord, AccountRecordWrite, RosterItem, RosterUpdate, RosterWrite,
-    SearchTerm, StoreError, Subscription, WriteFencingToken,
+    AccountAccess, AccountDataStore, AccountRecord, AccountRecordWrite, RosterItem, RosterUpdate,
+    RosterWrite, SearchTerm, StoreError, Subscription, WriteFencingToken,
 };
 use rookery_xml::Element;
 
 use super::{NAMESPACE, PREAUTH};
 
-const INVITATION: &str = "invitation";
+const INVITATION: &str = StoredInvitation::KIND;
 const INVITED_BY: &str = "invited_by";
 
 /// The name of the store's search index field that holds invitation tokens. It finds an invitation
@@ -32,6 +31,7 @@ pub(crate) struct ContactInvitation {
     /// Whether an account was already registered with this invitation. If so, its token can still approve a presence
     /// subscription, but not register another account.
     pub(super) has_registered: bool,
+    pub(super) credential_version: Option<u64>,
 }
 
 /// An account's invitations that no subscription request has redeemed yet.
@@ -51,26 +51,16 @@ pub(crate) struct UserInvitation {
     invitation: ContactInvitation,
 }
 
-#[derive(Clone, PartialEq, Message)]
-struct InvitationProto {
-    #[prost(uint64, tag = "1")]
-    expires: u64,
-    #[prost(bool, tag = "2")]
-    has_registered: bool,
-}
-
-/// The stored form of an invitation. It omits the token, because the record's key is the token.
-struct InvitationRecord(InvitationProto);
-
 // === impl ContactInvitation ===
 
 impl ContactInvitation {
     /// Builds the write that stores the invitation.
     pub(super) fn write(&self) -> AccountRecordWrite {
-        let stored = InvitationRecord(InvitationProto {
+        let stored = StoredInvitation {
             expires: self.expires,
             has_registered: self.has_registered,
-        });
+            credential_version: self.credential_version,
+        };
         AccountRecordWrite::Put {
             kind: INVITATION,
             name: self.token.clone(),
@@ -87,11 +77,12 @@ impl ContactInvitation {
     }
 
     fn read(datum: &AccountRecord) -> Result<Self, StoreError> {
-        let InvitationRecord(stored) = InvitationRecord::from_record(&datum.value)?;
+        let stored = StoredInvitation::from_record(&datum.value)?;
         Ok(Self {
             token: datum.name.clone(),
             expires: stored.expires,
             has_registered: stored.has_registered,
+            credential_version: stored.credential_version,
         })
     }
 }
@@ -112,28 +103,18 @@ fn term(token: &str) -> SearchTerm {
     }
 }
 
-// === impl InvitationRecord ===
-
-impl VersionedRecord for InvitationRecord {
-    const NAME: &'static str = "invitation";
-    const VERSION: u32 = 1;
-
-    fn encode_body(&self) -> Vec<u8> {
-        self.0.encode_to_vec()
-    }
-
-    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
-        Ok(Self(InvitationProto::decode(body)?))
-    }
-}
-
 // === impl OpenInvitations ===
 
 impl OpenInvitations {
-    /// Finds the unexpired invitation with this token.
-    pub(super) fn find(&self, token: &str, now: u64) -> Option<&ContactInvitation> {
+    /// Finds the valid invitation with this token.
+    pub(super) fn find(&self, token: &str, account: AccountView<'_>) -> Option<&ContactInvitation> {
         let mut open = self.0.iter();
-        open.find(|it| it.token == token && now < it.expires)
+        open.find(|it| it.token == token && account.now < it.expires)
+            .filter(|it| {
+                account
+                    .access
+                    .allows(it.credential_version, None, account.now)
+            })
     }
 
     pub(super) fn without(&self, used: &ContactInvitation) -> Option<Self> {
@@ -212,11 +193,29 @@ impl UserInvitation {
             return Ok(None);
         };
         let invitation = ContactInvitation::read(&datum)?;
-        let is_good =
-            invitation.token == token && now < invitation.expires && !invitation.has_registered;
-        Ok(is_good.then_some(Self {
+        let is_good = invitation.token == token && now < invitation.expires;
+        let found = Self {
             inviter,
             invitation,
+        };
+        Ok((is_good && found.is_open(&**store, now).await?).then_some(found))
+    }
+
+    /// Whether the invitation is still unused, and neither revoked nor suspended by a ban.
+    pub(crate) async fn is_open(
+        &self,
+        store: &dyn AccountDataStore,
+        now: u64,
+    ) -> Result<bool, StoreError> {
+        let access = AccountAccess::read(store, &self.inviter).await?;
+        let stored = store.read_data(&self.inviter, INVITATION, Some(&self.invitation.token));
+        let stored = stored
+            .await?
+            .first()
+            .map(ContactInvitation::read)
+            .transpose()?;
+        Ok(stored.is_some_and(|it| {
+            !it.has_registered && access.allows(it.credential_version, None, now)
         }))
     }
 

@@ -39,7 +39,7 @@ const ID_PREFIX: &str = "push";
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct PushConfig {
-    /// Maximum number of enabled push services per account. A request for more gets `resource-constraint`.
+    /// Maximum number of enabled push services per account. A further one replaces the one that was enabled longest ago.
     pub max_services: usize,
     /// Maximum size, in bytes, of the node name and publish options sent with each notification. A larger request
     /// gets `not-acceptable`.
@@ -206,20 +206,30 @@ impl IqHandler for EnablePushHandler {
         EnablePushRequest { target, options }: EnablePushRequest,
         context: IqContext<'_>,
     ) -> IqAnswer {
-        let resource = context.from.resource().unwrap_or_default().to_owned();
-        let device = PushDevice { options, resource };
-        let write = target.enable(&device);
-        if size(&write) > self.settings.get().push.max_options_bytes + device.resource.len() {
+        let (account, settings) = (context.account, self.settings.get());
+        let device = PushDevice {
+            options,
+            ..PushDevice::default()
+        };
+        if size(&target.enable(&device)) > settings.push.max_options_bytes {
             let error = StanzaError::new(Condition::NotAcceptable);
             return IqAnswer::Now(Err(error.with_text("the push node or options are too long")));
         }
-        let mut services = enabled(context.account.feature_state);
+        let client = account.session(context.from).and_then(|it| it.client);
+        let device = PushDevice {
+            resource: context.from.resource().unwrap_or_default().to_owned(),
+            client,
+            credential_version: Some(account.access.version(client)),
+            enabled: Some(account.now),
+            ..device
+        };
+        let mut services = enabled(account.feature_state);
+        services.disable(&target);
+        // An app gets a new node at each installation, and cannot disable its earlier ones.
+        let mut writes = services.evict(settings.push.max_services.saturating_sub(1));
+        writes.push(target.enable(&device));
         services.enable(target, device);
-        if services.len() > self.settings.get().push.max_services {
-            let error = StanzaError::new(Condition::ResourceConstraint);
-            return IqAnswer::Now(Err(error.with_text("too many push services")));
-        }
-        change(&self.records, context, vec![write], services)
+        change(&self.records, context, writes, services)
     }
 }
 
@@ -347,7 +357,7 @@ impl PushNotifier {
     ) -> Vec<FeatureAction> {
         let services = account.feature_state.get::<EnabledPushServices>();
         let due: Vec<_> = (services.into_iter().flat_map(EnabledPushServices::iter))
-            .filter(|(_, device)| !device.is_online(account))
+            .filter(|(_, device)| device.is_allowed(account) && !device.is_online(account))
             .filter_map(|(target, device)| Some((target, &device.options, summarize(device)?)))
             .collect();
         if due.is_empty() {

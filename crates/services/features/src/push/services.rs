@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use prost::Message;
+use rookery_auth::PushRegistration;
 use rookery_extension::{AccountData, AccountView};
-use rookery_stanza::Jid;
+use rookery_stanza::{ClientId, Jid};
 use rookery_storage::record::{RecordDecodeError, VersionedRecord};
 use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 /// The store's record kind for push services. There is one record per service, named by its address and node.
-const KIND: &str = "push";
+const KIND: &str = PushRegistration::KIND;
 
 /// Identifies a push service by address and node, which are unique within an account (§5).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,19 +31,15 @@ pub(super) struct EnabledPushServices {
 }
 
 /// The client device that enabled a push service.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PushDevice {
     pub(super) options: PushPublishOptions,
     /// The resource of the session that enabled the service; empty in records that older versions wrote.
     pub(super) resource: String,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct PushDeviceProto {
-    #[prost(bytes = "vec", optional, tag = "1")]
-    options: Option<Vec<u8>>,
-    #[prost(string, tag = "2")]
-    resource: String,
+    pub(super) client: Option<ClientId>,
+    pub(super) credential_version: Option<u64>,
+    /// When the service was last enabled, in Unix milliseconds.
+    pub(super) enabled: Option<u64>,
 }
 
 // === impl PushServiceAddress ===
@@ -85,8 +81,13 @@ impl PushServiceAddress {
 // === impl EnabledPushServices ===
 
 impl EnabledPushServices {
-    pub(super) fn len(&self) -> usize {
-        self.enabled.len()
+    /// Disables the services that were enabled longest ago, until `keep` are left. Returns the writes for that.
+    pub(super) fn evict(&mut self, keep: usize) -> Vec<AccountRecordWrite> {
+        let mut by_age: Vec<_> = std::mem::take(&mut self.enabled).into_iter().collect();
+        by_age.sort_by_key(|(_, device)| device.enabled);
+        self.enabled
+            .extend(by_age.split_off(by_age.len().saturating_sub(keep)));
+        by_age.iter().map(|(target, _)| target.disable()).collect()
     }
 
     /// Iterates over the services and their devices.
@@ -145,35 +146,53 @@ impl PushDevice {
         session.resource() == Some(&self.resource)
     }
 
+    /// Whether the registration is neither revoked nor suspended by a ban.
+    pub(super) fn is_allowed(&self, account: AccountView<'_>) -> bool {
+        account
+            .access
+            .allows(self.credential_version, self.client, account.now)
+    }
+
     /// Whether the device's session is available and connected, so that it needs no push notification.
     pub(super) fn is_online(&self, account: AccountView<'_>) -> bool {
         let mut is_online = false;
         account.sessions.each(&mut |session| {
-            is_online |=
-                self.has_session(session.jid) && session.is_connected && session.presence.is_some();
+            let is_own = self.has_session(session.jid)
+                || (self.client.is_some() && self.client == session.client);
+            is_online |= is_own && session.is_connected && session.presence.is_some();
         });
         is_online
     }
 }
 
 impl VersionedRecord for PushDevice {
-    const NAME: &'static str = "push service";
-    const VERSION: u32 = 1;
+    const NAME: &'static str = PushRegistration::NAME;
+    const VERSION: u32 = PushRegistration::VERSION;
 
     fn encode_body(&self) -> Vec<u8> {
-        let options = self.options.as_ref().map(|form| form.to_bytes("").to_vec());
-        let resource = self.resource.clone();
-        PushDeviceProto { options, resource }.encode_to_vec()
+        let stored = PushRegistration {
+            options: self.options.as_ref().map(|form| form.to_bytes("").to_vec()),
+            resource: self.resource.clone(),
+            client: self.client.map_or_else(Vec::new, |it| it.bytes().to_vec()),
+            credential_version: self.credential_version,
+            enabled: self.enabled,
+        };
+        stored.encode_body()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
-        let PushDeviceProto { options, resource } = PushDeviceProto::decode(body)?;
+        let stored = PushRegistration::decode_body(body)?;
         let parse = |xml: Vec<u8>| {
             Element::parse(&xml, &StreamNamespaces::default(), &XmlLimits::default())
                 .map_err(|_| RecordDecodeError::Field("the publish options are not valid XML"))
         };
-        let options = options.map(parse).transpose()?;
-        Ok(Self { options, resource })
+        Ok(Self {
+            client: stored.client_id(),
+            options: stored.options.map(parse).transpose()?,
+            resource: stored.resource,
+            credential_version: stored.credential_version,
+            enabled: stored.enabled,
+        })
     }
 }
 
@@ -190,7 +209,13 @@ mod tests {
 
     fn device(options: Option<Element>) -> PushDevice {
         let resource = "phone".to_owned();
-        PushDevice { options, resource }
+        PushDevice {
+            options,
+            resource,
+            client: Some(ClientId::new([3; 16])),
+            credential_version: Some(7),
+            enabled: Some(9),
+        }
     }
 
     #[test]
@@ -212,6 +237,25 @@ mod tests {
             let read = EnabledPushServices::read(&[datum]).unwrap().unwrap();
             assert_eq!(read.iter().next(), Some((&target, &device)));
         }
+    }
+
+    #[test]
+    fn the_services_that_were_enabled_longest_ago_are_evicted() {
+        let mut services = EnabledPushServices::default();
+        for (node, enabled) in [("a", Some(3)), ("b", Some(2)), ("c", None)] {
+            services.enable(
+                target(node),
+                PushDevice {
+                    enabled,
+                    ..device(None)
+                },
+            );
+        }
+        assert_eq!(
+            services.evict(1),
+            [target("c").disable(), target("b").disable()]
+        );
+        assert_eq!(services.of(&target("").jid, None), [target("a")]);
     }
 
     #[test]

@@ -145,13 +145,6 @@ fn invalid_enable_requests_get_their_error_conditions() {
     assert_eq!(submit(&fixture, &form), Some(Err(Condition::BadRequest)));
     let long = ENABLE.replace("n1", &"n".repeat(5000));
     assert_eq!(submit(&fixture, &long), Some(Err(Condition::NotAcceptable)));
-    for node in 0..16 {
-        submit(&fixture, &ENABLE.replace("n1", &node.to_string()));
-    }
-    assert_eq!(
-        submit(&fixture, ENABLE),
-        Some(Err(Condition::ResourceConstraint))
-    );
     assert_eq!(
         fixture.set_on_account(ENABLE, SenderRelationToAccount::Stranger),
         None
@@ -249,4 +242,16 @@ fn the_placeholder_replaces_a_withheld_body() {
     fixture.waits(MESSAGE, 1);
     let written = String::from_utf8(sent(&fixture)[0].payload().to_vec()).unwrap();
     assert!(written.contains("<value>New message</value>") && !written.contains("Wherefore"));
+}
+
+#[test]
+fn the_newest_registration_replaces_another_at_the_limit() {
+    let fixture = TestHost::new();
+    for node in (0..20).rev() {
+        let enable = ENABLE.replace("n1", &node.to_string());
+        assert_eq!(submit(&fixture, &enable), Some(Ok(None)));
+    }
+    fixture.reload();
+    let nodes = pushed_nodes(&fixture);
+    assert!(nodes.len() == 16 && nodes.contains(&"0".to_owned()));
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_auth::{AccountError, AccountManager};
+use rookery_auth::{AccountError, AccountManager, PasswordChanger};
 use rookery_delivery::SessionCloseReason;
 use rookery_extension::{
     Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqAnswerWithActions, IqContext,
@@ -23,7 +23,7 @@ use rookery_extension::{
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::jid::enforce_localpart;
-use rookery_stanza::{BareJid, ClientId, Condition, StanzaError};
+use rookery_stanza::{BareJid, Condition, StanzaError};
 use rookery_storage::{AccountDataStore, removal};
 use rookery_telemetry::{CounterFamily2, label};
 use schemars::JsonSchema;
@@ -196,15 +196,16 @@ impl RegistrationFeature {
     }
 }
 
-/// The client id of the requesting session, if it has one.
-fn requesting_client(context: &IqContext<'_>) -> Option<ClientId> {
-    let mut client = None;
-    context.account.sessions.each(&mut |session| {
-        if session.jid == context.from {
-            client = session.client;
-        }
-    });
-    client
+fn requesting_session(context: &IqContext<'_>) -> PasswordChanger {
+    let client = context
+        .account
+        .session(context.from)
+        .and_then(|it| it.client);
+    PasswordChanger {
+        resource: context.from.resource().unwrap_or_default().to_owned(),
+        client,
+        credential_version: context.account.access.version(client),
+    }
 }
 
 // === impl AccountManagementIqHandler ===
@@ -227,10 +228,20 @@ impl AccountManagementIqHandler {
             return self.refuse(RegistrationAction::ChangePassword, Condition::NotAcceptable);
         }
         let (accounts, counted) = (self.accounts.clone(), self.requests.clone());
-        let (account, client) = (account.clone(), requesting_client(context));
+        let (account, session) = (account.clone(), requesting_session(context));
         let change = async move {
-            let changed = accounts.set_password(account.as_str(), password).await;
-            if let (Ok(()), Some(client), Some(clients)) = (&changed, client, accounts.clients())
+            let changed = accounts.change_password(&account, &session, password).await;
+            let Some(changed) = changed.transpose() else {
+                counted
+                    .of(
+                        RegistrationAction::ChangePassword,
+                        RegistrationOutcome::Refused,
+                    )
+                    .increment();
+                return IqAnswerWithActions::from(Err(Condition::NotAuthorized.into()));
+            };
+            if let (Ok(_), Some(client), Some(clients)) =
+                (&changed, session.client, accounts.clients())
                 && let Err(error) = clients.changed_password(&account, client).await
             {
                 tracing::warn!(%account, %error, "password changed, but cannot record that the requesting client has the new password");
@@ -241,14 +252,15 @@ impl AccountManagementIqHandler {
                     RegistrationOutcome::of(&changed),
                 )
                 .increment();
-            if let Err(error) = changed {
-                return IqAnswerWithActions::from(Err(stanza_error(&error)));
-            }
-            IqAnswerWithActions {
-                after: vec![FeatureAction::EndOtherSessions(
-                    SessionCloseReason::NotAuthorized,
-                )],
-                ..IqAnswerWithActions::from(Ok(None))
+            match changed {
+                Ok(version) => IqAnswerWithActions {
+                    answer: Ok(None),
+                    before: vec![FeatureAction::RenewSession(version)],
+                    after: vec![FeatureAction::EndOtherSessions(
+                        SessionCloseReason::NotAuthorized,
+                    )],
+                },
+                Err(error) => IqAnswerWithActions::from(Err(stanza_error(&error))),
             }
         };
         IqAnswer::Ordered(change.boxed())

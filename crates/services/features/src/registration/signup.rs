@@ -201,7 +201,8 @@ impl SignupState {
         let account = self.accounts.parse_account_jid(&address).map_err(refused)?;
         let name = account.local().unwrap_or_default();
         let is_assigned = invited.is_some_and(|it| it.assigns(name));
-        if !is_assigned && self.settings.get().registration.is_reserved(name) {
+        let is_reserved = self.settings.get().registration.is_reserved(name);
+        if !is_assigned && (is_reserved || self.accounts.is_administrator(&account)) {
             let error = StanzaError::new(Condition::NotAcceptable);
             return Err((
                 RegistrationOutcome::Refused,
@@ -228,17 +229,31 @@ impl SignupState {
         if invited.is_none() {
             self.check_rate_limit(&self.account_limiter, 1, peer, TOO_MANY_ACCOUNTS)?;
         }
-        if let Some(RegistrationInvitation::Host(invitation)) = invited {
-            let records = self.accounts.host_records(host.name());
-            return records
-                .redeem(invitation, account, password)
-                .await
-                .map_err(failed);
-        }
-        self.accounts
-            .create(&address, password)
+        self.insert(account, password, invited)
             .await
             .map_err(failed)
+    }
+
+    async fn insert(
+        &self,
+        account: BareJid,
+        password: String,
+        invited: Option<&RegistrationInvitation>,
+    ) -> Result<BareJid, AccountError> {
+        match invited {
+            Some(RegistrationInvitation::Host(invitation)) => {
+                let records = self.accounts.host_records(account.domain());
+                records.redeem(invitation, account, password).await
+            }
+            Some(RegistrationInvitation::User(invitation))
+                if !invitation
+                    .is_open(&*self.store, self.clock.unix_millis())
+                    .await? =>
+            {
+                Err(AccountError::InvalidLink)
+            }
+            _ => self.accounts.create(account.as_str(), password).await,
+        }
     }
 
     /// Counts a username attempt against the IP address's limit.

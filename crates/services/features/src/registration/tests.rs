@@ -83,6 +83,7 @@ impl RegistrationTestHost {
             account: AccountView {
                 jid: &juliet(),
                 fence: WriteFencingToken::NONE,
+                access: rookery_storage::AccountAccess::INITIAL,
                 feature_state: FeatureStateMap::EMPTY,
                 roster: &EmptyRoster,
                 sessions: &EmptySessionsView,

@@ -37,6 +37,8 @@ struct StoredClientProto {
     current: Option<FastTokenProto>,
     #[prost(message, optional, tag = "8")]
     fresh: Option<FastTokenProto>,
+    #[prost(fixed64, optional, tag = "9")]
+    credential_version: Option<u64>,
 }
 
 // === impl StoredClient ===
@@ -48,6 +50,7 @@ impl VersionedRecord for StoredClient {
     fn encode_body(&self) -> Vec<u8> {
         let message = StoredClientProto {
             salt: self.salt.clone(),
+            credential_version: self.credential_version,
             first_seen: self.first_seen,
             last_seen: self.last_seen,
             software: self.software.clone(),
@@ -63,6 +66,7 @@ impl VersionedRecord for StoredClient {
         let message = StoredClientProto::decode(body)?;
         Ok(Self {
             salt: message.salt,
+            credential_version: message.credential_version,
             first_seen: message.first_seen,
             last_seen: message.last_seen,
             software: message.software,

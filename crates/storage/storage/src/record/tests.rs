@@ -43,6 +43,7 @@ fn item() -> RosterItem {
 
 fn client() -> StoredClient {
     StoredClient {
+        credential_version: None,
         salt: vec![1; 2],
         first_seen: 300,
         last_seen: 301,

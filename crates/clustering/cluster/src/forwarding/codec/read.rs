@@ -148,6 +148,7 @@ fn decode_from_session(
     Ok(match said {
         FromSessionEvent::Bind(terms) => SessionToAccountMessage::Bind(BindParams {
             connected_at: terms.connected,
+            credential_version: terms.credential_version,
             client: client(&terms.client)?,
             carbons: terms.carbons,
             archive: terms.archive,

@@ -171,6 +171,7 @@ fn from_session(now: Instant) -> BoxedStrategy<SessionToAccountMessage> {
         terms.prop_map(
             |(connected, client, carbons, archive)| SessionToAccountMessage::Bind(BindParams {
                 connected_at: connected,
+                credential_version: connected.map(u64::reverse_bits),
                 client,
                 carbons,
                 archive,

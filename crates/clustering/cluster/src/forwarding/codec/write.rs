@@ -153,6 +153,7 @@ impl PeerMessageEncoder {
         match said {
             SessionToAccountMessage::Bind(terms) => FromSessionEvent::Bind(wire::Bind {
                 connected: terms.connected_at,
+                credential_version: terms.credential_version,
                 client: terms
                     .client
                     .map_or_else(Bytes::new, |client| Bytes::copy_from_slice(&client.bytes())),

@@ -101,11 +101,15 @@ impl Account {
                     session.unconfirmed.add(row);
                 }
                 session.suspended = is_suspended;
+                // A session that release 0.1.0 has bound has no version.
+                let current = self.access.version(session.client);
+                session.credential_version.get_or_insert(current);
             }
         }
         if !was_online && !self.sessions.is_empty() {
             step.next_effects().push(AccountEffect::Online(true));
         }
+        self.close_revoked(cx.now, step.next_effects());
         self.owed.rescan(!was_online, &self.sessions, &confirmed);
         for id in registered {
             if let Some(session) = self

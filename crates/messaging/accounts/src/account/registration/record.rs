@@ -66,6 +66,10 @@ pub(super) struct AccountSessionRecord {
     /// When the account's last resource became unavailable, in unix milliseconds.
     #[prost(uint64, optional, tag = "20")]
     pub(super) last_unavailable: Option<u64>,
+    #[prost(fixed64, optional, tag = "21")]
+    pub(super) credential_version: Option<u64>,
+    #[prost(uint64, optional, tag = "22")]
+    pub(super) detached_at: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -264,6 +268,8 @@ mod tests {
             pushes: 0,
             after: None,
             last_unavailable: None,
+            credential_version: None,
+            detached_at: None,
         }
     }
 

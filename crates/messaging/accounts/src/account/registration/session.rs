@@ -60,6 +60,8 @@ pub(super) fn write(
         pushes,
         after: session.after.map(MessageLogIdRecord::from),
         last_unavailable: None,
+        credential_version: session.credential_version,
+        detached_at: session.detached_at,
     }
 }
 
@@ -75,6 +77,8 @@ pub(super) fn read(
     let shared = message.shared.iter().map(|jid| address(jid));
     session.directed_recipients = shared.collect::<Result<_, _>>()?;
     session.detached = message.detached;
+    session.detached_at = message.detached_at;
+    session.credential_version = message.credential_version;
     session.after = message.after.map(StoredMessageId::from);
     if message.inactive {
         session.client_state = ClientState::Inactive;

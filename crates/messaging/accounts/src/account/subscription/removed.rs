@@ -26,7 +26,7 @@ pub(in crate::account) fn removed_contacts(
 ) -> Vec<AccountInput> {
     let notes = records
         .iter()
-        .filter(|record| record.kind == removal::REMOVED_CONTACT_KIND);
+        .filter(|it| it.kind == removal::REMOVED_CONTACT_KIND && it.name != account.as_str());
     let notices =
         notes.filter_map(|note| removal_notice(&BareJid::parse(&note.name).ok()?, account));
     notices
@@ -69,9 +69,8 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         if *contact == self.jid {
-            // The removed account is this one, not a contact. The removal notice then serves only
-            // to make the account reload from the store, which has already happened.
-            return;
+            // A notice about the account itself means that it was removed or changed in the store.
+            return step.next_effects().push(AccountEffect::Reload);
         }
         if let Some(item) = self.roster.get(contact).filter(has_relationship) {
             self.end_relationship(&item, notice, cx, step);

@@ -13,6 +13,7 @@ const CHAMBER: &str = "juliet@example.com/chamber";
 
 const BIND2: BindParams = BindParams {
     connected_at: None,
+    credential_version: None,
     client: None,
     carbons: false,
     archive: true,

@@ -102,7 +102,7 @@ impl StanzaDispatcher {
             | AccountEffect::Online(_)
             | AccountEffect::Return(..)
             | AccountEffect::End(_)
-            | AccountEffect::Revoke
+            | AccountEffect::Reload
             | AccountEffect::Expire(_)
             | AccountEffect::State(..)
             | AccountEffect::Suspended(_)

@@ -152,6 +152,7 @@ pub(super) fn input_of(
         SessionToAccountMessage::Bind(terms) => {
             let resource = key.jid.resource().unwrap_or_default().to_owned();
             AccountInput::Bind(account::ResourceBindRequest {
+                is_rechecked: false,
                 session,
                 random: resource.clone(),
                 resource: Some(resource),

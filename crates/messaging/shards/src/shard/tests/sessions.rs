@@ -148,26 +148,43 @@ fn sessions_are_counted_closed_and_displaced() {
 }
 
 #[test]
-fn a_login_from_before_the_account_was_closed_cannot_bind() {
+fn a_login_with_a_newer_version_revokes_the_older_ones_without_any_notice() {
+    use rookery_storage::access::{KIND, REVOCATION, Revocation};
+    use rookery_storage::record::VersionedRecord as _;
+    use rookery_storage::{
+        AccountRecordStore as _, AccountRecordUpdate, AccountRecordWrite, WriteFencingToken,
+    };
     run(async {
         let shards = TestShards::new(RouterConfig::default()).await;
         let account = shards.account(0, 0);
-        let connected = |connected| BindParams {
-            connected_at: Some(connected),
-            ..BindParams::default()
+        let bind = |resource, version| {
+            let params = BindParams {
+                connected_at: Some(0),
+                credential_version: Some(version),
+                ..BindParams::default()
+            };
+            shards.connect_by(&account, resource, params)
         };
-        shards
-            .connect_by(&account, "orchard", connected(0))
-            .await
-            .unwrap();
-        shards.router.close_account(&account).await;
-        let BindRefused(error) = shards
-            .connect_by(&account, "balcony", connected(0))
-            .await
-            .unwrap_err();
+        let mut old = bind("orchard", 1).await.unwrap();
+        let update = AccountRecordUpdate {
+            account: account.clone(),
+            writes: vec![AccountRecordWrite::Put {
+                kind: KIND,
+                name: REVOCATION.to_owned(),
+                value: Revocation { version: 7, at: 0 }.to_record(),
+                terms: Vec::new(),
+            }],
+            limit: u64::MAX,
+        };
+        let written = shards
+            .store
+            .memory
+            .update_data(update, WriteFencingToken::NONE);
+        written.await.unwrap();
+        let _new = bind("balcony", 7).await.unwrap();
+        assert_eq!(old.closed().await, SessionCloseReason::NotAuthorized);
+        let BindRefused(error) = bind("tomb", 1).await.unwrap_err();
         assert_eq!(error.condition, Condition::NotAuthorized);
-        let later = shards.connect_by(&account, "balcony", connected(u64::MAX));
-        later.await.unwrap();
     });
 }
 

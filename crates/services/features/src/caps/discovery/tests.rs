@@ -33,6 +33,7 @@ impl<'a> CapsTestAccount<'a> {
         AccountView {
             jid: &self.jid,
             fence: WriteFencingToken::NONE,
+            access: rookery_storage::AccountAccess::INITIAL,
             feature_state: &self.kept,
             roster: &EmptyRoster,
             sessions: &EmptySessionsView,
@@ -57,6 +58,7 @@ impl<'a> CapsTestAccount<'a> {
     /// Broadcasts this presence and returns the queries to the client.
     fn presence(&mut self, resource: &str, xml: &str) -> Vec<IqToClient> {
         let event = PresenceEvent {
+            last_seen: 0,
             session: &self.jid.with_resource(resource).unwrap(),
             stanza: &stanza(xml),
             initial: true,

@@ -153,6 +153,7 @@ impl PrivacyTestAccount {
         AccountView {
             jid: account,
             fence: WriteFencingToken::NONE,
+            access: rookery_storage::AccountAccess::INITIAL,
             feature_state: &self.kept,
             roster: &self.contacts,
             sessions: &self.bound,

@@ -239,7 +239,7 @@ impl TestServer {
             AccountEffect::Unreadable => panic!("everything stored can be read"),
             AccountEffect::ArchiveCopyLost(_) => self.uncopied += 1,
             AccountEffect::Bound(session, answer) => self.answer_bind(session, answer),
-            AccountEffect::Revoke => self.transcript.push("revoked".to_owned()),
+            AccountEffect::Reload => self.transcript.push("reloaded".to_owned()),
             AccountEffect::Close(session, why) => {
                 self.transcript.push(format!("{}: {why:?}", session.0));
                 self.closed.insert(session.0);

@@ -196,6 +196,7 @@ impl TestServer {
         self.sessions += 1;
         let session = self.sessions;
         let bind = ResourceBindRequest {
+            is_rechecked: false,
             session: SessionId(session),
             resource: resource.map(str::to_owned),
             random: format!("random-{session}"),
