@@ -397,3 +397,28 @@ async fn a_server_runs_without_traces_when_their_headers_are_missing() {
     let log = server.log();
     assert!(log.contains("tracing is disabled"), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_token_is_audited_with_the_address_from_trusted_proxies_only() {
+    for (proxy, actor) in [
+        ("127.0.0.1", "unknown@192.0.2.7"),
+        ("127.0.0.2", "unknown@127.0.0.1"),
+    ] {
+        let setting = "ROOKERY_LISTENER_OPS_TRUSTED_PROXIES".to_owned();
+        let options = ServerOptions {
+            environment: [(setting, proxy.to_owned())].into(),
+            ..ServerOptions::default()
+        };
+        let mut server = Server::start(options).await.unwrap();
+        let headers = "Authorization: Bearer mistyped\r\nX-Forwarded-For: 192.0.2.1, 192.0.2.7\r\n";
+        let response =
+            rookery_testkit::http::request(server.ops, "POST", "/admin/v1/add_user", headers, b"");
+        assert_eq!(response.await.unwrap().status, 401);
+        server.terminate().await.unwrap();
+        let (log, line) = (
+            server.log(),
+            format!(r#"{actor} operation="add_user" outcome="unauthenticated""#),
+        );
+        assert!(log.contains(&line) && !log.contains("mistyped"), "{log}");
+    }
+}

@@ -1,6 +1,6 @@
 //! The audit log: one line for each request, with its fields but without secrets and users' text.
 //!
-//! The request's schema decides which values are logged, so a new field needs no change here. A plain string is hidden,
+//! The request's schema decides which values are logged, so a new field needs no change here. A plain string is redacted,
 //! unless it is one of [`NAMING_FIELDS`] or has `#[schemars(extend("x-audit" = true))]`.
 
 use rookery_stanza::{Stanza, ns};
@@ -35,7 +35,7 @@ const NAMING_FIELDS: [&str; 17] = [
 ];
 /// The formats of strings that hold neither secrets nor text.
 const PLAIN_FORMATS: [&str; 5] = ["jid", "bare-jid", "domain", "date-time", "ip"];
-/// An `OPTION=VALUE` is hidden if its name has one of these parts.
+/// An `OPTION=VALUE` is redacted if its name has one of these parts.
 const PRIVATE_OPTIONS: [&str; 8] = [
     "secret", "pass", "key", "token", "name", "desc", "subject", "url",
 ];
@@ -49,7 +49,7 @@ const PLAIN_OPTIONS: [&str; 7] = [
     "roomowners",
     "maxusers",
 ];
-const HIDDEN: &str = "(hidden)";
+const REDACTED: &str = "(redacted)";
 /// Maximum characters of one value.
 const MAX_VALUE_CHARS: usize = 256;
 /// How many of the last characters of a file's token are logged. The whole token would allow a download.
@@ -66,7 +66,7 @@ pub(crate) fn subject(operation: AnyOperation, fields: &JsonFields) -> String {
             .map_or(std::slice::from_ref(value), Vec::as_slice);
         let schema = schema.get("items").unwrap_or(schema);
         let describe = |it| {
-            let text = describe(name, schema, it).unwrap_or_else(|| HIDDEN.to_owned());
+            let text = describe(name, schema, it).unwrap_or_else(|| REDACTED.to_owned());
             text.chars().take(MAX_VALUE_CHARS).collect::<String>()
         };
         let mut texts: Vec<_> = items
@@ -85,7 +85,7 @@ pub(crate) fn subject(operation: AnyOperation, fields: &JsonFields) -> String {
     described.collect::<Vec<_>>().join(", ")
 }
 
-/// Describes a value, or an item of a list. Returns `None` if it is hidden.
+/// Describes a value, or an item of a list. Returns `None` if it is redacted.
 fn describe(name: &str, schema: &Value, value: &Value) -> Option<String> {
     let format = schema.get("format").and_then(Value::as_str);
     let kind = schema.pointer("/type/0").or_else(|| schema.get("type"));
@@ -136,7 +136,10 @@ fn describe_option(option: &str) -> Option<String> {
     let is_plain = matches!(value, "" | "true" | "false" | "0" | "1")
         || !is_private && value.parse::<u64>().is_ok()
         || PLAIN_OPTIONS.iter().any(|it| name.ends_with(it));
-    Some(format!("{name}={}", if is_plain { value } else { HIDDEN }))
+    Some(format!(
+        "{name}={}",
+        if is_plain { value } else { REDACTED }
+    ))
 }
 
 /// Names the type, the recipient and the payloads of a stanza.
@@ -197,12 +200,12 @@ mod tests {
             (
                 "ban_user",
                 r#"{"jid": "a@b", "hours": 2, "reason": "x"}"#,
-                "a@b, reason (hidden), hours 2",
+                "a@b, reason (redacted), hours 2",
             ),
             (
                 "add_user",
                 r#"{"password": 1234, "unknown": 5}"#,
-                "password (hidden)",
+                "password (redacted)",
             ),
             ("create_room", r#"{"owner": "a@b"}"#, "owner a@b"),
             (
@@ -213,7 +216,7 @@ mod tests {
             (
                 "configure_room",
                 r#"{"options": ["roomsecret=1234", "new=text", "whois=anyone"]}"#,
-                "options roomsecret=(hidden) new=(hidden) whois=anyone",
+                "options roomsecret=(redacted) new=(redacted) whois=anyone",
             ),
             (
                 "delete_file",

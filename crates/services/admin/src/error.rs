@@ -77,6 +77,7 @@ pub enum ErrorCode {
 
 /// The body of an error response.
 #[derive(Serialize, JsonSchema)]
+#[schemars(rename = "AdminError")]
 pub(crate) struct ErrorResponse<'a> {
     #[serde(flatten)]
     error: &'a AdminError,
