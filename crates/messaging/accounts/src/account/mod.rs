@@ -59,6 +59,7 @@ mod store_results;
 mod subscription;
 #[cfg(test)]
 mod tests;
+mod unavailable;
 mod undelivered;
 mod unstored;
 mod window;
