@@ -807,6 +807,19 @@ node:
         unit: ops
         queries:
           '{{method}} {{code}}': sum by (method, code) (rate(rookery_admin_requests_total[$__rate_interval]))
+      - title: Admin capacity
+        question: How many connections, requests and console jobs does the admin API hold?
+        queries:
+          connections: sum(rookery_ops_connections)
+          running requests: sum(rookery_admin_running_requests)
+          waiting for their sender: sum(rookery_admin_sender_queue_requests)
+          console jobs: sum(rookery_console_jobs)
+      - title: Admin limits
+        question: How often does a caller exceed its share, or a connection make room for a new one?
+        unit: ops
+        queries:
+          throttled requests: sum(rate(rookery_admin_throttled_total[$__rate_interval]))
+          evicted connections: sum(rate(rookery_ops_connections_evicted_total[$__rate_interval]))
       - title: Refused admin requests
         question: How many admin API requests are denied, by reason?
         unit: ops
