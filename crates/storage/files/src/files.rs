@@ -295,11 +295,12 @@ impl UploadManager {
             UploadSlotError::Unavailable => FileTransferError::Unavailable,
             _ => FileTransferError::Quota,
         })?;
-        let is_for_deleted_account = |usage: UploadQuotaUsage| usage.deleted >= Some(claims.until);
+        let has_version = self.check_grant(&place, &claims.grant).await?;
+        let is_for_deleted_account =
+            |usage: UploadQuotaUsage| !has_version && usage.deleted >= Some(claims.until);
         if is_for_deleted_account(usage) {
             return Err(FileTransferError::NotAllowed);
         }
-        self.check_grant(&place, &claims.grant).await?;
         self.file_store.put(&place, claims.size, bytes).await?;
         // Check again, because the account may have been deleted or revoked during the upload.
         let grant = self.check_grant(&place, &claims.grant).await;

@@ -28,14 +28,15 @@ impl UploadManager {
         self
     }
 
-    /// Fails if a slot is no longer valid for its account.
+    /// Fails if a slot is no longer valid for its account. Returns whether a deletion of the account would be noticed,
+    /// which needs a stored version.
     pub(crate) async fn check_grant(
         &self,
         place: &FileLocation,
         grant: &str,
-    ) -> Result<(), FileTransferError> {
+    ) -> Result<bool, FileTransferError> {
         let Some(accounts) = self.accounts.as_ref().filter(|_| place.needs_grant()) else {
-            return Ok(());
+            return Ok(false);
         };
         let decoded = decode(grant, place, &self.secret)
             .filter(|(it, _)| accounts.hosts.contains(it.domain()));
@@ -44,7 +45,7 @@ impl UploadManager {
         let access = access.map_err(|_| FileTransferError::Unavailable)?;
         let is_allowed = access.allows(Some(version), None, self.now() * 1000);
         is_allowed
-            .then_some(())
+            .then_some(version != AccountAccess::INITIAL.version(None))
             .ok_or(FileTransferError::NotAllowed)
     }
 }

@@ -231,6 +231,8 @@ impl AccountManager {
             self.write_removal_records(&account, contacts).await?;
         }
         if let Some(belongings) = &self.external_data {
+            // Ends the uploads in progress. A store that is too full for this write must still allow the deletion.
+            drop(self.log_out(&account).await);
             belongings.remove_account_data(&account).await?;
         }
         let existed = self.store.delete_account(&account).await?;

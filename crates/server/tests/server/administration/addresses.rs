@@ -35,7 +35,10 @@ const KINDS: [(&str, &str); 5] = [
 ];
 
 /// Operations that succeed for any address, and must then find nothing: the kinds that they find, and the empty answer.
-const SEARCHES: [(&str, &str, &str); 4] = [
+const SEARCHES: [(&str, &str, &str); 7] = [
+    ("show_trace", "account", r#""stanzas":[]"#),
+    ("search_hosts", "host", r#""hosts":[]"#),
+    ("list_tokens", "host", r#""tokens":[]"#),
     ("user_exists", "account", r#""exists":false"#),
     ("list_sessions", "account session host", r#""sessions":[]"#),
     ("list_failed_logins", "account host", r#""logins":[]"#),
@@ -49,10 +52,13 @@ fn example(field: &str, schema: &Value) -> Value {
         ("affiliation", _) => json!("outcast"),
         ("role", _) => json!("admin"),
         ("node", _) => json!("news"),
-        ("stanza", _) => json!("<message to='bob@localhost'/>"),
+        ("xml", _) if schema.to_string().contains("stanza") => {
+            json!("<message to='bob@localhost'/>")
+        }
+        ("accounts", _) => json!(1),
         ("xml" | "vcard", _) => json!("<vCard xmlns='vcard-temp'/>"),
         (_, Some("integer")) => json!(1),
-        (_, Some("array")) => json!([]),
+        (_, Some("array")) => json!(["roomname=x"]),
         _ => json!("alice"),
     }
 }
@@ -82,8 +88,8 @@ fn fields(item: &Value) -> Option<(&'static str, Map<String, Value>)> {
         .find(|name| all.iter().any(|it| it.0 == *name))?;
     let values = all.into_iter().filter_map(|(name, schema, is_required)| {
         let value = match name {
-            "confirmed" | "erase" | "include_unknown" => json!(true),
-            _ if is_required || name == "body" => example(name, schema),
+            "confirmed" | "erase" | "default" | "include_unknown" => json!(true),
+            _ if is_required || ["body", "accounts"].contains(&name) => example(name, schema),
             _ => return None,
         };
         Some((name.to_owned(), value))
@@ -107,7 +113,10 @@ async fn call(
     request(
         server,
         "admin",
-        &format!("{name}?{}", query.join("&")),
+        &format!("{name}?{}", query.join("&"))
+            .replace(' ', "%20")
+            .replace('<', "%3C")
+            .replace('>', "%3E"),
         &Value::Null,
     )
     .await
