@@ -26,16 +26,20 @@ async function check(page, name, ...texts) {
   }
 }
 
+async function fill(page, name, value) {
+  await page.$eval(`[name="${name}"]`, (it) => (it.value = ""));
+  await page.type(`[name="${name}"]`, value);
+}
+
 async function submit(page, button, values) {
-  for (const [name, value] of Object.entries(values)) await page.type(`[name="${name}"]`, value);
+  for (const [name, value] of Object.entries(values)) await fill(page, name, value);
   await click(page, button);
 }
 
 const valueOf = (page, name) => page.$eval(`[name="${name}"]`, (it) => (it.type === "checkbox" ? it.checked : it.value));
 
 async function search(page, query) {
-  await page.$eval("[type=search]", (it) => (it.value = ""));
-  await page.type("[type=search]", query);
+  await fill(page, "query", query);
   await Promise.all([page.waitForNavigation(), page.keyboard.press("Enter")]);
 }
 

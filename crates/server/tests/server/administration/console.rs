@@ -225,10 +225,7 @@ async fn no_role_is_offered_a_link_that_fails() {
                 .skip(1)
                 .map(|it| it.split('"').next().unwrap());
             let links = links.map(|it| it.split("_back=").next().unwrap().replace("&amp;", "&"));
-            // A single node has no cluster status.
-            queue.extend(
-                links.filter(|it| !it.contains("cluster_status") && seen.insert(it.clone())),
-            );
+            queue.extend(links.filter(|it| seen.insert(it.clone())));
         }
     }
 }

@@ -53,6 +53,7 @@ pub(super) fn answer(
     let message = message.or_else(|| (count == 0).then(|| format!("{}: done", label(spec.name))));
     html! {
         (notices(answer))
+        @if answer.contains_key("token") || answer.contains_key("secret") { p.note { "Copy this now. It is shown only once." } }
         @if let Some(message) = message {
             @if spec.is_mutating { p.success role="status" { (message) } } @else { pre { (message) } }
         } @else if spec.name.starts_with("export_") {
@@ -98,7 +99,7 @@ fn readable(name: &str, value: &Value, now: u64) -> Markup {
     html! {
         @match (name, value) {
             (_, Value::Null) => span.empty { "–" },
-            (_, Value::Array(items)) if items.is_empty() => span.empty { "–" },
+            _ if value == "" || value.as_array().is_some_and(Vec::is_empty) => span.empty { "–" },
             ("state", Value::String(state)) => (state_badge(state)),
             ("banned", Value::Bool(true)) | ("usable" | "certificate_usable", Value::Bool(false)) => span.badge.bad { (to_text(value)) },
             (_, Value::Number(number)) if name.contains("bytes") => span title={ (number) " bytes" } { (format::bytes(number.as_f64().unwrap_or_default())) },

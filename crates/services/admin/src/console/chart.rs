@@ -8,7 +8,7 @@ use super::history::{MAX_GAP_MILLIS, NodeSamples, Sample};
 /// The width of the plot, in the units of its path.
 const WIDTH: u64 = 1000;
 /// The number of line colours in the style sheet.
-const COLOURS: u64 = 8;
+const COLOURS: usize = 8;
 
 /// A quantity that can be charted.
 pub(super) struct Chart {
@@ -32,9 +32,11 @@ pub(super) struct Period {
     pub(super) length: u64,
 }
 
-/// The CSS class that gives a node its colour.
-pub(super) fn colour(node: u64) -> String {
-    format!("colour-{}", node % COLOURS)
+/// The CSS class that gives a node its colour. It follows the node's rank, because ids are not consecutive.
+pub(super) fn colour(history: &NodeSamples, node: u64) -> String {
+    let rank = history.keys().position(|it| *it == node);
+    rank.map(|it| format!("colour-{}", (it + 1) % COLOURS))
+        .unwrap_or_default()
 }
 
 impl Unit {
@@ -94,7 +96,11 @@ impl Chart {
         });
         html! {
             figure data-chart=(self.title) {
-                figcaption { (self.title) strong { (headline.map_or_else(|| "–".to_owned(), |it| self.unit.text(it))) } }
+                figcaption {
+                    span { (self.title) }
+                    @if current.len() > 1 { small { @if self.unit == Unit::Millis { "highest" } @else { "total" } } }
+                    strong { (headline.map_or_else(|| "–".to_owned(), |it| self.unit.text(it))) }
+                }
                 svg.chart role="img" aria-label={ (self.title) " of each node over time" } {
                     @for (y, value) in [("0", top), ("50%", top / 2.0), ("100%", 0.0)] {
                         line x2="100%" y1=(y) y2=(y) {}
@@ -107,7 +113,7 @@ impl Chart {
                     }
                     svg viewBox={ "0 0 " (WIDTH) " 1000" } preserveAspectRatio="none" {
                         @for (node, samples) in history {
-                            path class=(colour(*node)) d=(self.path(samples, period, top)) { title { "Node " (node) } }
+                            path class=(colour(history, *node)) d=(self.path(samples, period, top)) { title { "Node " (node) } }
                         }
                     }
                 }

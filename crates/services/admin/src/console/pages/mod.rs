@@ -50,6 +50,10 @@ async fn sessions(cx: &ConsoleContext<'_>) -> AdminResult<View> {
 }
 
 async fn federation(cx: &ConsoleContext<'_>) -> AdminResult<View> {
+    if cx.may("list_streams") && cx.services().node()?.streams.is_none() {
+        let content = html! { section { p { "Federation is off. Streams with other servers need the setting " code { "federation.address" } "." } } };
+        return Ok(View::new("Federation", content));
+    }
     Ok(View {
         badges: filters(cx, &["domain", "node"]),
         is_live: true,

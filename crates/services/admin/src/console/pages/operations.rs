@@ -42,7 +42,15 @@ const GROUPS: [(&str, &[&str]); 6] = [
 ];
 
 pub(super) fn usable<'a>(cx: &'a ConsoleContext<'_>) -> impl Iterator<Item = AnyOperation> + 'a {
-    AnyOperation::all().filter(|it| cx.session.caller.may_use(&it.spec))
+    let services = cx.services();
+    let is_off = move |name: &str| match name {
+        "list_streams" | "close_streams" => services.node().is_ok_and(|it| it.streams.is_none()),
+        "cluster_status" | "drain_node" | "undrain_node" | "remove_node" | "rebalance"
+        | "transfer_leader" => services.cluster.is_none(),
+        _ => false,
+    };
+    AnyOperation::all()
+        .filter(move |it| cx.session.caller.may_use(&it.spec) && !is_off(it.spec.name))
 }
 
 pub(super) fn page(cx: &ConsoleContext<'_>) -> View {

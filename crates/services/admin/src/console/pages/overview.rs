@@ -53,6 +53,7 @@ struct NodeRow<'a> {
     id: u64,
     state: State,
     address: &'a str,
+    colour: String,
     is_leader: bool,
     /// The node's row in `node_health`, if it has answered.
     report: Option<&'a Value>,
@@ -122,6 +123,7 @@ fn nodes<'a>(
                 _ => state,
             },
             address,
+            colour: chart::colour(history, id),
             is_leader: report.is_some() && cluster.is_some_and(|it| it.leader == Some(id)),
             report,
             latest,
@@ -192,7 +194,7 @@ fn node_row(cx: &ConsoleContext<'_>, node: &NodeRow<'_>) -> Markup {
     };
     html! {
         tr data-node=(id) {
-            td data-label="Node" { div { span class={ "key " (chart::colour(node.id)) } {} b { (id) } " " small { (node.address) } } }
+            td data-label="Node" { div { span class={ "key " (node.colour) } {} b { "Node " (id) } " " small { (node.address) } } }
             td data-label="State" { div { (answers::state_badge(&node.state.to_string())) @if node.is_leader { " " span.badge { "Leader" } } } }
             @if let Some(report) = node.report {
                 td data-label="Sessions" {

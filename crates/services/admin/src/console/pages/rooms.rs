@@ -1,5 +1,7 @@
 //! The list of rooms, and the page of one room.
 
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt as _, stream};
 use maud::{Markup, html};
 use serde_json::{Value, json};
@@ -66,7 +68,7 @@ async fn summary(cx: &ConsoleContext<'_>, jid: String) -> Value {
         Ok(room) => json!({
             "room": jid,
             "name": room.field("name"),
-            "occupants": room.rows("occupants").len(),
+            "occupants": count(room.rows("occupants")),
             "members": room.rows("affiliations").iter().filter(|it| it.text("affiliation") != "outcast").count(),
             "settings": room.texts("settings").join(", ").replace('_', "-"),
         }),
@@ -94,6 +96,14 @@ pub(super) async fn details(cx: &ConsoleContext<'_>) -> AdminResult<View> {
     })
 }
 
+/// Counts occupants or affiliations. An occupant has one row for each of its clients.
+fn count(rows: &[Value]) -> usize {
+    let names = rows
+        .iter()
+        .map(|it| it.field("nick").as_str().unwrap_or(it.text("jid")));
+    names.collect::<BTreeSet<_>>().len()
+}
+
 fn users(cx: &ConsoleContext<'_>, room: &JsonFields, name: &str, actions: &Markup) -> Markup {
     let all = room.rows(name);
     let content = html! {
@@ -101,7 +111,7 @@ fn users(cx: &ConsoleContext<'_>, room: &JsonFields, name: &str, actions: &Marku
         @if all.len() > MAX_SHOWN_USERS { p { (cx.button("Show all", "show_room", &[])) } }
     };
     card(
-        &format!("{} ({})", label(name), grouped(all.len())),
+        &format!("{} ({})", label(name), grouped(count(all))),
         actions,
         &content,
     )
