@@ -217,6 +217,9 @@ impl rookery_admin::RoomControl for RoomAdmin {
         self.0
             .configure_room(room, &form)
             .await
-            .map_err(to_room_error)
+            .map_err(|error| match error {
+                RoomAdminError::Refused(_) => AdminError::invalid("options", error),
+                other => to_room_error(other),
+            })
     }
 }

@@ -242,7 +242,9 @@ impl ServiceStateMachine for LoadedPubsubDomain {
         let Some(from) = &arrived.stanza.from else {
             return PubsubDomainAction::Answer(Err(Condition::BadRequest.into()));
         };
-        if let Some(account) = removed_account(&arrived.stanza, from) {
+        if let Some(account) = removed_account(&arrived.stanza, from)
+            && self.shared.hosts.contains(account.domain())
+        {
             return PubsubDomainAction::RemoveAccounts(vec![account]);
         }
         match self.evaluate_stanza(&arrived.stanza, from) {

@@ -34,7 +34,10 @@ async fn post_and_be_refused(api: &Server, other: &Server) {
         api,
         &format!("room affiliations {ROOM} carol@localhost outcast"),
     );
-    run(api, &format!("room configure {ROOM} subject=<Friday>"));
+    // An unchanged subject is not posted again.
+    for _ in 0..2 {
+        run(api, &format!("room configure {ROOM} subject=<Friday>"));
+    }
     assert_eq!(
         run(api, &format!("room show {ROOM}"))["subject"],
         "<Friday>"
@@ -82,10 +85,8 @@ async fn post_and_be_refused(api: &Server, other: &Server) {
     }
     let export = run(api, &format!("room export {ROOM}"));
     assert_eq!(export["messages"].as_array().unwrap().len(), 10);
-    assert_eq!(
-        run(api, "user export carol@localhost")["messages"],
-        json!([])
-    );
+    let refused_sender = run(api, "user export carol@localhost").to_string();
+    assert!(!refused_sender.contains(ORDER), "{refused_sender}");
 }
 
 async fn send_many_at_once(api: &Server) {
@@ -119,6 +120,17 @@ async fn an_account_takes_more_calls_than_it_may_have_sessions() {
 #[ignore = "cluster tier"]
 async fn posts_and_many_calls_work_across_nodes() {
     let cluster = Cluster::start(3, options()).await.unwrap();
-    post_and_be_refused(&cluster.nodes[0], &cluster.nodes[1]).await;
     send_many_at_once(&cluster.nodes[2]).await;
+    post_and_be_refused(&cluster.nodes[0], &cluster.nodes[1]).await;
+    // The room's error arrives in time, wherever the account's home and the room are.
+    let [(path, body), ..] = posts("carol@localhost", ROOM);
+    let calls = cluster
+        .nodes
+        .iter()
+        .cycle()
+        .take(150)
+        .map(|api| request(api, "admin", path, &body));
+    for (status, answer) in join_all(calls).await {
+        assert_eq!(status, 409, "{answer}");
+    }
 }

@@ -114,7 +114,7 @@ impl Operation for ConfigureRoom {
                 .ok_or_else(|| invalid("each must be OPTION=VALUE".to_owned()))?;
             let name = name.strip_prefix(PREFIX).unwrap_or(name);
             if name == SUBJECT {
-                if subject.replace(subject_change(value)?).is_some() {
+                if subject.replace(value).is_some() {
                     return Err(invalid("a room has only one subject".to_owned()));
                 }
                 continue;
@@ -137,6 +137,11 @@ impl Operation for ConfigureRoom {
                     .push(FormField::new(var).with_value(value.to_owned())),
             }
         }
+        let before = cx.rooms()?.show(self.jid.0.as_str()).await?.subject;
+        let subject = subject
+            .filter(|it| *it != before)
+            .map(subject_change)
+            .transpose()?;
         if form.fields.iter().any(|it| short_name(it).is_some()) {
             cx.rooms()?.configure(&self.jid.0, form).await?;
         }

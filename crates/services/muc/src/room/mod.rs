@@ -338,6 +338,7 @@ impl Room {
         let Some(mut reply) = stanza.error_reply(&error) else {
             return;
         };
+        reply.retain(|child| child.namespace() != ns::POST);
         if let StanzaType::Presence(_) = stanza.kind {
             reply.append(Element::new("x", ns::MUC));
         }

@@ -208,6 +208,13 @@ impl ServiceStateMachine for RoomActorState {
     }
 
     fn handle(&mut self, arrived: &ServiceStanza) -> RoomWritesAndActions {
+        // Only a local host may report a deleted account, because that erases messages.
+        let is_host = |from: &Jid| self.context.shared.hosts.contains(from.as_str());
+        if arrived.stanza.kind == StanzaType::Presence(PresenceType::Unsubscribed)
+            && !arrived.stanza.from.as_ref().is_some_and(is_host)
+        {
+            return RoomWritesAndActions::default();
+        }
         let home = self.home.take();
         match home.map_or_else(|| self.create(&arrived.stanza), Ok) {
             Ok(home) => {
