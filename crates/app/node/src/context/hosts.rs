@@ -26,9 +26,9 @@ impl NodeContext {
         &self,
         stores: &OpenedStores,
         certificates: &Arc<CertificateStore>,
-        administration: AdminApi,
+        administration: &AdminApi,
     ) -> Result<Arc<HostRegistry>, NodeError> {
-        let registry = self.host_registry(stores, Arc::clone(certificates), administration);
+        let registry = self.host_registry(stores, Arc::clone(certificates), administration.clone());
         self.health
             .wait_status()
             .begin("the store to list the hosts");

@@ -128,10 +128,9 @@ impl ServerNode {
             certificates,
             stores,
             arbiters,
-            administration,
+            administration: api,
             ..
         } = &mut base;
-        let api = administration.clone();
         let hosts = context.load_hosts(stores, certificates, api).await?;
         let files = context.files(stores)?;
         let accounts = context.accounts(hosts, stores, files.clone())?;
@@ -156,9 +155,9 @@ impl ServerNode {
         let component = context.components(arbiters, &router, cluster.as_ref())?;
         saved_sessions::restore(&saved_sessions, expected, &router, context).await?;
         let listening = clients.start_accepting()?;
-        let (acceptor, api) = (listening.web(), administration.clone());
-        let web = web::listen(context, acceptor, certificates, files, others, api)?;
-        administration.open(operations.clone());
+        let acceptor = listening.web();
+        let web = web::listen(context, acceptor, certificates, files, others, api.clone())?;
+        api.open(operations.clone());
         watch.lap(StartupPhase::Listeners);
         let handover = JoinedCluster::serve(cluster.as_ref(), context, &router, &listening).await?;
         let removals = operations.clone().apply_deferred_removals();

@@ -243,11 +243,19 @@ async fn erase_account(cx: &OperationContext<'_>, account: BareJid) -> AdminResu
     // After a crash, nothing would lead to the messages of a deleted account.
     cx.data.log.erase(&account).await?;
     if cx.is_host(account.domain()) {
+        // A crash may come between the deletion and the notices to the contacts.
+        cx.accounts.defer_removal(&account).await?;
         let deletion = DeleteUser {
             jid: account.to_string(),
             reserve: false,
         };
-        return deletion.run(cx).await.map(drop);
+        deletion.run(cx).await?;
+        let records = cx.accounts.host_records(account.domain());
+        let deferred = records.deferred_removals().await?;
+        if let Some(removal) = deferred.iter().find(|it| it.account() == account) {
+            records.forget_removal(removal).await?;
+        }
+        return Ok(());
     }
     if cx.accounts.is_referenced(&account).await? {
         cx.accounts.defer_removal(&account).await?;
