@@ -154,7 +154,7 @@ async fn delete_alice(store: &str) {
     }
     for account in contents(&back_up(&server)).await {
         for record in &account.data {
-            let is_successors = record.record.name == "last_login";
+            let is_successors = ["last_login", "revocation"].contains(&record.record.name.as_str());
             let is_own = account.account.as_str() == "alice@localhost" && !is_successors;
             let names_her = record.record.name.contains("alice@")
                 || record.terms.iter().any(|(_, it)| it.contains("alice@"));
