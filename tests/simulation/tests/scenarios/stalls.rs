@@ -16,6 +16,18 @@ fn two_nodes_are_starved_in_turn() {
     });
 }
 
+/// Regression: the starved node did not report the frozen one, so the leader took the freeze for a partial partition.
+#[test]
+fn a_node_freezes_briefly_while_another_is_starved() {
+    run_scenario(CHAT, async |sim| {
+        sim.log_in("romeo/one", 0).await;
+        sim.pause(1, 8900);
+        sim.run_for(1500).await;
+        sim.starve_for(2, 20);
+        sim.run_for(25_000).await;
+    });
+}
+
 /// Regression: a room's next node stopped waiting for the former one, and sent the remote occupant its messages again.
 #[test]
 fn a_room_moves_while_its_node_or_the_store_is_stalled() {

@@ -122,10 +122,17 @@ async fn majority_considers_dead(
 
 /// Picks a node to declare dead because some peers cannot reach it, although a majority can.
 fn find_partitioned_run(member: &dyn LeaseMember, own: NodeProcessId) -> Option<NodeProcessId> {
-    let unreachable = member.leases().unreachable.lock().clone();
+    let mut unreachable = member.leases().unreachable.lock().clone();
     let witness = member.leases().renewals.lock();
     let reports = witness.reports(member.now());
     let mut reports: BTreeMap<_, _> = reports.map(|(run, whom)| (run, whom.clone())).collect();
+    // A starved or new follower may not have reported a frozen node yet, which does not show that it reaches it.
+    unreachable.retain(|run| {
+        let mut followers = reports.iter().filter(|(by, _)| **by != own);
+        followers.any(|(by, missed)| {
+            by == run || (witness.is_report_complete(*by) && !missed.contains(run))
+        })
+    });
     reports.insert(own, unreachable);
     let members = member.members();
     let joining = members

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rookery_routing::NodeProcessId;
 
 use super::timeout::FailureTimeout;
+use super::{RPC_TIMEOUT, UNREACHABLE_AFTER};
 
 /// A node whose renewals this voter refuses counts as dead this long after its lease has expired.
 const MARGIN_AFTER_REFUSAL: Duration = Duration::from_millis(500);
@@ -34,6 +35,8 @@ pub(crate) struct LeaseRenewalTracker {
 #[derive(Debug)]
 struct GrantedLeaseRenewal {
     at: Duration,
+    /// Since when the node has renewed without a pause.
+    steady_since: Duration,
     timeout: FailureTimeout,
     /// The peers that the renewing node reported as unreachable.
     unreachable: BTreeSet<NodeProcessId>,
@@ -73,10 +76,14 @@ impl LeaseRenewalTracker {
             return false;
         }
         let at = now;
+        let previous = self.last_renewals.get(&run);
+        let previous = previous.filter(|it| now.saturating_sub(it.at) <= RPC_TIMEOUT);
+        let steady_since = previous.map_or(now, |it| it.steady_since);
         self.last_renewals.insert(
             run,
             GrantedLeaseRenewal {
                 at,
+                steady_since,
                 timeout,
                 unreachable,
             },
@@ -124,6 +131,12 @@ impl LeaseRenewalTracker {
         let recent =
             recent.filter(move |(_, heard)| now.saturating_sub(heard.at) < DEAD_AFTER_EXIT);
         recent.map(|(run, heard)| (*run, &heard.unreachable))
+    }
+
+    /// Whether a node has run without a pause for long enough to report every peer that it cannot reach.
+    pub(crate) fn is_report_complete(&self, run: NodeProcessId) -> bool {
+        let last = self.last_renewals.get(&run);
+        last.is_some_and(|it| it.at.saturating_sub(it.steady_since) >= UNREACHABLE_AFTER)
     }
 
     /// Discards the records of node processes that have ended.
