@@ -54,9 +54,11 @@ pub(in crate::account) fn removed_contact(
         let hosts = &cx.env.hosts;
         from.local().is_none() && from.resource().is_none() && hosts.get(from.domain()).is_some()
     };
-    stanza.from.as_ref().filter(is_of_host)?;
+    let host = stanza.from.as_ref().filter(is_of_host)?;
     let item = stanza.child("item", ns::ROSTER).ok()??;
-    BareJid::parse(item.attribute("jid")?).ok()
+    let contact = BareJid::parse(item.attribute("jid")?).ok()?;
+    // A tenant's token can send as its host, which must not speak for the accounts of another.
+    (contact.domain() == host.domain()).then_some(contact)
 }
 
 impl Account {
