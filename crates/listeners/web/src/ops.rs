@@ -106,7 +106,7 @@ pub fn listen(
     // The socket has a server of its own, because actix's connection limit stops all sockets of a server.
     let local = HttpServer::new(move || App::new().configure(routes(sources.clone())))
         .on_connect(move |connection, data| {
-            administration::record_local_user(connection, owner, data)
+            administration::record_local_user(connection, owner, data);
         })
         .workers(1)
         .disable_signals()

@@ -177,7 +177,7 @@ impl TestHost {
         let session = Jid::parse("juliet@montague.lit/balcony").unwrap();
         let before = std::mem::replace(&mut self.home.lock().available, available);
         let event = PresenceEvent {
-            last_seen: now,
+            last_seen: self.with_view(|view| view.now),
             session: &session,
             stanza: &presence,
             initial: !before,

@@ -315,7 +315,7 @@ impl ServiceStateMachine for LoadedPubsubDomain {
     ) {
         match (step, cause) {
             (PubsubDomainAction::Answer(answer), Some(cause)) => {
-                reply(&self.shared, cause, answer, output)
+                reply(&self.shared, cause, answer, output);
             }
             (PubsubDomainAction::Answer(Ok((_, notices))), None) => {
                 output

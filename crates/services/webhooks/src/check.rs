@@ -153,7 +153,7 @@ impl WebhookState {
                     bytes += size(&more);
                     questions.extend(more);
                 } else {
-                    combine(&mut verdicts, index, Some(Err(too_large())));
+                    combine(&mut verdicts, index, Some(too_large()));
                 }
             }
             let count = batch_len(
@@ -180,7 +180,7 @@ impl WebhookState {
                 Err(error) if error.status() != Some(StatusCode::PAYLOAD_TOO_LARGE) => {
                     vec![None; count]
                 }
-                Err(_) if count == 1 => vec![Some(Err(too_large()))],
+                Err(_) if count == 1 => vec![Some(too_large())],
                 Err(_) => {
                     max_bytes = size(questions.range(..count)) / 2;
                     continue;
@@ -203,10 +203,9 @@ fn size(questions: impl IntoIterator<Item: Deref<Target = Question>>) -> usize {
 }
 
 /// The verdict on a stanza that is too large to check. It must not count as an outage, or padding would bypass the check.
-fn too_large() -> Box<StanzaError> {
-    Box::new(
-        StanzaError::new(Condition::PolicyViolation).with_text("this is too large to be checked"),
-    )
+fn too_large() -> HookVerdict {
+    let error = StanzaError::new(Condition::PolicyViolation);
+    Err(Box::new(error.with_text("this is too large to be checked")))
 }
 
 /// Combines a verdict with the earlier ones of its check. A refusal outranks a failure (`None`), which outranks consent.

@@ -83,7 +83,7 @@ impl NodeContext {
             match usable_tokens(&served, tokens) {
                 Ok(tokens) => administration.set_tokens(tokens),
                 Err(error) => {
-                    tracing::error!(%error, "cannot reload the admin tokens; keeping the current ones")
+                    tracing::error!(%error, "cannot reload the admin tokens; keeping the current ones");
                 }
             }
             if change.is_any_removed || change.is_any_closed {

@@ -288,7 +288,7 @@ impl NodeContext {
             ReloadableSettings::new(self.config.admin.parse_accounts().unwrap_or_default());
         let changed = administrators.clone();
         self.settings.on_change(move |config| {
-            changed.set(config.admin.parse_accounts().unwrap_or_default())
+            changed.set(config.admin.parse_accounts().unwrap_or_default());
         });
         Ok(AccountDependencies {
             administrators,

@@ -134,36 +134,34 @@ impl ServerNode {
         let hosts = context.load_hosts(stores, certificates, api).await?;
         let files = context.files(stores)?;
         let accounts = context.accounts(hosts, stores, files.clone())?;
-        let authenticator = accounts.authenticator();
-        let features =
-            context.features(stores, accounts.accounts(&authenticator), files.clone())?;
-        let router = context.router(&features, stores, cluster.as_ref(), arbiters);
-        let homes = homes(&router, cluster.as_ref().zip(events), context)?;
-        let others = cluster.as_ref().map(JoinedCluster::peer_sessions);
+        let (auth, joined) = (accounts.authenticator(), cluster.as_ref());
+        let features = context.features(stores, accounts.accounts(&auth), files.clone())?;
+        let router = context.router(&features, stores, joined, arbiters);
+        let homes = homes(&router, joined.zip(events), context)?;
+        let others = joined.map(JoinedCluster::peer_sessions);
         let saved_sessions = SessionSaver::new(others.clone().map(peers));
         watch.lap(StartupPhase::Runtime);
-        let operations =
-            context.operations(&accounts, &authenticator, &router, &homes, cluster.as_ref());
-        let lease = JoinedCluster::lease(cluster.as_ref());
+        let operations = context.operations(&accounts, &auth, &router, &homes, joined);
+        let lease = JoinedCluster::lease(joined);
         let transfer = Arc::new(saved_sessions.clone());
         let shared: SessionDependencies = (homes, stores.log(), Some(transfer), lease);
-        let clients = context.clients(arbiters, authenticator, certificates, features, shared)?;
+        let clients = context.clients(arbiters, auth, certificates, features, shared)?;
         router.set_local_sessions(clients.local_sessions());
         let expected = router.expect_saved_sessions().await;
-        context.open_services(stores, arbiters, certificates, &router, cluster.as_ref())?;
+        context.open_services(stores, arbiters, certificates, &router, joined)?;
         context.open_upload(files.clone(), stores, &router);
-        let component = context.components(arbiters, &router, cluster.as_ref())?;
+        let component = context.components(arbiters, &router, joined)?;
         saved_sessions::restore(&saved_sessions, expected, &router, context).await?;
         let listening = clients.start_accepting()?;
         let acceptor = listening.web();
         let web = web::listen(context, acceptor, certificates, files, others, api.clone())?;
         api.open(operations.clone());
         watch.lap(StartupPhase::Listeners);
-        let handover = JoinedCluster::serve(cluster.as_ref(), context, &router, &listening).await?;
+        let handover = JoinedCluster::serve(joined, context, &router, &listening).await?;
         let removals = operations.clone().apply_deferred_removals();
         context.scopes.node.spawn("deferred removals", removals)?;
         let workers = arbiters.handles().len();
-        context.serve(stores, cluster.as_ref(), certificates, &listening, workers)?;
+        context.serve(stores, joined, certificates, &listening, workers)?;
         Ok(Self {
             context: base.context,
             drain: base.drain,

@@ -127,7 +127,7 @@ impl Account {
                 self.with_requester(asker, |session| session.unfollow(topic));
             }
             FeatureAction::Push { topic, payload } => {
-                self.push_to(payload, |it| it.follows(topic), out)
+                self.push_to(payload, |it| it.follows(topic), out);
             }
             FeatureAction::PushToAll(payload) => self.push_to(payload, |_| true, out),
             FeatureAction::DeliverToSession(session, stanza) => {

@@ -13,7 +13,7 @@ use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
 use super::subscription::removed_contacts;
 use super::{
     Account, AccountInput, AccountInputContext, InputQueue, InputSourceAndPermit, QueuedInput,
-    StoreJobResults, UnackedMessageSummary,
+    ResourceBindRequest, StoreJobResults, UnackedMessageSummary,
 };
 
 /// An account's actions that wait for store writes: one entry for each handled stanza or event,
@@ -111,6 +111,11 @@ impl AccountActorState {
             self.queue
                 .push_front((check, InputSourceAndPermit::default()));
         }
+    }
+
+    /// Whether to load the account again before a bind is refused. The login may have read a newer credential version.
+    pub fn must_reload_for(&self, bind: &ResourceBindRequest, now: u64) -> bool {
+        !bind.is_rechecked && self.account.refuses(&bind.params, now)
     }
 
     /// Handles a failure to load the account from the store. The account's next input retries the

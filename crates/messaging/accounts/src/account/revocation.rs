@@ -9,7 +9,7 @@ use super::session::AccountSession;
 
 impl Account {
     /// Whether a bind is not allowed by the credential version and ban as they were loaded.
-    pub fn refuses(&self, bind: &BindParams, now: u64) -> bool {
+    pub(super) fn refuses(&self, bind: &BindParams, now: u64) -> bool {
         bind.connected_at.is_some()
             && !self
                 .access

@@ -163,10 +163,7 @@ impl WorkerLocalAccounts {
                     first = Some((input, cause));
                     break;
                 }
-                // The login may have read a newer version than the account has, so load it again before refusing.
-                AccountInput::Bind(bind)
-                    if !bind.is_rechecked && slot.home.account.refuses(&bind.params, self.now) =>
-                {
+                AccountInput::Bind(bind) if slot.home.must_reload_for(bind, self.now) => {
                     (bind.is_rechecked, slot.home.scheduler.is_stale) = (true, true);
                     first = Some((input, cause));
                     break;

@@ -55,9 +55,8 @@ fn example(field: &str, schema: &Value) -> Value {
         ("xml", _) if schema.to_string().contains("stanza") => {
             json!("<message to='bob@localhost'/>")
         }
-        ("accounts", _) => json!(1),
         ("xml" | "vcard", _) => json!("<vCard xmlns='vcard-temp'/>"),
-        (_, Some("integer")) => json!(1),
+        ("accounts", _) | (_, Some("integer")) => json!(1),
         (_, Some("array")) => json!(["roomname=x"]),
         _ => json!("alice"),
     }

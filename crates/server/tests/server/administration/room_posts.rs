@@ -61,13 +61,7 @@ async fn post_and_be_refused(api: &Server, other: &Server) {
             assert_eq!(status, expected, "{path} {body}: {answer}");
         }
     }
-    for payload in ["text", "<open>", "</payload><payload>"] {
-        let body = json!({"jid": ROOM, "body": "hi", "payload": payload});
-        assert_eq!(
-            request(api, TENANT, "post_to_room", &body).await.1["field"],
-            "payload"
-        );
-    }
+    refuse_invalid_payloads(api).await;
     for (from, nick) in [
         ("alice@localhost", "/alice"),
         ("bob@localhost", "/Bobby"),
@@ -87,6 +81,16 @@ async fn post_and_be_refused(api: &Server, other: &Server) {
     assert_eq!(export["messages"].as_array().unwrap().len(), 10);
     let refused_sender = run(api, "user export carol@localhost").to_string();
     assert!(!refused_sender.contains(ORDER), "{refused_sender}");
+}
+
+async fn refuse_invalid_payloads(api: &Server) {
+    for payload in ["text", "<open>", "</payload><payload>"] {
+        let body = json!({"jid": ROOM, "body": "hi", "payload": payload});
+        assert_eq!(
+            request(api, TENANT, "post_to_room", &body).await.1["field"],
+            "payload"
+        );
+    }
 }
 
 async fn send_many_at_once(api: &Server) {

@@ -45,12 +45,11 @@ pub(super) async fn page(cx: &ConsoleContext<'_>) -> View {
         results(cx, "search_hosts", "hosts", query, hosts::table(cx)),
         results(cx, "list_streams", "streams", bare, streams)
     );
-    let logins = match query.parse::<IpAddr>() {
-        Ok(_) => {
-            cx.section("Failed logins", "list_failed_logins", &[("address", query)])
-                .await
-        }
-        Err(_) => html! {},
+    let logins = if query.parse::<IpAddr>().is_ok() {
+        cx.section("Failed logins", "list_failed_logins", &[("address", query)])
+            .await
+    } else {
+        html! {}
     };
     let words = query.to_lowercase();
     let is_match =
