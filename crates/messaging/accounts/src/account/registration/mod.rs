@@ -101,9 +101,6 @@ impl Account {
                     session.unconfirmed.add(row);
                 }
                 session.suspended = is_suspended;
-                // A session that release 0.1.0 has bound has no version.
-                let current = self.access.version(session.client);
-                session.credential_version.get_or_insert(current);
             }
         }
         if !was_online && !self.sessions.is_empty() {
@@ -167,7 +164,11 @@ impl Account {
     ) -> Result<(), StoreError> {
         if state.is_empty() {
             // The account's previous node crashed before it sent any state for this session, so start with none.
+            let id = key.id;
             self.sessions.add(key);
+            if let Some(session) = self.sessions.get_mut(id) {
+                session.credential_version = Some(self.access.version(None));
+            }
             return Ok(());
         }
         let (id, mut message) = (key.id, AccountSessionRecord::from_record(state)?);
@@ -179,7 +180,13 @@ impl Account {
         let presence = message.presence.take();
         let presence = presence.as_ref().map(session::presence).transpose();
         let presence = presence.map_err(corrupt)?;
-        let (session, kept) = session::read(key, message).map_err(corrupt)?;
+        let is_internal = message.is_internal;
+        let (mut session, kept) = session::read(key, message).map_err(corrupt)?;
+        if !is_internal {
+            // A session that release 0.1.0 has bound has no version.
+            let current = self.access.version(session.client);
+            session.credential_version.get_or_insert(current);
+        }
         self.sessions.push(session);
         if let Some((stanza, priority)) = presence {
             self.sessions.set_available(id, stanza, priority);

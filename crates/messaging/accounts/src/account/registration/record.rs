@@ -70,6 +70,9 @@ pub(super) struct AccountSessionRecord {
     pub(super) credential_version: Option<u64>,
     #[prost(uint64, optional, tag = "22")]
     pub(super) detached_at: Option<u64>,
+    /// Whether the server has opened the session itself, so that it needs no credential version.
+    #[prost(bool, tag = "23")]
+    pub(super) is_internal: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -270,6 +273,7 @@ mod tests {
             last_unavailable: None,
             credential_version: None,
             detached_at: None,
+            is_internal: false,
         }
     }
 

@@ -62,6 +62,7 @@ pub(super) fn write(
         last_unavailable: None,
         credential_version: session.credential_version,
         detached_at: session.detached_at,
+        is_internal: session.credential_version.is_none(),
     }
 }
 
