@@ -149,7 +149,9 @@ impl User<'_> {
         let mut invitee = self.connect(2).await.unwrap();
         ask(&mut invitee, "set", HOST, &preauth).await.unwrap();
         let slot = "<request xmlns='urn:xmpp:http:upload:0' filename='a.txt' size='5'/>";
-        let slot = ask(&mut session, "get", HOST, slot).await.unwrap();
+        let slot = ask(&mut session, "get", &format!("upload.{HOST}"), slot)
+            .await
+            .unwrap();
         let link = self.call("create_reset_link", json!({})).await.to_string();
         Grants {
             session,

@@ -8,6 +8,7 @@ mod service;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use futures_util::future::try_join;
 use rookery_extension::{
     DiscoIdentity, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
     IqHandlerScope, IqMethod, IqRequest, SupportStatus, SupportedStandard, VirtualHost,
@@ -15,8 +16,8 @@ use rookery_extension::{
 use rookery_files::{UploadManager, UploadSlotError, UploadSlotRequest, UploadSlotUrls};
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError, StanzaErrorType, date};
-use rookery_storage::AccountDataStore;
 use rookery_storage::records::to_stanza_error;
+use rookery_storage::{AccountAccess, AccountDataStore};
 use rookery_xml::Element;
 
 pub use self::service::{UploadService, UploadServiceContext};
@@ -110,13 +111,12 @@ impl IqHandler for FileUploadFeature {
 
     fn handle(
         &self,
-        UploadSlotIqRequest(mut wish): UploadSlotIqRequest,
+        UploadSlotIqRequest(wish): UploadSlotIqRequest,
         context: IqContext<'_>,
     ) -> IqAnswer {
         let (Some(files), Some(uploads)) = (self.files.clone(), &context.host.uploads) else {
             return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         };
-        wish.credential_version = context.account.access.version(None);
         let (url, store, account) = (
             uploads.url.clone(),
             self.store.clone(),
@@ -132,10 +132,15 @@ async fn slot(
     store: &dyn AccountDataStore,
     account: &BareJid,
     url: &str,
-    wish: UploadSlotRequest,
+    mut wish: UploadSlotRequest,
 ) -> Result<Option<Element>, StanzaError> {
-    let known = store.credentials(account).await;
-    if known.map_err(|error| to_stanza_error(&error))?.is_none() {
+    let stored = try_join(
+        store.credentials(account),
+        AccountAccess::read(store, account),
+    );
+    let (credentials, access) = stored.await.map_err(|error| to_stanza_error(&error))?;
+    wish.credential_version = access.version(None);
+    if credentials.is_none() {
         // Refuse anonymous users: they get a new JID at each login, so they could evade the upload
         // quota.
         let error = StanzaError::new(Condition::Forbidden);
@@ -166,7 +171,7 @@ fn slot_error(refusal: UploadSlotError) -> StanzaError {
         }
         UploadSlotError::StorageQuotaExceeded => StanzaError::new(Condition::ResourceConstraint)
             .with_type(StanzaErrorType::Wait)
-            .with_text("your file storage quota is full"),
+            .with_text("your file storage quota, or that of your domain, is full"),
         UploadSlotError::DailyQuotaExceeded(time) => {
             let stamp = i64::try_from(time.saturating_mul(1000)).unwrap_or(i64::MAX);
             let retry = Element::new("retry", NAMESPACE);
