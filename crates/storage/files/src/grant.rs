@@ -19,12 +19,22 @@ use crate::files::UploadManager;
 pub(crate) struct UploadAccounts {
     store: Arc<dyn AccountDataStore>,
     hosts: DomainSet,
+    suspended: DomainSet,
 }
 
 impl UploadManager {
-    /// Makes slots end with a revocation or ban of their account, and with the removal of its host.
-    pub fn with_accounts(mut self, store: Arc<dyn AccountDataStore>, hosts: DomainSet) -> Self {
-        self.accounts = Some(UploadAccounts { store, hosts });
+    /// Makes slots end with a revocation or ban of their account, and with the removal or suspension of its host.
+    pub fn with_accounts(
+        mut self,
+        store: Arc<dyn AccountDataStore>,
+        hosts: DomainSet,
+        suspended: DomainSet,
+    ) -> Self {
+        self.accounts = Some(UploadAccounts {
+            store,
+            hosts,
+            suspended,
+        });
         self
     }
 
@@ -38,8 +48,9 @@ impl UploadManager {
         let Some(accounts) = self.accounts.as_ref().filter(|_| place.needs_grant()) else {
             return Ok(false);
         };
-        let decoded = decode(grant, place, &self.secret)
-            .filter(|(it, _)| accounts.hosts.contains(it.domain()));
+        let decoded = decode(grant, place, &self.secret).filter(|(it, _)| {
+            accounts.hosts.contains(it.domain()) && !accounts.suspended.contains(it.domain())
+        });
         let (account, version) = decoded.ok_or(FileTransferError::NotAllowed)?;
         let access = AccountAccess::read(&*accounts.store, &account).await;
         let access = access.map_err(|_| FileTransferError::Unavailable)?;

@@ -10,7 +10,7 @@ use super::grants::{Grants, HOST, User, ask, registration};
 const ALL: &str = "session login token push invitation link slot";
 
 /// Each event, and the grants that work after it.
-const TABLE: [(&str, &str); 13] = [
+const TABLE: [(&str, &str); 14] = [
     ("nothing", ALL),
     ("set_password", ""),
     ("reset_link", ""),
@@ -23,6 +23,7 @@ const TABLE: [(&str, &str); 13] = [
     ("remove_client", "invitation link slot"),
     ("remove_push", "session login token invitation link slot"),
     ("revoke_invitation", "session login token push link slot"),
+    ("suspend_host", "push"),
     ("remove_host", ""),
 ];
 
@@ -93,6 +94,7 @@ async fn cause(user: &User<'_>, grants: &mut Grants) {
             let fields = json!({ "host": HOST, "id": id });
             assert_eq!(request(node, "support", name, &fields).await.0, 200);
         }
+        "suspend_host" => drop(run(node, &format!("host suspend {HOST}"))),
         "remove_host" => drop(run(node, &format!("host remove {HOST} --yes"))),
         _ => assert_eq!(name, "nothing"),
     }
@@ -110,6 +112,9 @@ async fn check_table(nodes: [&Server; 3]) {
         let mut grants = Box::pin(user.issue_grants()).await;
         Box::pin(cause(&user, &mut grants)).await;
         assert_eq!(Box::pin(user.working(grants)).await, expected, "{name}");
+        if name == "suspend_host" {
+            run(nodes[1], &format!("host resume {HOST}"));
+        }
         if !["ban_user", "remove_host"].contains(&name) {
             let grants = Box::pin(user.issue_grants()).await;
             assert_eq!(

@@ -133,6 +133,9 @@ pub async fn respond(
     let Some(jid) = jid.filter(|it| services.is_host(it.domain())) else {
         return Ok(pages::invalid_link());
     };
+    if services.host_control()?.policy(jid.domain()).state() != crate::hosts::HostState::Active {
+        return Ok(unavailable());
+    }
     let visit = Visit {
         services,
         settings: &*services.node()?.links,
