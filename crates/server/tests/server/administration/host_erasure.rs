@@ -316,3 +316,58 @@ async fn an_export_has_each_kind_of_data_once_and_stays_within_its_host() {
         assert_eq!(request(&server, TENANT, &path, &Value::Null).await.0, 400);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_between_deletions_leaves_no_rights_at_other_hosts() {
+    let mut server = Server::start(options()).await.unwrap();
+    prepare(&server);
+    for number in 0..40 {
+        let jid = format!("user{number}@{HOST}");
+        for (operation, fields) in [
+            (
+                "add_user",
+                json!({ "jid": jid, "password": Server::PASSWORD }),
+            ),
+            (
+                "set_affiliation",
+                json!({ "jid": HALL, "user": jid, "affiliation": "admin" }),
+            ),
+        ] {
+            assert_eq!(request(&server, "admin", operation, &fields).await.0, 200);
+        }
+    }
+    let erase = json!({ "host": HOST, "erase": true, "confirmed": true });
+    let first = format!("user_exists?jid=user0@{HOST}");
+    tokio::select! {
+        _ = request(&server, "admin", "remove_host", &erase) => {}
+        () = async { while request(&server, "admin", &first, &Value::Null).await.1["exists"] == true {} } => {}
+    }
+    server.kill().unwrap();
+    server.restart().await.unwrap();
+    // This is refused if the erasure ended before the kill.
+    let (_, output, _) = try_run(&server, ERASE);
+    assert!(!output.contains("may have moved"), "{output}");
+    assert!(
+        !run(&server, &format!("room show {HALL}"))
+            .to_string()
+            .contains(HOST)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_cannot_report_the_deletion_of_anothers_account() {
+    let server = Server::start(options()).await.unwrap();
+    prepare(&server);
+    drop(fill(&server).await);
+    for to in ["alice@localhost", HALL] {
+        let xml = format!(
+            "<presence type='unsubscribed' to='{to}'><item xmlns='jabber:iq:roster' jid='eve@{HOST}'/></presence>"
+        );
+        let notice = json!({ "from": "example.org", "xml": xml });
+        assert_eq!(
+            request(&server, "admin", "send_stanza", &notice).await.0,
+            200
+        );
+    }
+    assert_eq!(rights_elsewhere(&server), [true, true]);
+}

@@ -115,6 +115,8 @@ impl Erasure<'_> {
             if !self.erase_entities().await? {
                 return Ok(false);
             }
+            // A crash may have interrupted the notices of accounts that are already deleted.
+            super::unserved_accounts::apply_stored(cx, host).await?;
             self.flush_federation().await;
         }
         self.check_is_marked().await?;

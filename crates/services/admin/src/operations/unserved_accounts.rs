@@ -70,6 +70,15 @@ async fn apply_all(services: &AdminServices, host: &str) -> AdminResult<()> {
     if let Some(node) = control.change_policy(host, Vec::new()).await?.first() {
         return Err(AdminError::node_missing(*node));
     }
+    apply_stored(services, host).await?;
+    control
+        .change_policy(host, vec![PolicyChange::DeferredRemovals(false)])
+        .await
+        .map(drop)
+}
+
+/// Applies the deferred removals of a host that all nodes serve.
+pub(super) async fn apply_stored(services: &AdminServices, host: &str) -> AdminResult<()> {
     let removals = services
         .accounts
         .host_records(host)
@@ -77,11 +86,7 @@ async fn apply_all(services: &AdminServices, host: &str) -> AdminResult<()> {
         .await?;
     stream::iter(removals.into_iter().map(Ok))
         .try_for_each_concurrent(CONCURRENT_REMOVALS, |it| apply(services, it))
-        .await?;
-    control
-        .change_policy(host, vec![PolicyChange::DeferredRemovals(false)])
         .await
-        .map(drop)
 }
 
 async fn apply(services: &AdminServices, removal: DeferredRemoval) -> AdminResult<()> {
