@@ -3,7 +3,7 @@
 use rookery_testkit::{Cluster, Server};
 use serde_json::json;
 
-use super::fixture::{column, expect, online, options, run, try_run, until};
+use super::fixture::{column, expect, online, options, request, run, try_run, until};
 
 async fn login_error(server: &Server, user: &str) -> String {
     format!("{:?}", server.log_in(user, "phone").await.unwrap_err())
@@ -175,9 +175,7 @@ async fn only_accounts_without_any_sign_of_use_are_removed_and_only_if_confirmed
     let server = Server::start(options).await.unwrap();
     let message = json!({ "from": "notices@localhost", "to": "idle@localhost", "body": "hello" });
     assert_eq!(
-        super::fixture::request(&server, "admin", "send_message", &message)
-            .await
-            .0,
+        request(&server, "admin", "send_message", &message).await.0,
         200
     );
     run(&server, "roster list idle@localhost");
@@ -235,4 +233,32 @@ async fn deleting_an_account_erases_its_failed_logins() {
     run(&server, "user delete alice@localhost");
     let failed = run(&server, "session failed-logins");
     assert_eq!(column(&failed["logins"], "jid"), ["bob@localhost"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_activity_of_an_expired_session_is_the_loss_of_its_connection() {
+    let mut options = options();
+    options.extra += "[session]\nresume_timeout_seconds = 3\n";
+    let server = Server::start(options).await.unwrap();
+    let mutual = json!({ "jid": "alice@localhost", "contact": "bob@localhost", "mutual": true });
+    assert_eq!(
+        request(&server, "admin", "set_contact", &mutual).await.0,
+        200
+    );
+    let mut alice = online(&server, "alice", "phone").await;
+    let mut bob = online(&server, "bob", "pc").await;
+    alice
+        .send("<enable xmlns='urn:xmpp:sm:3' resume='true'/>")
+        .await
+        .unwrap();
+    expect(&mut alice, "<enabled").await;
+    alice.abort();
+    expect(&mut bob, "type='unavailable'").await;
+    let last = super::grants::ask(
+        &mut bob,
+        "get",
+        "alice@localhost",
+        "<query xmlns='jabber:iq:last'/>",
+    );
+    assert!(!last.await.unwrap().contains("seconds='0'"));
 }
