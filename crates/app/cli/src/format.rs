@@ -87,7 +87,7 @@ impl OutputFormat {
 
 /// Formats an answer: a line for each single value, then a table for each list.
 fn describe(answer: &JsonFields) -> String {
-    let is_shown = |name: &str| !["answer", "next", "missing_nodes"].contains(&name);
+    let is_shown = |name: &str| !["answer", "next", "missing_nodes", "warnings"].contains(&name);
     let fields: Vec<_> = answer.iter().filter(|(name, _)| is_shown(name)).collect();
     if let [(_, Value::Array(rows))] = fields.as_slice() {
         return table(rows);

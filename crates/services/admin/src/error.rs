@@ -198,7 +198,7 @@ impl AdminError {
     /// An operation needs all nodes, and this one did not answer.
     pub fn node_missing(node: u64) -> Self {
         Self::failed(format!(
-            "node {node} did not answer; try again when it is back, upgraded or declared dead"
+            "node {node} did not answer, or runs an older version; try again when it is back, upgraded or declared dead"
         ))
     }
 
