@@ -809,6 +809,7 @@ node:
           '{{method}} {{code}}': sum by (method, code) (rate(rookery_admin_requests_total[$__rate_interval]))
       - title: Admin capacity
         question: How many connections, requests and console jobs does the admin API hold?
+        unit: short
         queries:
           connections: sum(rookery_ops_connections)
           running requests: sum(rookery_admin_running_requests)
