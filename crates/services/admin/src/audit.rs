@@ -65,8 +65,11 @@ pub(crate) fn subject(operation: AnyOperation, fields: &JsonFields) -> String {
             .as_array()
             .map_or(std::slice::from_ref(value), Vec::as_slice);
         let schema = schema.get("items").unwrap_or(schema);
+        // The cursor of a list of files is a file's token.
+        let is_file = operation.spec.name == "list_files" && name == "after";
+        let kind = if is_file { "file" } else { name.as_str() };
         let describe = |it| {
-            let text = describe(name, schema, it).unwrap_or_else(|| REDACTED.to_owned());
+            let text = describe(kind, schema, it).unwrap_or_else(|| REDACTED.to_owned());
             text.chars().take(MAX_VALUE_CHARS).collect::<String>()
         };
         let mut texts: Vec<_> = items
@@ -206,6 +209,11 @@ mod tests {
                 "add_user",
                 r#"{"password": 1234, "unknown": 5}"#,
                 "password (redacted)",
+            ),
+            (
+                "list_files",
+                r#"{"after": "0123456789ab"}"#,
+                "after ...456789ab",
             ),
             ("create_room", r#"{"owner": "a@b"}"#, "owner a@b"),
             (
