@@ -1,6 +1,7 @@
 //! Console logins. The cookie is signed with the server's token key, so it works on every node.
 //!
-//! It names no token. It is valid while a configured token matches its signature, so removing the token ends it.
+//! It has two bytes of the token's hash, so that a request costs one signature, not one for each token.
+//! It is valid while a configured token matches its signature, so removing the token ends it.
 
 use std::cell::Cell;
 
@@ -27,10 +28,14 @@ pub(super) struct ConsoleSession {
     token: TokenHash,
 }
 
-/// Makes the cookie for a token that was just authenticated: the end of the login, and its signature.
+/// Makes the cookie for a token that was just authenticated: the end of the login, the hint, and its signature.
 pub(super) fn cookie(services: &AdminServices, token: &str) -> String {
     let end = (services.now() + LIFETIME_MILLIS).to_string();
-    format!("{end}.{}", sign_login(services, &access::hash(token), &end))
+    let hash @ [first, second, ..] = access::hash(token);
+    format!(
+        "{end}.{first:02x}{second:02x}{}",
+        sign_login(services, &hash, &end)
+    )
 }
 
 impl ConsoleSession {
@@ -43,9 +48,12 @@ impl ConsoleSession {
         let (cookie, now) = (request.cookie.as_deref()?, services.now());
         let (end, signature) = cookie.split_once('.')?;
         end.parse::<u64>().ok().filter(|end| now < *end)?;
+        let (hint, signature) = signature.split_at_checked(4)?;
+        let hint = HEXLOWER.decode(hint.as_bytes()).ok()?;
         let token = Cell::new(None);
         let is_signed = |hash: &TokenHash| {
-            let is_signed = is_equal(&sign_login(services, hash, end), signature);
+            let is_signed =
+                hash.starts_with(&hint) && is_equal(&sign_login(services, hash, end), signature);
             token.set(token.get().or(is_signed.then_some(*hash)));
             is_signed
         };
