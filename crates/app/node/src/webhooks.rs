@@ -23,6 +23,7 @@ pub fn start(
 ) -> Result<Webhooks, NodeError> {
     let webhooks = Webhooks::start(runtime.clone(), Clock::system(), registry)?;
     webhooks.configure(&config.webhooks)?;
+    webhooks.set_shared_rooms(matches!(config.muc.domains.as_deref(), Some([_])));
     Ok(webhooks)
 }
 

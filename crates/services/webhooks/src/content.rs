@@ -57,10 +57,13 @@ pub(crate) fn has_content(stanza: &Stanza) -> bool {
         }
         StanzaType::Iq(IqType::Set) => payloads.any(|it| match it.namespace() {
             PUBSUB => is_publication(stanza),
-            // A nickname for a room (XEP-0045 §7.10). The same request to a host or gateway holds a password.
-            "jabber:iq:register" => {
+            // A nickname (XEP-0045 §7.10) or a hat (XEP-0317) in a room. The same request to a host or gateway holds a password.
+            "jabber:iq:register" | ns::COMMANDS => {
                 !is_for_own_account(stanza)
-                    && stanza.to.as_ref().is_some_and(|it| it.local().is_some())
+                    && stanza
+                        .to
+                        .as_ref()
+                        .is_some_and(|it| it.is_bare() && it.local().is_some())
             }
             namespace => PUBLISHING_REQUESTS.contains(&namespace),
         }),
@@ -156,6 +159,7 @@ mod tests {
         };
         let publish = |node| format!("<pubsub xmlns='{PUBSUB}'><publish node='{node}'/></pubsub>");
         let register = "<query xmlns='jabber:iq:register'/>";
+        let command = "<command xmlns='http://jabber.org/protocol/commands'/>";
         for (expected, xml) in [
             (true, "<message><rtt xmlns='urn:xmpp:rtt:0'/></message>"),
             (true, "<presence><status>s</status></presence>"),
@@ -164,6 +168,8 @@ mod tests {
             (true, &set("a@b", &publish(NICK))),
             (true, &set("pubsub.b", &publish("storage:bookmarks"))),
             (true, &set("room@b", register)),
+            (true, &set("room@b", command)),
+            (false, &set("b", command)),
             (false, "<presence><show>away</show></presence>"),
             (false, "<presence to='room@b/nick' type='unavailable'/>"),
             (false, &set("a@b", &publish("storage:bookmarks"))),

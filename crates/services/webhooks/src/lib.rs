@@ -63,6 +63,7 @@ struct WebhookState {
     /// Copies of two settings, so that an unused hook costs a stanza one load.
     sends_events: AtomicBool,
     checks_messages: AtomicBool,
+    shares_rooms: AtomicBool,
     /// Signals that a queue has become empty.
     emptied: Notify,
     is_stopping: AtomicBool,
@@ -94,6 +95,7 @@ impl Webhooks {
             host_bytes: AtomicUsize::new(0),
             sends_events: AtomicBool::new(false),
             checks_messages: AtomicBool::new(false),
+            shares_rooms: AtomicBool::new(false),
             emptied: Notify::new(),
             is_stopping: AtomicBool::new(false),
             senders: TaskScope::new("webhook senders", runtime.clone(), MAX_SENDERS),
@@ -126,6 +128,11 @@ impl Webhooks {
         if self.0.host_settings.lock().webhooks != all {
             self.change_hosts(|it| it.webhooks = all);
         }
+    }
+
+    /// Declares that all hosts share one room service, so that no host's own webhook gets its events.
+    pub fn set_shared_rooms(&self, is_shared: bool) {
+        self.0.shares_rooms.store(is_shared, Ordering::Relaxed);
     }
 
     fn change_hosts(&self, change: impl FnOnce(&mut HostSettings)) {
@@ -198,6 +205,9 @@ impl HookHandler for Webhooks {
 
     fn report(&self, event: HookEvent) {
         self.0.provider.offer(&self.0, &event);
+        if matches!(event, HookEvent::Room(..)) && self.0.shares_rooms.load(Ordering::Relaxed) {
+            return;
+        }
         let hosts = self.0.hosts.get();
         for receiver in endpoint::domains(&event).filter_map(|it| hosts.get(it)) {
             receiver.offer(&self.0, &event);

@@ -245,6 +245,13 @@ impl Sender {
         let Err(error) = self.post(endpoint, &Request::new(batch)).await else {
             return self.release(batch, None);
         };
+        if error.status() == Some(StatusCode::PAYLOAD_TOO_LARGE)
+            && let Some(smaller) = payload::truncate_event(&deferred.event)
+        {
+            return self
+                .receiver
+                .update(&self.state, |it| it.replace(&deferred.event, smaller));
+        }
         if error.status() == Some(StatusCode::UNPROCESSABLE_ENTITY) {
             return self.release(batch, Some(DropReason::Rejected));
         }
