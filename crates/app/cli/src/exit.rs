@@ -88,7 +88,8 @@ impl From<AdminError> for CliError {
         let text = error.to_string();
         match error {
             AdminError::Refused {
-                code: ErrorCode::InvalidAccount | ErrorCode::InvalidPassword,
+                code:
+                    ErrorCode::InvalidAccount | ErrorCode::InvalidPassword | ErrorCode::InvalidValue,
                 ..
             } => Self::Refused(text),
             AdminError::Refused { field: Some(_), .. } => Self::Usage(text),

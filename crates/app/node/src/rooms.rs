@@ -66,7 +66,7 @@ impl UserRoomFinder for StoredRooms {
 }
 
 fn address(field: &str, text: &str) -> Result<BareJid, AdminError> {
-    BareJid::parse(text).map_err(|error| AdminError::invalid(field, error))
+    BareJid::parse(text).map_err(|error| AdminError::invalid_value(field, error))
 }
 
 fn to_room_error(error: RoomAdminError) -> AdminError {
@@ -142,7 +142,7 @@ impl rookery_admin::RoomControl for RoomAdmin {
     ) -> Result<(), AdminError> {
         let (room, owner) = (address("jid", room)?, address("owner", owner)?);
         if room.local().is_none() {
-            return Err(AdminError::invalid(
+            return Err(AdminError::invalid_value(
                 "jid",
                 "needs the room's name before an @",
             ));
@@ -162,7 +162,7 @@ impl rookery_admin::RoomControl for RoomAdmin {
         let (room, user) = (address("jid", room)?, address("user", user)?);
         let named = rookery_muc::Affiliation::from_name(affiliation);
         let unknown = || {
-            AdminError::invalid(
+            AdminError::invalid_value(
                 "affiliation",
                 "must be owner, admin, member, outcast or none",
             )
@@ -218,7 +218,7 @@ impl rookery_admin::RoomControl for RoomAdmin {
             .configure_room(room, &form)
             .await
             .map_err(|error| match error {
-                RoomAdminError::Refused(_) => AdminError::invalid("options", error),
+                RoomAdminError::Refused(_) => AdminError::invalid_value("options", error),
                 other => to_room_error(other),
             })
     }

@@ -19,6 +19,8 @@ pub enum ErrorCode {
     InvalidAccount,
     /// The password cannot be used.
     InvalidPassword,
+    /// The host, room, affiliation or room option in `field` is not valid.
+    InvalidValue,
     /// The token is missing, unknown, revoked or expired.
     Unauthenticated,
     /// The token lacks the role or the host.
@@ -163,7 +165,10 @@ impl ErrorCode {
     /// The HTTP status code.
     pub fn status(self) -> u16 {
         match self {
-            Self::InvalidField | Self::InvalidAccount | Self::InvalidPassword => 400,
+            Self::InvalidField
+            | Self::InvalidAccount
+            | Self::InvalidPassword
+            | Self::InvalidValue => 400,
             Self::Unauthenticated => 401,
             Self::Forbidden => 403,
             Self::UnknownOperation => 404,
@@ -186,6 +191,11 @@ impl AdminError {
     /// A request with a missing or invalid field.
     pub fn invalid(field: &str, problem: impl std::fmt::Display) -> Self {
         ErrorCode::InvalidField.refuse_field(field, format!("{field}: {problem}"))
+    }
+
+    /// Like [`Self::invalid`], for a value that commands report as refused, not as a usage error.
+    pub fn invalid_value(field: &str, problem: impl std::fmt::Display) -> Self {
+        ErrorCode::InvalidValue.refuse_field(field, format!("{field}: {problem}"))
     }
 
     /// A failure that a retry may overcome.

@@ -215,7 +215,8 @@ impl AdminServices {
 
     /// Normalises the name of a served host.
     pub(crate) fn host(&self, name: &str) -> AdminResult<BareJid> {
-        let host = BareJid::parse(name).map_err(|error| AdminError::invalid("host", error))?;
+        let host =
+            BareJid::parse(name).map_err(|error| AdminError::invalid_value("host", error))?;
         let host = Some(host).filter(|it| self.is_host(it.as_str()));
         host.ok_or_else(|| AccountError::UnknownHost(name.to_owned()).into())
     }

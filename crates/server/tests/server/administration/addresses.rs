@@ -3,7 +3,7 @@
 use rookery_testkit::Server;
 use serde_json::{Map, Value, json};
 
-use super::fixture::{online, options, request, run};
+use super::fixture::{online, options, request, run, try_run};
 use super::grants::ask;
 
 const ADDRESSES: [(&str, &str); 9] = [
@@ -168,6 +168,12 @@ async fn an_operation_refuses_other_kinds_of_address_and_changes_nothing() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    for line in [
+        "room affiliations hall@conference.localhost bob@localhost king",
+        "room show @",
+    ] {
+        assert_eq!(try_run(&server, line).0, 3, "{line}");
+    }
     assert_eq!(state(), before);
     alice.ping("localhost").await.unwrap();
 }
