@@ -42,8 +42,8 @@ pub(crate) enum PubsubDomainAction {
     Answer(Result<(Option<Element>, Vec<PubsubNotification>), StanzaError>),
     Read(Box<PubsubItemQuery>),
     Change(Box<PubsubNodeChange>),
-    /// Erase the items, affiliations and subscriptions of these deleted accounts.
-    RemoveAccounts(Vec<BareJid>),
+    /// Erase the items, affiliations and subscriptions of these deleted accounts, each up to a time.
+    RemoveAccounts(Vec<(BareJid, u64)>),
 }
 
 /// The result of a store operation for a pubsub request.
@@ -164,7 +164,7 @@ impl LoadedPubsubDomain {
         decide(service, &requester)
     }
 
-    fn remove_accounts(&self, accounts: Vec<BareJid>) -> StoreFuture<PubsubStoreResult> {
+    fn remove_accounts(&self, accounts: Vec<(BareJid, u64)>) -> StoreFuture<PubsubStoreResult> {
         let mut erasure = AccountErasure {
             shared: Arc::clone(&self.shared),
             handle: self.handle.clone(),
@@ -172,8 +172,8 @@ impl LoadedPubsubDomain {
             notices: Vec::new(),
         };
         Box::pin(async move {
-            for account in &accounts {
-                erasure.erase(account).await?;
+            for (account, until) in &accounts {
+                erasure.erase(account, *until).await?;
             }
             Ok(PubsubStoreResult::AccountsRemoved(erasure))
         })
@@ -227,9 +227,12 @@ impl ServiceStateMachine for LoadedPubsubDomain {
                 count: 0,
             };
             // Erase the accounts that were deleted while this domain was not loaded.
-            let removed = removed
-                .iter()
-                .filter_map(|it| BareJid::parse(&it.name).ok());
+            let removed = removed.iter().filter_map(|it| {
+                Some((
+                    BareJid::parse(&it.name).ok()?,
+                    removal::erases_until(&it.value),
+                ))
+            });
             let removed: Vec<_> = removed.collect();
             let steps =
                 (!removed.is_empty()).then_some(PubsubDomainAction::RemoveAccounts(removed));
@@ -245,7 +248,7 @@ impl ServiceStateMachine for LoadedPubsubDomain {
         if let Some(account) = removed_account(&arrived.stanza, from)
             && self.shared.hosts.contains(account.domain())
         {
-            return PubsubDomainAction::RemoveAccounts(vec![account]);
+            return PubsubDomainAction::RemoveAccounts(vec![(account, u64::MAX)]);
         }
         match self.evaluate_stanza(&arrived.stanza, from) {
             Ok(PubsubAction::Answer(payload)) => {

@@ -23,7 +23,7 @@ pub(crate) struct AccountErasure {
 impl AccountErasure {
     /// Erases an account node by node. Its removal record goes last, so an interrupted erasure continues when the
     /// domain is next loaded.
-    pub(crate) async fn erase(&mut self, account: &BareJid) -> Result<(), StoreError> {
+    pub(crate) async fn erase(&mut self, account: &BareJid, until: u64) -> Result<(), StoreError> {
         let (running, address) = (self.shared.running()?, self.handle.entity());
         let (now, limits) = (self.shared.clock.unix_millis(), self.shared.limits());
         for (_, name) in nodes_of(&*running.store, &[address.to_string()], account).await? {
@@ -38,7 +38,7 @@ impl AccountErasure {
                 id_prefix: &id_prefix,
             };
             let Some(change) = service
-                .erase_account(&name, account, &running.records)
+                .erase_account(&name, account, until, &running.records)
                 .await?
             else {
                 continue;

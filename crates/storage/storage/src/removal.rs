@@ -20,6 +20,21 @@ pub trait RemovedAccountCleanup: Send + Sync {
 /// the record.
 pub const REMOVED_CONTACT_KIND: &str = "removed_contact";
 
+/// How long after its removal record an account's data may be dated, for the deletion's duration and clock skew.
+const DELETION_MARGIN_MILLIS: u64 = 60_000;
+
+/// The value of a removal record that is written at `now`, in Unix milliseconds.
+pub fn record_value(now: u64) -> Vec<u8> {
+    now.to_be_bytes().to_vec()
+}
+
+/// The time up to which a removal record erases data. The record may be read much later, when the name is in use again.
+/// The records of release 0.1.0 have no time.
+pub fn erases_until(value: &[u8]) -> u64 {
+    let written = value.try_into().map_or(u64::MAX, u64::from_be_bytes);
+    written.saturating_add(DELETION_MARGIN_MILLIS)
+}
+
 /// Builds the search term for finding references to `account` in the records of other accounts and
 /// rooms.
 pub fn account_search_term(account: &BareJid) -> SearchTerm {

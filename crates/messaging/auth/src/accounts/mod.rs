@@ -307,7 +307,7 @@ impl AccountManager {
             writes: vec![AccountRecordWrite::Put {
                 kind: removal::REMOVED_CONTACT_KIND,
                 name: account.to_string(),
-                value: Vec::new(),
+                value: removal::record_value(self.clock.unix_millis()),
                 terms: vec![removal::account_search_term(account)],
             }],
             limit: u64::MAX,

@@ -115,8 +115,8 @@ pub struct Room {
     /// The time at which a user created the room by joining it, in unix milliseconds; 0 if unknown.
     /// Distinguishes the room from an earlier one of the same name.
     pub(crate) created: u64,
-    /// The names of the stored removal records that are still to be applied.
-    removal_records: Vec<String>,
+    /// The stored removal records that are still to be applied.
+    removal_records: Vec<rookery_storage::AccountRecord>,
     rate_limiter: message::MessageRateLimiter,
     /// The room's delivery progress record: up to when its stanzas were delivered, and which node
     /// hosts the room. It may not have been written to the store yet.

@@ -207,7 +207,7 @@ impl Room {
                 RoomDeliveryProgressRecord::KIND => {
                     room.checkpoint = RoomDeliveryProgressRecord::from_record(&datum.value)?;
                 }
-                removal::REMOVED_CONTACT_KIND => room.removal_records.push(datum.name.clone()),
+                removal::REMOVED_CONTACT_KIND => room.removal_records.push(datum.clone()),
                 _ => {}
             }
         }

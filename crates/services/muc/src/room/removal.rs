@@ -1,7 +1,7 @@
 //! Removes deleted accounts from a room, so that a new account with the same JID inherits no privileges or messages.
 
 use rookery_stanza::{BareJid, ns as names};
-use rookery_storage::{AccountRecordWrite, removal};
+use rookery_storage::{AccountRecord, AccountRecordWrite, removal};
 
 use super::affiliations::AffiliationEntry;
 use super::record::AUTHOR_KIND;
@@ -44,12 +44,13 @@ impl Room {
     /// is the time of the newest archived message.
     pub(crate) fn remove_deleted_accounts(&mut self, newest: u64) -> RoomInputOutcome {
         let mut step = RoomInputOutcome::default();
-        for name in std::mem::take(&mut self.removal_records) {
+        for AccountRecord { name, value, .. } in std::mem::take(&mut self.removal_records) {
             if let Some((account, until)) = name.split_once('/') {
                 let until = until.parse().unwrap_or_default();
                 self.erase_deleted(&BareJid::from_prepared(account), until, &mut step);
             } else {
-                self.remove_account(&BareJid::from_prepared(&name), newest, &mut step);
+                let until = newest.min(removal::erases_until(&value));
+                self.remove_account(&BareJid::from_prepared(&name), until, &mut step);
             }
         }
         step
@@ -104,10 +105,24 @@ impl Room {
 mod tests {
     use std::sync::Arc;
 
-    use rookery_storage::AccountRecord;
-
     use super::super::tests::open_room;
     use super::*;
+
+    #[test]
+    fn a_removal_record_that_is_read_late_spares_newer_messages() {
+        let fixture = open_room("");
+        let record = AccountRecord {
+            kind: removal::REMOVED_CONTACT_KIND.to_owned(),
+            name: "gone@users.example".to_owned(),
+            value: removal::record_value(500),
+        };
+        let config = Arc::clone(&fixture.room().shared_config);
+        let mut room = Room::load(fixture.room().jid.clone(), config, &[record]).unwrap();
+        let step = room.remove_deleted_accounts(9_000_000);
+        assert!(
+            matches!(step.effects.last(), Some(RoomEffect::EraseDeleted(it)) if it.until == 60_500)
+        );
+    }
 
     #[test]
     fn an_interrupted_erasure_resumes_with_its_time_and_removes_nothing_else() {

@@ -13,7 +13,7 @@ use crate::{EVENT, store};
 
 impl PubsubRequestProcessor<'_> {
     /// Builds the change that removes an account's items, affiliation and subscriptions from a node; `None` if there is
-    /// no such node.
+    /// no such node. Nodes and items from after `until` belong to a later account of that name.
     ///
     /// The account's own node is deleted (XEP-0060 §8.4), unless it has another owner or publisher, or their items.
     ///
@@ -23,17 +23,20 @@ impl PubsubRequestProcessor<'_> {
         &self,
         name: &str,
         account: &BareJid,
+        until: u64,
         records: &QuotaLimitedRecordStore,
     ) -> Result<Option<PubsubNodeChange>, StoreError> {
-        let Some(before) = self.nodes.get(name) else {
+        let Some(before) = self.nodes.get(name).filter(|it| it.created <= until) else {
             return Ok(None);
         };
         let entries = store::index(records, self.address, name).await?.entries;
-        let (own, others): (Vec<_>, Vec<_>) =
-            entries.into_iter().partition(|it| it.publisher == *account);
+        let (own, others): (Vec<_>, Vec<_>) = entries
+            .into_iter()
+            .partition(|it| it.publisher == *account && it.published <= until);
         let mut node = PubsubNode::clone(before);
         node.remove_account(account);
-        node.last.take_if(|it| it.publisher == *account);
+        node.last
+            .take_if(|it| it.publisher == *account && it.published <= until);
         if node.creator == *account {
             node.creator = self.address.clone();
         }
