@@ -51,7 +51,12 @@ impl AccountManager {
         let (new, now) = (self.hash(password).await?, self.clock.unix_millis());
         // Until the version changes, a session with the old password could otherwise overwrite the new one.
         let lock = StatusChange::PasswordLock(now + PASSWORD_LOCK_MILLIS);
-        if !lock.write(&*self.store, account.clone()).await? {
+        // A first revocation ends the present grants even if the last write fails.
+        let first = vec![
+            lock.into_write(),
+            put(KIND, REVOCATION, &new_revocation(now)?),
+        ];
+        if !write_records(&*self.store, account.clone(), first).await? {
             return Ok(false);
         }
         let is_set = match expected {
@@ -89,7 +94,7 @@ impl AccountManager {
                 .map_or(it.resource == session.resource, |it| Some(it) == client);
             is_own && access.is_current(it.credential_version, it.client_id())
         });
-        let revocation = new_revocation(now)?;
+        let (revocation, salt) = (new_revocation(now)?, new.salt().to_vec());
         if status.password_lock.is_some()
             || !access.allows(Some(session.credential_version), client, now)
             || !self.store.replace_credentials(account, old, new).await?
@@ -102,6 +107,11 @@ impl AccountManager {
             put(PushRegistration::KIND, &name, &it)
         });
         self.revoke(account, revocation, renewed.collect()).await?;
+        // A reset between the two writes must win.
+        let stored = self.store.credentials(account).await?;
+        if stored.is_none_or(|it| it.salt() != salt) {
+            return self.log_out(account).await.map(|()| None);
+        }
         self.hooks()
             .report(HookEvent::PasswordChanged(account.clone()));
         Ok(Some(access.version(client)))

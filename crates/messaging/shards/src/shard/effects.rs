@@ -209,7 +209,7 @@ impl WorkerLocalAccounts {
         None
     }
 
-    fn mark_stale(&mut self, account: &BareJid) {
+    pub(super) fn mark_stale(&mut self, account: &BareJid) {
         if let Some(slot) = self.slots.of(account) {
             slot.home.scheduler.is_stale = true;
         }

@@ -6,7 +6,7 @@ use rookery_accounts::{
     FinishedAccountStoreJob, InputSourceAndPermit, QueuedInput,
 };
 use rookery_delivery::{ExceededLimit, FlowControlPermit};
-use rookery_stanza::{BareJid, Condition, StanzaType};
+use rookery_stanza::{BareJid, Condition, PresenceType, StanzaType};
 
 use super::message::{AccountStoreJobResult, StoreJobsFinished};
 use super::slot::LoadedAccount;
@@ -363,7 +363,16 @@ impl WorkerLocalAccounts {
                 let returned = AccountEffect::Return(session.id, stanza, Box::new(error()));
                 self.perform(&account, returned, permit);
             }
-            AccountInput::Received(stanza, _) => self.dispatcher.bounce(&stanza, &error(), permit),
+            AccountInput::Received(stanza, _) => {
+                // A host's notice of a revocation or deletion must take effect even so. The store has the change.
+                let is_notice = stanza.kind == StanzaType::Presence(PresenceType::Unsubscribed)
+                    && (stanza.from.as_ref())
+                        .is_some_and(|it| self.env.hosts.get(it.as_str()).is_some());
+                if let Some(to) = stanza.to.as_ref().filter(|_| is_notice) {
+                    self.mark_stale(&to.bare());
+                }
+                self.dispatcher.bounce(&stanza, &error(), permit);
+            }
             AccountInput::Bind(bind) => {
                 self.bound(None, bind.session, Err(Box::new(error())), permit);
             }

@@ -217,11 +217,15 @@ impl Visit<'_> {
             return Err(Refusal::InvalidLink);
         }
         let submit = async {
-            accounts
+            let result = accounts
                 .finish_password_reset(reset, self.password()?)
-                .await?;
+                .await;
+            // After a store error the password may be new, and the link used up.
+            if matches!(result, Ok(()) | Err(AccountError::Store(_))) {
+                self.services.end_sessions(account).await;
+            }
+            result?;
             tracing::info!(%account, peer = %self.request.from, "password reset through a link");
-            self.services.end_sessions(account).await;
             Ok(pages::done("Your password is changed", account))
         };
         self.form(
