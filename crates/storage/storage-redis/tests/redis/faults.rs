@@ -48,7 +48,8 @@ fn metric(fixture: &RedisFixture, name: &str) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "cluster tier"]
 async fn killing_redis_during_appends_loses_and_duplicates_nothing() {
-    let server = RedisProcess::durable(&[]);
+    // With `everysec`, Redis replies before it writes its file while a sync is running, so a kill may lose that write.
+    let server = RedisProcess::durable(&["--appendfsync", "always"]);
     let config = RedisConfig {
         urls: vec![server.url()],
         durability: RedisDurability::Reply,
