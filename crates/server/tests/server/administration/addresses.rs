@@ -169,7 +169,7 @@ async fn an_operation_refuses_other_kinds_of_address_and_changes_nothing() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     for line in [
-        "room affiliations hall@conference.localhost bob@localhost king",
+        "room configure hall@conference.localhost whois=king",
         "room show @",
     ] {
         assert_eq!(try_run(&server, line).0, 3, "{line}");
