@@ -132,7 +132,9 @@ async fn rsm_value(alice: &mut Client, most: u8, what: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_online_backup_restores_all_data_acknowledged_before_it() {
-    let mut server = server("").await;
+    // Alice sends for as long as the backups take, which must not end in the quota of offline messages.
+    let mut server =
+        server("[router]\noffline_messages = 100000\noffline_bytes = 100000000\n").await;
     let backup = server.directory().join("backup");
     let file = backup.to_str().unwrap();
     let mut alice = server.log_in("alice", "phone").await.unwrap();
