@@ -107,7 +107,7 @@ impl WebhooksConfigError {
         self.key
     }
 
-    /// What is wrong with the setting.
+    /// The reason why the setting is invalid.
     pub fn problem(&self) -> &str {
         &self.problem
     }

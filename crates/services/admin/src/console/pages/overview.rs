@@ -48,7 +48,7 @@ const CHARTS: [Chart; 6] = [
     },
 ];
 
-/// What is known about a node now.
+/// The current state and load of a node.
 struct NodeRow<'a> {
     id: u64,
     state: State,
