@@ -6,7 +6,7 @@ use rookery_storage::record::VersionedRecord;
 use rookery_storage::{AccountDataStore, StoreError};
 
 use crate::accounts::AccountManager;
-use crate::host_records::{HostRecords, record, removal};
+use crate::host_records::{HostRecords, removal};
 use crate::links::{MAX_INVITATIONS, hash};
 use crate::status::write_records;
 
@@ -44,8 +44,8 @@ pub struct StoredInvitation {
     pub credential_version: Option<u64>,
 }
 
-record!(PushRegistration, "push service");
-record!(StoredInvitation, "invitation");
+rookery_storage::protobuf_record!(PushRegistration, "push service");
+rookery_storage::protobuf_record!(StoredInvitation, "invitation");
 
 impl PushRegistration {
     /// The record kind.

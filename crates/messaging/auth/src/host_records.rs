@@ -20,27 +20,6 @@ const MESSAGE: &str = "host.message";
 /// No name is reserved once the host's records have this size, which is about 700,000 names.
 const MAX_BYTES: u64 = 16 << 20;
 
-/// Implements [`VersionedRecord`] for a protobuf message.
-macro_rules! record {
-    ($type:ty, $name:literal) => {
-        impl VersionedRecord for $type {
-            const NAME: &'static str = $name;
-            const VERSION: u32 = 1;
-
-            fn encode_body(&self) -> Vec<u8> {
-                self.encode_to_vec()
-            }
-
-            fn decode_body(
-                body: &[u8],
-            ) -> Result<Self, rookery_storage::record::RecordDecodeError> {
-                Ok(Self::decode(body)?)
-            }
-        }
-    };
-}
-pub(crate) use record;
-
 /// Reads and writes the records of one host.
 #[derive(Debug)]
 pub struct HostRecords<'a> {
@@ -82,8 +61,8 @@ pub struct HostMessage {
     pub subject: Option<String>,
 }
 
-record!(NameReservation, "reserved name");
-record!(HostMessage, "message of a host");
+rookery_storage::protobuf_record!(NameReservation, "reserved name");
+rookery_storage::protobuf_record!(HostMessage, "message of a host");
 
 impl AccountManager {
     /// The records of `host`, which is a normalised domain.

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::account_error::AccountError;
 use crate::accounts::AccountManager;
-use crate::host_records::{HostRecords, NameReservation, RESERVED_NAME, put, record, removal};
+use crate::host_records::{HostRecords, NameReservation, RESERVED_NAME, put, removal};
 
 /// The kind of a host's invitations. A record is named after the hash of its token.
 const INVITATION: &str = "host.invitation";
@@ -55,8 +55,8 @@ struct PasswordResetRecord {
     is_privileged: bool,
 }
 
-record!(AccountInvitation, "invitation of a host");
-record!(PasswordResetRecord, "password reset");
+rookery_storage::protobuf_record!(AccountInvitation, "invitation of a host");
+rookery_storage::protobuf_record!(PasswordResetRecord, "password reset");
 
 impl HostRecords<'_> {
     /// Stores an invitation, and returns it with its token. An invitation for `account` reserves that name until it

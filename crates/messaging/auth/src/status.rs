@@ -9,7 +9,7 @@ use rookery_storage::{
     WriteFencingToken,
 };
 
-use crate::host_records::{HostMessageKind, put, record, removal};
+use crate::host_records::{HostMessageKind, put, removal};
 
 const CREATED: &str = "created";
 const LAST_LOGIN: &str = "last_login";
@@ -154,4 +154,4 @@ impl crate::AccountManager {
     }
 }
 
-record!(TimeRecord, "account status");
+rookery_storage::protobuf_record!(TimeRecord, "account status");

@@ -7,7 +7,7 @@
 use prost::Message;
 use rookery_stanza::{BareJid, ClientId};
 
-use crate::record::{RecordDecodeError, VersionedRecord};
+use crate::record::VersionedRecord;
 use crate::{AccountDataStore, AccountRecord, StoreError};
 
 /// The record kind. Each fact has a record of its own, so that concurrent changes do not overwrite each other.
@@ -113,31 +113,8 @@ impl AccountAccess {
     }
 }
 
-impl VersionedRecord for Revocation {
-    const NAME: &'static str = "revocation";
-    const VERSION: u32 = 1;
-
-    fn encode_body(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
-
-    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
-        Ok(Self::decode(body)?)
-    }
-}
-
-impl VersionedRecord for AccountBan {
-    const NAME: &'static str = "ban";
-    const VERSION: u32 = 1;
-
-    fn encode_body(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
-
-    fn decode_body(body: &[u8]) -> Result<Self, RecordDecodeError> {
-        Ok(Self::decode(body)?)
-    }
-}
+crate::protobuf_record!(Revocation, "revocation");
+crate::protobuf_record!(AccountBan, "ban");
 
 #[cfg(test)]
 mod tests {

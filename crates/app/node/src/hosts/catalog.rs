@@ -302,26 +302,5 @@ fn set(kind: &'static str, name: &str, value: Option<Vec<u8>>) -> AccountRecordW
     }
 }
 
-/// Implements `VersionedRecord` for a protobuf message.
-macro_rules! record {
-    ($type:ty, $name:literal) => {
-        impl rookery_storage::record::VersionedRecord for $type {
-            const NAME: &'static str = $name;
-            const VERSION: u32 = 1;
-
-            fn encode_body(&self) -> Vec<u8> {
-                self.encode_to_vec()
-            }
-
-            fn decode_body(
-                body: &[u8],
-            ) -> Result<Self, rookery_storage::record::RecordDecodeError> {
-                Ok(Self::decode(body)?)
-            }
-        }
-    };
-}
-pub(super) use record;
-
-record!(HostOptionProto, "host option");
-record!(HostCertificateProto, "host certificate");
+rookery_storage::protobuf_record!(HostOptionProto, "host option");
+rookery_storage::protobuf_record!(HostCertificateProto, "host certificate");

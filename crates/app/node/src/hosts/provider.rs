@@ -14,8 +14,6 @@ use rookery_storage::StoreError;
 use rookery_storage::record::VersionedRecord as _;
 use rookery_webhooks::HostWebhook;
 
-use super::catalog::record;
-
 /// The first character of all names, which no domain has.
 pub(super) const PREFIX: char = '@';
 /// Named `@policy/HOST/FIELD`. A flag is set if its record exists.
@@ -80,9 +78,9 @@ struct TokenProto {
     created_by: String,
 }
 
-record!(QuotaProto, "host quota");
-record!(WebhookProto, "host webhook");
-record!(TokenProto, "token");
+rookery_storage::protobuf_record!(QuotaProto, "host quota");
+rookery_storage::protobuf_record!(WebhookProto, "host webhook");
+rookery_storage::protobuf_record!(TokenProto, "token");
 
 impl ProviderSettings {
     /// Leaves out a damaged record, so that it does not keep the others from applying.

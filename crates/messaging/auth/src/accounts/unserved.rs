@@ -5,13 +5,12 @@
 
 use prost::Message;
 use rookery_stanza::BareJid;
-use rookery_storage::record::VersionedRecord;
 use rookery_storage::removal::REMOVED_CONTACT_KIND;
 use rookery_storage::{AccountRecordWrite, StoreError, kinds};
 
 use super::AccountManager;
 use crate::account_error::AccountError;
-use crate::host_records::{HostRecords, put, record};
+use crate::host_records::{HostRecords, put};
 
 /// A deleted account to which other accounts, rooms or services may still refer.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -23,7 +22,7 @@ pub struct DeferredRemoval {
     contacts: Vec<String>,
 }
 
-record!(DeferredRemoval, "deferred removal");
+rookery_storage::protobuf_record!(DeferredRemoval, "deferred removal");
 
 impl DeferredRemoval {
     /// The deleted account.

@@ -42,6 +42,25 @@ pub trait VersionedRecord: Sized {
     }
 }
 
+/// Implements version 1 of `VersionedRecord` for a protobuf message. `prost::Message` must be in scope.
+#[macro_export]
+macro_rules! protobuf_record {
+    ($type:ty, $name:literal) => {
+        impl $crate::record::VersionedRecord for $type {
+            const NAME: &'static str = $name;
+            const VERSION: u32 = 1;
+
+            fn encode_body(&self) -> Vec<u8> {
+                self.encode_to_vec()
+            }
+
+            fn decode_body(body: &[u8]) -> Result<Self, $crate::record::RecordDecodeError> {
+                Ok(Self::decode(body)?)
+            }
+        }
+    };
+}
+
 /// Why a record cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordDecodeError {
