@@ -20,14 +20,25 @@ impl<'a> HeaderValue<'a> {
         }
     }
 
-    /// Whether the value is `expected`, ignoring case.
+    /// Whether the value is `expected`, ignoring case and the whitespace around a slash (RFC 3261 §25.1).
     pub fn is(&self, expected: &str) -> bool {
-        self.value.eq_ignore_ascii_case(expected)
+        match (self.value.split_once('/'), expected.split_once('/')) {
+            (Some((kind, subtype)), Some(expected)) => {
+                kind.trim_end().eq_ignore_ascii_case(expected.0)
+                    && subtype.trim_start().eq_ignore_ascii_case(expected.1)
+            }
+            _ => self.value.eq_ignore_ascii_case(expected),
+        }
+    }
+
+    /// The parameters as they were written, such as `tag=1` or `rport`.
+    pub fn parameters(&self) -> impl Iterator<Item = &'a str> {
+        split(self.parameters, ';')
     }
 
     /// The value of a parameter, without quotes.
     pub fn parameter(&self, name: &str) -> Option<&'a str> {
-        let mut parameters = split(self.parameters, ';').filter_map(|it| it.split_once('='));
+        let mut parameters = self.parameters().filter_map(|it| it.split_once('='));
         let (_, value) = parameters.find(|(it, _)| it.trim().eq_ignore_ascii_case(name))?;
         Some(value.trim().trim_matches('"'))
     }

@@ -6,6 +6,7 @@
 //! * Signed and encrypted objects: [`unwrap_secured`] and [`wrap_secured`] (RFC 3923 §8).
 
 mod address;
+mod charset;
 mod error;
 mod header;
 mod jid_escaping;
@@ -19,6 +20,7 @@ mod text;
 mod tuple;
 
 pub use address::{UriScheme, jid_to_uri, uri_to_jid};
+pub use charset::decode_utf8_or_latin1;
 pub use error::SipMappingError;
 pub use header::{HeaderValue, split_list};
 pub use mime::MimeEntity;

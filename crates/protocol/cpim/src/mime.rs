@@ -1,9 +1,11 @@
 //! MIME entities (RFC 2045): content headers, an empty line, and the content.
 
+use std::borrow::Cow;
+
 use data_encoding::BASE64_MIME;
 use rookery_xml::is_xml_text;
 
-use crate::{HeaderValue, SipMappingError};
+use crate::{HeaderValue, SipMappingError, decode_utf8_or_latin1};
 
 const CONTENT_TYPE: &str = "Content-Type";
 const TRANSFER_ENCODING: &str = "Content-Transfer-Encoding";
@@ -75,7 +77,7 @@ impl MimeEntity {
     pub fn parse(bytes: &[u8]) -> Result<Self, SipMappingError> {
         let (lines, content) = split_header_lines(bytes)?;
         let mut headers: Vec<(&str, String)> = Vec::new();
-        for line in lines {
+        for line in &lines {
             match (headers.last_mut(), line.split_once(':')) {
                 (Some((_, value)), _) if line.starts_with([' ', '\t']) => {
                     value.extend([" ", line.trim()]);
@@ -113,6 +115,30 @@ impl MimeEntity {
     pub fn content_type(&self) -> HeaderValue<'_> {
         let default = || HeaderValue::parse("text/plain");
         self.header(CONTENT_TYPE).unwrap_or_else(default)
+    }
+
+    /// The parts of a multipart entity (RFC 2046 §5.1.1). `None` if it has no boundary, or is malformed.
+    pub fn parts(&self) -> Option<Vec<Self>> {
+        let delimiter = format!("--{}", self.content_type().parameter("boundary")?);
+        let (mut parts, mut current) = (Vec::new(), None::<Vec<u8>>);
+        for line in self.content.split_inclusive(|byte| *byte == b'\n') {
+            let suffix = line.trim_ascii_end().strip_prefix(delimiter.as_bytes());
+            if let Some(suffix @ (b"" | b"--")) = suffix {
+                if let Some(bytes) = current.replace(Vec::new()) {
+                    let mut part = Self::parse(&bytes).ok()?;
+                    // The last line break belongs to the delimiter.
+                    part.content.pop();
+                    part.content.pop_if(|byte| *byte == b'\r');
+                    parts.push(part);
+                }
+                if !suffix.is_empty() {
+                    return Some(parts);
+                }
+            } else if let Some(bytes) = &mut current {
+                bytes.extend_from_slice(line);
+            }
+        }
+        None
     }
 
     /// Whether the content has a transfer encoding, such as Base64, that must be decoded.
@@ -157,18 +183,18 @@ impl MimeEntity {
 }
 
 /// Splits `bytes` at the first empty line, into the lines before it and the bytes after it.
-pub(crate) fn split_header_lines(bytes: &[u8]) -> Result<(Vec<&str>, &[u8]), SipMappingError> {
+pub(crate) fn split_header_lines(
+    bytes: &[u8],
+) -> Result<(Vec<Cow<'_, str>>, &[u8]), SipMappingError> {
     let (mut lines, mut rest) = (Vec::new(), bytes);
     loop {
         let split = memchr::memchr(b'\n', rest).and_then(|at| rest.split_at_checked(at + 1));
         let (line, after) =
             split.ok_or(SipMappingError::Malformed("no empty line ends the headers"))?;
-        let line = str::from_utf8(line)
-            .map_err(|_| SipMappingError::Malformed("a header is not UTF-8"))?;
-        match line.trim_end_matches(['\r', '\n']) {
-            "" => return Ok((lines, after)),
-            line => lines.push(line),
-        }
+        let Some(last) = line.iter().rposition(|byte| !b"\r\n".contains(byte)) else {
+            return Ok((lines, after));
+        };
+        lines.extend(line.get(..=last).map(decode_utf8_or_latin1));
         rest = after;
     }
 }

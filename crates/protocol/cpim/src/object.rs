@@ -70,6 +70,14 @@ impl CpimObject {
     /// # Errors
     /// The content is not plain text, an address has no JID, or the object requires an extension.
     pub fn to_message(&self) -> Result<Stanza, SipMappingError> {
+        self.to_message_between(uri_to_jid(&self.from)?, uri_to_jid(&self.to)?)
+    }
+
+    /// Converts the object to a message stanza with these addresses, and ignores its own.
+    ///
+    /// # Errors
+    /// The content is not plain text, or the object requires an extension.
+    pub fn to_message_between(&self, from: Jid, to: Jid) -> Result<Stanza, SipMappingError> {
         if self.has_require_header {
             return Err(SipMappingError::RequiredExtension);
         }
@@ -77,8 +85,8 @@ impl CpimObject {
         let subjects = self.subjects.iter().map(|it| it.to_element("subject"));
         let children: Vec<_> = subjects.chain([body]).collect();
         let message = Stanza::message(MessageType::Normal)
-            .with_from(uri_to_jid(&self.from)?)
-            .with_to(uri_to_jid(&self.to)?);
+            .with_from(from)
+            .with_to(to);
         Ok(self.with_content_id(message.with_payloads(&children)))
     }
 

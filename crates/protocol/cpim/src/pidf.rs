@@ -6,8 +6,9 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rookery_stanza::jid::enforce_resourcepart;
 use rookery_stanza::{BareJid, ns};
-use rookery_xml::{Element, escape_attribute, escape_text};
+use rookery_xml::{Element, escape_attribute, escape_text, is_xml_text};
 
+use crate::charset::decode_xml;
 use crate::{
     Availability, LocalisedText, MimeEntity, PresenceTuple, SipMappingError, UriScheme, jid_to_uri,
 };
@@ -134,17 +135,25 @@ fn tuple_id(resource: &str) -> String {
 /// without a resource (§6.3.2). If such a document has a `<note/>`, it yields no tuple (§5.2.11).
 ///
 /// # Errors
-/// The entity is not a well-formed PIDF document in UTF-8.
+/// The entity is not a well-formed PIDF document in a known charset.
 pub fn parse_pidf(entity: &MimeEntity) -> Result<Vec<PresenceTuple>, SipMappingError> {
     let malformed = SipMappingError::Malformed("the body is not a PIDF document");
-    let text = without_comments(entity.text(PIDF)?).ok_or(malformed)?;
+    let content_type = entity.content_type();
+    if !content_type.is(PIDF) || entity.is_encoded() {
+        return Err(SipMappingError::ContentType);
+    }
+    let text = decode_xml(&entity.content, content_type.parameter("charset"))?;
+    // Some SIP clients send the terminator of a C string.
+    let text = without_comments(text.trim_end_matches('\0'));
+    let text = text.filter(|it| is_xml_text(it)).ok_or(malformed)?;
     let root = Element::parse_str(text.trim_start_matches('\u{feff}').trim()).ok();
     let root = root
         .filter(|it| it.is("presence", NAMESPACE))
         .ok_or(malformed)?;
+    let user = parse_persons(&root);
     let mut tuples: Vec<PresenceTuple> = Vec::new();
     for element in root.children().filter(|it| it.is("tuple", NAMESPACE)) {
-        let tuple = parse_tuple(element, &root)?;
+        let tuple = parse_tuple(element, &user)?;
         if tuples.iter().all(|it| it.resource != tuple.resource) {
             tuples.push(tuple);
         }
@@ -155,27 +164,35 @@ pub fn parse_pidf(entity: &MimeEntity) -> Result<Vec<PresenceTuple>, SipMappingE
     Ok(tuples)
 }
 
-fn parse_tuple(tuple: &Element, root: &Element) -> Result<PresenceTuple, SipMappingError> {
-    let person = root.child("person", DATA_MODEL);
+/// Reads the activity and the notes that apply to tuples without their own. A presence server that merges the
+/// documents of several devices keeps the `<person/>` of each.
+fn parse_persons(root: &Element) -> PresenceTuple {
+    let persons = root.children().filter(|it| it.is("person", DATA_MODEL));
+    let details: Vec<_> = persons.flat_map(Element::children).collect();
+    let activities = details.iter().filter(|it| it.is("activities", RPID));
+    let availability = activities
+        .flat_map(|it| it.children())
+        .find_map(|it| from_activity(it.name()));
+    let mut notes = LocalisedText::all(details, "note", DATA_MODEL);
+    notes.extend(LocalisedText::all(root.children(), "note", NAMESPACE));
+    PresenceTuple::new(None, availability.unwrap_or(Availability::Available)).with_notes(notes)
+}
+
+fn parse_tuple(tuple: &Element, user: &PresenceTuple) -> Result<PresenceTuple, SipMappingError> {
     let status = tuple.child("status", NAMESPACE);
     let text = |name, namespace| Some(status?.child(name, namespace)?.text());
     // Any `<basic/>` status other than `open` counts as offline. The SIP client baresip sends `?`
     // until its user chooses a status.
     let availability = if text("basic", NAMESPACE).is_some_and(|it| it.trim() == "open") {
         let show = text("show", ns::CLIENT).and_then(|it| Availability::from_show(&it));
-        let activities = person.and_then(|it| it.child("activities", RPID));
-        let mut activities = activities.into_iter().flat_map(Element::children);
         show.or_else(|| from_activity(text("im", IM)?.trim()))
-            .or_else(|| activities.find_map(|it| from_activity(it.name())))
-            .unwrap_or(Availability::Available)
+            .unwrap_or(user.availability)
     } else {
         Availability::Unavailable
     };
     let mut notes = LocalisedText::all(tuple.children(), "note", NAMESPACE);
     if notes.is_empty() {
-        let of_person = person.into_iter().flat_map(Element::children);
-        notes.extend(LocalisedText::all(of_person, "note", DATA_MODEL));
-        notes.extend(LocalisedText::all(root.children(), "note", NAMESPACE));
+        notes.clone_from(&user.notes);
     }
     let contact = tuple.child("contact", NAMESPACE);
     let parsed = PresenceTuple {

@@ -39,10 +39,11 @@ impl LocalisedText {
         named.map(|it| text(it.borrow())).collect()
     }
 
-    /// Picks the text in the stanza's default language, or else the first (RFC 6121 §5.2.3).
+    /// Picks the text in the stanza's default language, or else the first (RFC 6121 §5.2.3). Empty texts come last.
     pub fn preferred(texts: &[Self]) -> Option<&Self> {
-        let default = texts.iter().find(|it| it.language.is_none());
-        default.or(texts.first())
+        texts
+            .iter()
+            .min_by_key(|it| (it.text.is_empty(), it.language.is_some()))
     }
 
     /// Converts the text to a stanza child element called `name`, such as `<body/>`.

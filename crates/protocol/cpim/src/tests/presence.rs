@@ -263,3 +263,51 @@ fn entities_and_other_documents_are_refused() {
         );
     }
 }
+
+#[test]
+fn every_person_is_read() {
+    let person = |children| {
+        format!("<person xmlns='urn:ietf:params:xml:ns:pidf:data-model'>{children}</person>")
+    };
+    let busy = "<activities xmlns='urn:ietf:params:xml:ns:pidf:rpid'><busy/></activities>";
+    let persons = ["", busy, "<note>out</note>"].map(person).concat();
+    assert_eq!(
+        from_tuple(OPEN, &persons),
+        "<show>dnd</show><status>out</status>"
+    );
+}
+
+#[test]
+fn a_document_is_decoded_by_its_mark_charset_or_declaration() {
+    let document = |declared| {
+        format!(
+            "<?xml version='1.0' encoding = \"{declared}\"?><presence xmlns='urn:ietf:params:xml:ns:pidf'>\
+         <tuple id='a'>{OPEN}<note>ü¤</note></tuple></presence>"
+        )
+    };
+    let latin1 = |declared| -> Vec<u8> {
+        document(declared)
+            .chars()
+            .map(|it| it.try_into().unwrap())
+            .collect()
+    };
+    let marked = format!("\u{feff}{}", document("UTF-16"));
+    let utf16 = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    for (content_type, bytes, expected) in [
+        (PIDF, latin1("ISO-8859-1"), Some("ü¤")),
+        (PIDF, latin1("iso-8859-15"), Some("ü€")),
+        (PIDF, document("ISO-8859-1").into(), Some("ü¤")),
+        (PIDF, document("UTF-16").into(), Some("ü¤")),
+        (PIDF, utf16, Some("ü¤")),
+        (PIDF, latin1("UTF-8"), None),
+        (
+            "application/pidf+xml;charset=latin1",
+            latin1("UTF-8"),
+            Some("ü¤"),
+        ),
+        ("application/pidf+xml;charset=x", latin1("latin1"), None),
+    ] {
+        let tuples = parse_pidf(&MimeEntity::new(content_type, bytes)).ok();
+        assert_eq!(tuples.as_ref().map(|it| &*it[0].notes[0].text), expected);
+    }
+}
