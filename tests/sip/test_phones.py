@@ -61,6 +61,15 @@ class TransportTests:
 class Udp(TransportTests, GatewayTest):
     transport = "udp"
 
+    async def test_linphone_sees_one_sender_for_all_resources(self):
+        juliet = await self.new_user()
+        phone = await self.new_phone(Linphone, juliet)
+        for resource in ("Work Laptop", "Büro", "a/b="):
+            session = await self.log_in(juliet.jid, resource=resource)
+            session.send(phone.jid, resource)
+            await phone.receives(resource)
+        self.assertNotIn(";gr=", phone.output())
+
     async def test_message_to_an_unregistered_user_bounces(self):
         juliet = await self.new_user()
         juliet.send(f"nobody@{SIP_DOMAIN}", "hello")

@@ -73,7 +73,7 @@ class Scenarios(GatewayTest):
     async def test_undeliverable_requests_get_error_responses(self):
         juliet = await self.new_user()
         steps = [
-            *(send_message(f"nobody@{XMPP_DOMAIN}", "unknown account", 1), receive_response(403)),
+            *(send_message(f"nobody@{XMPP_DOMAIN}", "unknown account", 1), receive_response(404)),
             *(send_message("juliet@verona.example", "unknown domain", 2), receive_response(404)),
             *(send_message(juliet.jid, "unknown type", 3, "image/png"), receive_response(415)),
         ]

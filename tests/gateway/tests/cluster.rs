@@ -45,7 +45,7 @@ async fn check(client: &mut Client, proxy: &mut ScriptedSipProxy, mark: &str) {
     stanza_with(client, &["<message", mark]).await;
     assert_eq!(
         proxy.ask(&SipText::message("nobody", mark)).await.status(),
-        403
+        404
     );
     client.tell(ROMEO, mark).await.unwrap();
     assert_eq!(proxy.accept("MESSAGE").await.body(), mark);

@@ -13,5 +13,6 @@ mod messages;
 mod pass;
 mod presence;
 mod proxy;
+mod syntax;
 mod transport;
 mod xmpp;

@@ -14,7 +14,7 @@ async fn start(sip: &str, domain: &str) -> (Server, ScriptedSipProxy, Client) {
 
 #[tokio::test]
 async fn a_stanza_becomes_a_message_request_and_its_text_stays_text() {
-    let (_server, mut proxy, mut client) = start("", "").await;
+    let (_server, mut proxy, mut client) = start("send_resource = true", "").await;
     let state = "<composing xmlns='http://jabber.org/protocol/chatstates'/>";
     client
         .send(format!(
@@ -270,7 +270,7 @@ async fn unknown_blocking_and_stranger_refusing_accounts_give_the_same_refusal()
         .ask(&SipText::message("juliet", "hello"))
         .await
         .status();
-    assert_eq!([unknown, stranger, blocked], [403; 3]);
+    assert_eq!([unknown, stranger, blocked], [404; 3]);
 }
 
 #[tokio::test]
@@ -380,4 +380,23 @@ async fn messages_that_a_proxy_sends_without_waiting_stay_in_order() {
         let message = stanza_with(&mut client, &["<message"]).await;
         assert!(message.contains(&format!("number {number}.")), "{message}");
     }
+}
+
+#[tokio::test]
+async fn the_resource_and_empty_bodies_are_not_sent() {
+    let (_server, mut proxy, mut client) = start("", "").await;
+    for children in [
+        "<body/><active xmlns='http://jabber.org/protocol/chatstates'/>",
+        "<body/><body xml:lang='it'>ciao</body>",
+    ] {
+        let message = format!("<message to='{ROMEO}' type='chat'>{children}</message>");
+        client.send(message).await.unwrap();
+    }
+    let request = proxy.accept("MESSAGE").await;
+    assert_eq!(request.body(), "ciao");
+    assert!(
+        request
+            .header("From")
+            .starts_with("<sip:juliet@localhost>;tag=")
+    );
 }

@@ -3,7 +3,7 @@
 use rookery_testkit::{Client, Server};
 
 use crate::proxy::{ROMEO, ScriptedSipProxy, SipText};
-use crate::xmpp::{become_contacts, juliet, set, show_device};
+use crate::xmpp::{become_contacts, juliet, set, show_device, stanza_with};
 
 const SUBSCRIPTIONS: &str = "rookery_sip_subscriptions";
 
@@ -157,4 +157,44 @@ async fn deleting_the_account_ends_its_subscriptions_even_while_the_server_is_do
         proxy.notified("terminated;reason=rejected").await;
         server.until_metric(SUBSCRIPTIONS, 0.0).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_retargeted_subscription_is_found_by_its_dialog_s12_2_2() {
+    let (mut server, mut proxy, _client, _) = start("").await;
+    let mut refreshes = Vec::new();
+    for alias in [
+        "<sip:100@sip.example>",
+        "\"<J>\" <tel:+1555>",
+        "<sip:nurse@localhost>",
+    ] {
+        let request = SipText::subscribe("juliet").with("To", alias);
+        let response = proxy.ask(&request).await;
+        proxy.notified(alias).await;
+        let target = response.header("Contact").trim_matches(['<', '>']);
+        refreshes.push(
+            request
+                .replace("sip:juliet@localhost", target)
+                .with("To", response.header("To"))
+                .with("CSeq", "2 SUBSCRIBE"),
+        );
+    }
+    server.kill().unwrap();
+    server.restart().await.unwrap();
+    for refresh in refreshes {
+        assert_eq!(proxy.ask(&refresh).await.status(), 200, "{refresh:?}");
+        let stranger = refresh
+            .replace(ROMEO, "paris@sip.example")
+            .with("CSeq", "3 SUBSCRIBE");
+        assert_eq!(proxy.ask(&stranger).await.status(), 481);
+    }
+    // Romeo's phone answers a subscription to his number under his own name.
+    let mut client = juliet(&server).await;
+    client
+        .send("<presence to='200@sip.example' type='subscribe'/>")
+        .await
+        .unwrap();
+    let subscribe = proxy.accept("SUBSCRIBE sip:200@").await;
+    assert_eq!(proxy.ask(&subscribe.notify("desk")).await.status(), 200);
+    stanza_with(&mut client, &["200@sip.example/desk"]).await;
 }

@@ -151,7 +151,10 @@ impl ScriptedSipProxy {
     /// Sends a request to the gateway, and returns the response. Retransmits it as a SIP client would.
     pub(crate) async fn ask(&mut self, request: &SipText) -> SipText {
         let is_response = |it: &SipText| {
-            it.0.starts_with("SIP/") && it.header("Call-ID") == request.header("Call-ID")
+            it.0.starts_with("SIP/")
+                && ["Call-ID", "CSeq"]
+                    .iter()
+                    .all(|name| it.header(name) == request.header(name))
         };
         for _ in 0..TIMEOUT.as_secs() {
             self.send(request, self.gateway).await;

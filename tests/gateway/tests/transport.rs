@@ -9,7 +9,7 @@ use crate::proxy::{ROMEO, ScriptedSipProxy, SipText, TIMEOUT};
 use crate::xmpp::{juliet, stanza_with};
 
 /// Reads one message. `None` if the connection closes first.
-async fn read(stream: &mut TcpStream) -> Option<SipText> {
+pub(crate) async fn read(stream: &mut TcpStream) -> Option<SipText> {
     let mut text = SipText(String::new());
     while !text.0.contains("\r\n\r\n")
         || text.body().len() < text.header("Content-Length").parse().unwrap()
@@ -137,7 +137,8 @@ async fn requests_beyond_the_rate_get_503_but_retransmissions_do_not() {
 
 #[tokio::test]
 async fn a_tcp_connection_survives_a_bad_request_and_is_opened_again_after_it_closes() {
-    let (gateway, address) = (free_address().unwrap(), free_address().unwrap());
+    let (mut gateway, address) = (free_address().unwrap(), free_address().unwrap());
+    gateway.set_ip([127, 0, 0, 5].into());
     let domain = format!("name = 'sip.example'\nproxy = '{address}'\ntransport = 'tcp'");
     let options = ServerOptions {
         extra: format!("[sip]\naddress = ['{gateway}']\n[[sip.domain]]\n{domain}\n"),
@@ -148,7 +149,8 @@ async fn a_tcp_connection_survives_a_bad_request_and_is_opened_again_after_it_cl
     let mut client = juliet(&server).await;
     let listener = TcpListener::bind(address).await.unwrap();
     client.tell(ROMEO, "unanswered").await.unwrap();
-    let (mut stream, _) = listener.accept().await.unwrap();
+    let (mut stream, source) = listener.accept().await.unwrap();
+    assert_eq!(source.ip(), gateway.ip());
     assert!(
         read(&mut stream)
             .await

@@ -41,6 +41,9 @@ pub struct SipConfig {
     /// The lifetime of a SIP subscription between refreshes, in seconds. A SIP client that vanishes can appear online
     /// for this long.
     pub subscription_seconds: u32,
+    /// Whether the `From` address of a message names the sender's XMPP resource, as `;gr=RESOURCE` (RFC 7572 §4).
+    /// linphone then opens a conversation for each resource, and crashes on some.
+    pub send_resource: bool,
     /// The SIP domains, one `[[sip.domain]]` table each.
     pub domain: Vec<SipDomainConfig>,
 }
@@ -102,6 +105,7 @@ impl Default for SipConfig {
             max_subscriptions: 100_000,
             max_subscriptions_per_user: 1000,
             subscription_seconds: 600,
+            send_resource: false,
             domain: Vec::new(),
         }
     }

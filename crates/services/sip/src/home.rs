@@ -9,12 +9,12 @@ use rookery_homes::{
     ActorInputOutcome, ServiceOutput, ServiceStateMachine, ServiceUsageState, StoreFuture,
     StoredServiceState,
 };
-use rookery_stanza::{PresenceType, StanzaType};
+use rookery_stanza::{BareJid, PresenceType, StanzaType};
 use rookery_storage::{FencedStoreWriter, StoreError, StoredEntityKind, records};
 use tokio::sync::oneshot;
 
 use crate::context::SipGatewayContext;
-use crate::message::{SipRequest, SipResponse};
+use crate::message::{SipHeaders, SipRequest, SipResponse};
 use crate::metrics::{SipRefusalReason, SipRequestDirection};
 use crate::presence::{
     PresenceActions, RECORD_KIND, SipAndXmppUserPair, SipPresenceSubscriptions,
@@ -28,7 +28,9 @@ pub(crate) enum SipDomainActorInput {
     Tick,
     /// A SUBSCRIBE or NOTIFY from a SIP user.
     Request {
-        users: SipAndXmppUserPair,
+        from: BareJid,
+        /// The XMPP user that the request names, if any.
+        to: Option<BareJid>,
         request: SipRequest,
         reply: oneshot::Sender<SipResponse>,
     },
@@ -177,14 +179,19 @@ impl ServiceStateMachine for SipDomainState {
         match event {
             SipDomainActorInput::Tick => self.presence.tick(&mut actions),
             SipDomainActorInput::Request {
-                users,
+                from,
+                to,
                 request,
                 reply,
             } => {
-                answer = Some((
-                    reply,
-                    self.presence.handle_request(&users, &request, &mut actions),
-                ));
+                let users = self.presence.find_users(&from, to.as_ref(), &request);
+                let response =
+                    match users.filter(|it| self.context.hosts.contains(it.xmpp.domain())) {
+                        Some(users) => self.presence.handle_request(&users, &request, &mut actions),
+                        None if request.tag("To").is_some() => SipResponse::new(481),
+                        None => SipResponse::new(404),
+                    };
+                answer = Some((reply, response));
             }
             SipDomainActorInput::Response {
                 users,

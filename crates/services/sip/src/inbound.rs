@@ -17,7 +17,6 @@ use crate::home::SipDomainActorInput;
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse};
 use crate::metrics::SipRefusalReason;
 use crate::order::MessageSequenceGuard;
-use crate::presence::SipAndXmppUserPair;
 use crate::{pager, status};
 
 /// How long a SIP request is retried while its domain moves to another cluster node. This is longer
@@ -163,6 +162,9 @@ pub(crate) async fn answer_here(
         Err(response) => return Some(response),
     };
     if request.method() == SipMethod::Message {
+        let Some(to) = to else {
+            return Some(SipResponse::new(404));
+        };
         let response = deliver_message(context, request, from, to, order).await;
         // If another node has taken over the SIP domain meanwhile, a stanza error for this message
         // would have gone to that node. The response may then be wrong, so return `None` to make
@@ -171,10 +173,8 @@ pub(crate) async fn answer_here(
     }
     let (reply, response) = oneshot::channel();
     let event = SipDomainActorInput::Request {
-        users: SipAndXmppUserPair {
-            sip: from.bare(),
-            xmpp: to,
-        },
+        from: from.bare(),
+        to,
         request: request.clone(),
         reply,
     };
@@ -182,16 +182,23 @@ pub(crate) async fn answer_here(
     response.await.ok()
 }
 
-/// Returns the JIDs of a SIP request's sender and recipient.
+/// Returns the JIDs of a SIP request's sender and recipient. There is no recipient if the request names no user of
+/// this server's hosts.
 ///
 /// The recipient is a bare JID, because the XMPP resource that the URI names (in its `gr`
 /// parameter) may be offline by now.
 fn addresses(
     context: &SipGatewayContext,
     request: &SipRequest,
-) -> Result<(Jid, BareJid), SipResponse> {
+) -> Result<(Jid, Option<BareJid>), SipResponse> {
     let (uri, to) = (uri_to_jid(&request.uri), request.jid("To"));
-    if [&uri, &to].contains(&&Err(SipMappingError::Scheme)) {
+    // A proxy that retargets a request leaves `To` as it is, so any scheme is allowed there but `sips` (RFC 7247 §8).
+    let to_scheme = request
+        .header("To")
+        .and_then(|it| it.value.split(':').next());
+    if uri == Err(SipMappingError::Scheme)
+        || to_scheme.is_some_and(|it| it.eq_ignore_ascii_case("sips"))
+    {
         return Err(SipResponse::new(416));
     }
     // Prefer the Request-URI, and fall back to the `To` header. Within a SIP dialog, and behind
@@ -199,10 +206,9 @@ fn addresses(
     let uri = uri.ok().filter(|_| request.tag("To").is_none());
     let mut candidates = uri.into_iter().chain(to.ok());
     let to = candidates.find(|jid| context.hosts.contains(jid.domain()));
-    let to = to.ok_or_else(|| SipResponse::new(404))?;
     Ok((
         request.jid("From").map_err(status::from_sender_error)?,
-        to.bare(),
+        to.as_ref().map(Jid::bare),
     ))
 }
 

@@ -2,6 +2,9 @@
 //!
 //! They are protobuf messages, because a node relays a request to the node that handles its domain.
 
+use std::io::Read;
+
+use flate2::bufread::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::{Enumeration, Message};
 use rookery_cpim::{HeaderValue, MimeEntity, SipMappingError, split_list, uri_to_jid};
@@ -18,6 +21,9 @@ const NOT_IN_TOKEN: &AsciiSet = &NON_ALPHANUMERIC
 /// Maximum length of a stanza id, thread id or transaction id that is mapped between XMPP and SIP.
 /// Longer ones are dropped, which keeps SIP requests within their size limit.
 const MAX_ID_BYTES: usize = 128;
+
+/// Maximum size of a body after decompression: about that of the largest uncompressed one.
+const MAX_DECOMPRESSED_BYTES: u64 = 64 * 1024;
 
 /// The methods that the gateway sends and handles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Enumeration)]
@@ -113,7 +119,8 @@ pub(crate) trait SipHeaders: Sized {
 /// Parses the number at the start of `text`. A number that is too large is clamped to `u32::MAX`
 /// (RFC 3261 §20.19).
 pub(crate) fn parse_number(text: &str) -> Option<u32> {
-    let digits = text.split_whitespace().next()?;
+    // In `Retry-After`, a comment may follow without a space.
+    let digits = text.split('(').next()?.split_whitespace().next()?;
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| digits.parse().unwrap_or(u32::MAX))
 }
@@ -127,6 +134,13 @@ pub(crate) fn to_token(text: &str) -> Option<String> {
 /// A random tag or Call-ID (RFC 3261 §19.3).
 pub(crate) fn random_id() -> String {
     format!("{:016x}", rand::random::<u64>())
+}
+
+/// Reads a compressed body. `None` if it is damaged or too large.
+fn decompress(decoder: impl Read) -> Option<Vec<u8>> {
+    let (mut limited, mut body) = (decoder.take(MAX_DECOMPRESSED_BYTES), Vec::new());
+    limited.read_to_end(&mut body).ok()?;
+    (limited.limit() > 0).then_some(body)
 }
 
 // === impl SipMethod ===
@@ -170,16 +184,25 @@ impl SipRequest {
         }
     }
 
-    /// The body with its content headers.
+    /// The decompressed body with its content headers.
     pub(crate) fn entity(&self) -> Result<MimeEntity, SipMappingError> {
-        if self
-            .header("Content-Encoding")
-            .is_some_and(|it| !it.is("identity"))
+        let body = self.body.as_slice();
+        let body = match self
+            .list("Content-Encoding")
+            .join(",")
+            .to_ascii_lowercase()
+            .as_str()
         {
-            return Err(SipMappingError::ContentType);
-        }
+            "" | "identity" => Some(body.to_vec()),
+            "gzip" => decompress(MultiGzDecoder::new(body)),
+            // Some senders omit the zlib wrapper (RFC 9110 §8.4.1.2).
+            "deflate" => {
+                decompress(ZlibDecoder::new(body)).or_else(|| decompress(DeflateDecoder::new(body)))
+            }
+            _ => None,
+        };
         let headers = self.headers.iter().map(|it| (&*it.name, &*it.value));
-        MimeEntity::from_parts(headers, self.body.clone())
+        MimeEntity::from_parts(headers, body.ok_or(SipMappingError::ContentType)?)
     }
 
     /// Whether the request has exactly one `From`, `To`, `Call-ID` and `CSeq` header, and `CSeq`

@@ -124,7 +124,7 @@ async fn send_queue(context: Arc<SipGatewayContext>, recipient: BareJid) {
         let Some(proxy) = context.proxies.get(recipient.domain()) else {
             return;
         };
-        let outcome = send(proxy, &message).await;
+        let outcome = send(proxy, &message, context.config.send_resource).await;
         let Some(ServiceStanza { permit, .. }) = context.outbound.finish(&recipient) else {
             return;
         };
@@ -137,9 +137,10 @@ async fn send_queue(context: Arc<SipGatewayContext>, recipient: BareJid) {
 
 /// Sends a message as a SIP MESSAGE request. If the recipient refuses its body format (plain text
 /// or CPIM), retries in the other format.
-async fn send(proxy: &SipProxy, message: &Stanza) -> Result<(), StanzaError> {
+async fn send(proxy: &SipProxy, message: &Stanza, send_resource: bool) -> Result<(), StanzaError> {
     let attempt = async |format| {
-        let request = pager::to_request(message, format).map_err(status::unmappable_stanza)?;
+        let request =
+            pager::to_request(message, format, send_resource).map_err(status::unmappable_stanza)?;
         Ok::<_, StanzaError>(proxy.send(request).await)
     };
     let mut response = attempt(proxy.config.format).await?;

@@ -26,9 +26,13 @@ const UNMAPPABLE_CONTENT: [(&str, &str); 6] = [
     ("encrypted", "urn:xmpp:omemo:2"),
 ];
 
+/// Maximum number of CPIM and multipart layers around a status report.
+const MAX_REPORT_DEPTH: usize = 3;
+
 /// Whether a message has something that SIP can carry. Chat states and receipts, for example, do not.
 pub(crate) fn has_content(message: &Stanza) -> bool {
-    message.has("body", ns::CLIENT) || message.has("e2e", ns::E2E)
+    let is_text = |it: &Element| it.is("body", ns::CLIENT) && !it.text().is_empty();
+    message.has("e2e", ns::E2E) || message.children().is_ok_and(|it| it.iter().any(is_text))
 }
 
 /// Whether a message has a payload that SIP cannot carry but the recipient is meant to see, such as
@@ -43,9 +47,16 @@ pub(crate) fn has_unmappable_content(message: &Stanza) -> bool {
 pub(crate) fn to_request(
     message: &Stanza,
     format: SipBodyContentType,
+    send_resource: bool,
 ) -> Result<SipRequest, SipMappingError> {
     let (Some(from), Some(to)) = (&message.from, &message.to) else {
         return Err(SipMappingError::Address);
+    };
+    let account = from.bare();
+    let from = if send_resource {
+        from
+    } else {
+        account.as_jid()
     };
     // Address the bare JID. A SIP user's XMPP resource is only an id from a presence document, and
     // SIP cannot route to it.
@@ -121,12 +132,26 @@ pub(crate) fn fallback_format(
 
 /// Whether a MESSAGE request is only a typing notification (RFC 3994) or a delivery report (RFC 5438).
 pub(crate) fn is_status_report(request: &SipRequest) -> bool {
-    let is_report =
-        |it: HeaderValue<'_>| it.is("application/im-iscomposing+xml") || it.is("message/imdn+xml");
-    let wraps_report =
-        || CpimObject::parse(&request.body).is_ok_and(|it| is_report(it.content.content_type()));
-    let content_type = request.header("Content-Type");
-    content_type.is_some_and(|it| is_report(it) || it.is(CPIM) && wraps_report())
+    request.header("Content-Type").is_some_and(is_report_type)
+        || request
+            .entity()
+            .is_ok_and(|it| has_only_reports(&it, MAX_REPORT_DEPTH))
+}
+
+fn is_report_type(content_type: HeaderValue<'_>) -> bool {
+    content_type.is("application/im-iscomposing+xml") || content_type.is("message/imdn+xml")
+}
+
+/// Looks for reports inside CPIM, and inside the multipart bodies that aggregate them (RFC 5438 §8.3).
+fn has_only_reports(entity: &MimeEntity, depth: usize) -> bool {
+    let is_report = |inner: &MimeEntity| depth > 0 && has_only_reports(inner, depth - 1);
+    if entity.content_type().is(CPIM) {
+        return CpimObject::parse(&entity.content).is_ok_and(|it| is_report(&it.content));
+    }
+    is_report_type(entity.content_type())
+        || entity
+            .parts()
+            .is_some_and(|parts| !parts.is_empty() && parts.iter().all(is_report))
 }
 
 /// Converts a SIP MESSAGE request to a message stanza (RFC 7572 §5).
@@ -147,7 +172,7 @@ pub(crate) fn to_message(
     let mut message = if is_secured(&entity) {
         normal(wrap_secured(entity)?)
     } else if entity.content_type().is(CPIM) {
-        CpimObject::parse(&entity.content)?.to_message()?
+        CpimObject::parse(&entity.content)?.to_message_between(from.clone(), to.to_jid())?
     } else {
         normal(child("body", entity.text("text/plain")?))
     };
@@ -175,4 +200,75 @@ pub(crate) fn dedup_id(request: &SipRequest) -> StanzaDedupId {
     }
     let hash = hash.chain_update(&request.body).finalize();
     StanzaDedupId::of_content(hash.first_chunk().copied().map_or(0, u64::from_be_bytes), 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use flate2::Compression;
+    use flate2::read::{DeflateEncoder, GzEncoder, ZlibEncoder};
+
+    use super::*;
+
+    const REPORT: &str = "Content-Type: message/imdn+xml\r\n\r\n<imdn/>";
+    const TEXT: &str = "Content-Type: text/plain\r\n\r\nhi";
+
+    fn cpim(inner: &str) -> String {
+        format!("Content-Type: message/cpim\r\n\r\nFrom: <tel:1>\r\nTo: <sips:a@b>\r\n\r\n{inner}")
+    }
+
+    fn multipart(parts: &[&str]) -> String {
+        let parts = parts.join("\r\n--b \r\n");
+        format!("Content-Type: multipart/mixed; boundary=\"b\"\r\n\r\n--b\r\n{parts}\r\n--b--")
+    }
+
+    /// One request with this MIME entity for each content encoding, starting with `identity`.
+    fn requests(entity: &str) -> [SipRequest; 4] {
+        let entity = MimeEntity::parse(entity.as_bytes()).unwrap();
+        let (bytes, level) = (entity.content.as_slice(), Compression::fast());
+        let encoders: [(_, Box<dyn Read>); 4] = [
+            ("identity", Box::new(bytes)),
+            ("deflate", Box::new(ZlibEncoder::new(bytes, level))),
+            ("deflate", Box::new(DeflateEncoder::new(bytes, level))),
+            ("GZIP", Box::new(GzEncoder::new(bytes, level))),
+        ];
+        encoders.map(|(name, mut encoder)| {
+            let mut request = SipRequest::default().with_body(entity.clone());
+            request.body.clear();
+            encoder.read_to_end(&mut request.body).unwrap();
+            request.with("Content-Encoding", name)
+        })
+    }
+
+    #[test]
+    fn wrapped_and_compressed_reports_are_recognised_but_text_is_never_dropped() {
+        for (entity, expected) in [
+            (cpim(REPORT), true),
+            (multipart(&[REPORT, &cpim(REPORT)]), true),
+            (cpim(&multipart(&[REPORT, REPORT])), true),
+            (cpim(TEXT), false),
+            (multipart(&[REPORT, TEXT]), false),
+            (multipart(&[REPORT, TEXT]).replace("--b--", ""), false),
+            (cpim(&cpim(&cpim(&cpim(REPORT)))), false),
+        ] {
+            assert_eq!(
+                requests(&entity).map(|it| is_status_report(&it)),
+                [expected; 4],
+                "{entity}"
+            );
+        }
+    }
+
+    #[test]
+    fn compressed_text_is_read_up_to_a_limit_whatever_its_cpim_addresses() {
+        let user = BareJid::parse("juliet@a.example").unwrap();
+        for request in requests(&cpim(TEXT)) {
+            let message = to_message(&request, user.to_jid(), &user).unwrap();
+            assert!(message.payload().starts_with(b"<body>hi</body>"));
+        }
+        for request in &requests(&format!("{TEXT}{}", "x".repeat(70_000)))[1..] {
+            assert_eq!(request.entity(), Err(SipMappingError::ContentType));
+        }
+    }
 }

@@ -62,7 +62,8 @@ fn to_xmpp_uri(jid: &Jid) -> String {
 /// those.
 pub(crate) fn from_stanza_error(error: &StanzaError) -> SipResponse {
     let new_address = error.address.as_deref().and_then(Jid::from_uri);
-    let new_address = new_address.and_then(|jid| jid_to_uri(&jid, UriScheme::Sip).ok());
+    let new_address =
+        new_address.and_then(|jid| jid_to_uri(jid.bare().as_jid(), UriScheme::Sip).ok());
     let status = match error.condition {
         Condition::Gone if new_address.is_some() => 301,
         Condition::Redirect => 302,
@@ -73,10 +74,12 @@ pub(crate) fn from_stanza_error(error: &StanzaError) -> SipResponse {
         | Condition::UndefinedCondition
         | Condition::UnexpectedRequest => 400,
         Condition::NotAuthorized => 401,
-        // Use 403, because 503 would make the SIP proxy stop using this server (RFC 7247 §7.1, note
-        // 5).
-        Condition::NotAllowed | Condition::PolicyViolation | Condition::ServiceUnavailable => 403,
-        Condition::RemoteServerNotFound => 404,
+        // RFC 7247 suggests 403 for the first three. But after a proxy's digest challenge, linphone takes 403 for a
+        // wrong password. And 503 would make the proxy stop using this server (§7.1, note 5).
+        Condition::NotAllowed
+        | Condition::PolicyViolation
+        | Condition::ServiceUnavailable
+        | Condition::RemoteServerNotFound => 404,
         Condition::RegistrationRequired => 407,
         Condition::RemoteServerTimeout => 408,
         Condition::Gone => 410,
@@ -183,7 +186,7 @@ mod tests {
     fn gone_is_301_with_a_new_address_and_410_without() {
         let mut error = StanzaError::new(Condition::Gone);
         assert_eq!(from_stanza_error(&error).status, 410);
-        error.address = Some("xmpp:juliet@new.example".into());
+        error.address = Some("xmpp:juliet@new.example/desk".into());
         let response = from_stanza_error(&error);
         assert_eq!(
             (response.status, response.text("Contact")),
@@ -192,12 +195,12 @@ mod tests {
     }
 
     #[test]
-    fn no_condition_becomes_503_and_no_text_becomes_a_header() {
+    fn no_condition_becomes_403_or_503_and_no_text_becomes_a_header() {
         for condition in Condition::ALL {
             let response =
                 from_stanza_error(&StanzaError::new(*condition).with_text("a\r\nVia: b"));
             assert!(
-                response.status >= 300 && response.status != 503,
+                response.status >= 300 && ![403, 503].contains(&response.status),
                 "{condition:?}"
             );
             assert_eq!(response.reason, "a  Via: b");

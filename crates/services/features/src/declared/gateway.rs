@@ -52,13 +52,13 @@ pub(super) const SIP: FeatureSpec = FeatureSpec {
             "RFC 7247",
             "SIP and XMPP Interworking: Architecture, Addresses, and Error Handling",
             Partial,
-            "The operator configures the SIP domains; they are not discovered in DNS.",
+            "The operator configures the SIP domains; they are not discovered in DNS. A refused message gets 404 instead of 403.",
         ),
         rfc(
             "RFC 7572",
             "SIP and XMPP Interworking: Instant Messaging",
             Partial,
-            "Messages in `text/html` are refused. Each message gets its own Call-ID, prefixed with the message's thread id.",
+            "Messages in `text/html` are refused. Each message gets its own Call-ID, prefixed with the message's thread id. The sender's resource is sent only with `sip.send_resource`.",
         ),
         rfc(
             "RFC 8048",

@@ -177,6 +177,30 @@ impl SipPresenceSubscriptions {
             .with_text("too many presence subscriptions to SIP users"))
     }
 
+    /// Finds the users that a SUBSCRIBE or NOTIFY is about: those of its dialog, or else those that it names.
+    ///
+    /// The two differ if a proxy has retargeted the first request, for example from a number to an account.
+    pub(crate) fn find_users(
+        &self,
+        from: &BareJid,
+        to: Option<&BareJid>,
+        request: &SipRequest,
+    ) -> Option<SipAndXmppUserPair> {
+        let of_dialog = request.tag("To").and_then(|_| {
+            if request.method() == SipMethod::Notify {
+                self.subscriptions.find_dialog(to?, from, request)
+            } else {
+                self.watchers.find_dialog(from, to.unwrap_or(from), request)
+            }
+        });
+        of_dialog.or_else(|| {
+            Some(SipAndXmppUserPair {
+                sip: from.clone(),
+                xmpp: to?.clone(),
+            })
+        })
+    }
+
     /// Handles a SUBSCRIBE or NOTIFY from a SIP user.
     pub(crate) fn handle_request(
         &mut self,

@@ -412,6 +412,10 @@ impl SubscriptionState for SipContactSubscription {
         );
     }
 
+    fn has_dialog(&self, request: &SipRequest) -> bool {
+        self.dialog.as_ref().is_some_and(|it| it.matches(request))
+    }
+
     fn to_record(&self) -> Vec<u8> {
         let resources = self
             .shown

@@ -8,6 +8,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::{AccountRecord, AccountRecordWrite, StoreError};
 
 use super::{PresenceActions, RECORD_KIND, SipAndXmppUserPair, SipSubscriptionLimits};
+use crate::message::SipRequest;
 
 /// Maximum number of subscription timers handled per tick. The limit spreads out the SIP requests
 /// after a restart, when all timers are due at once.
@@ -24,6 +25,9 @@ pub(super) trait SubscriptionState: Default {
 
     /// Handles the expiry of this subscription's timer.
     fn handle_timer(&mut self, users: &SipAndXmppUserPair, actions: &mut PresenceActions);
+
+    /// Whether a request from the SIP user belongs to a dialog of this subscription.
+    fn has_dialog(&self, request: &SipRequest) -> bool;
 
     fn to_record(&self) -> Vec<u8>;
 
@@ -119,6 +123,31 @@ impl<S: SubscriptionState> SubscriptionTable<S> {
         Some(&self.entries.get(&Self::key(users))?.state)
     }
 
+    /// All subscriptions with the same subscriber as `key`, starting at `key`.
+    fn of_subscriber(&self, key: &SubscriptionKey) -> impl Iterator<Item = (&SubscriptionKey, &S)> {
+        let is_own = |(other, _): &(&SubscriptionKey, _)| other.subscriber == key.subscriber;
+        let later = self.entries.range(key..).take_while(is_own);
+        let earlier = self.entries.range(..key).rev().take_while(is_own);
+        later.chain(earlier).map(|(key, entry)| (key, &entry.state))
+    }
+
+    /// Searches one user's subscriptions for the dialog of `request` (RFC 3261 §12.2.2). Tries `likely_contact` first.
+    pub(super) fn find_dialog(
+        &self,
+        subscriber: &BareJid,
+        likely_contact: &BareJid,
+        request: &SipRequest,
+    ) -> Option<SipAndXmppUserPair> {
+        let start = SubscriptionKey {
+            subscriber: subscriber.clone(),
+            contact: likely_contact.clone(),
+        };
+        let (key, _) = self
+            .of_subscriber(&start)
+            .find(|(_, it)| it.has_dialog(request))?;
+        Some(Self::users(key.clone()))
+    }
+
     /// Adds an empty subscription unless one exists; the caller must then [`update`](Self::update)
     /// it. Returns false if a subscription limit has been reached.
     pub(super) fn admit(
@@ -130,9 +159,7 @@ impl<S: SubscriptionState> SubscriptionTable<S> {
         if self.entries.contains_key(&key) {
             return true;
         }
-        let is_own = |(other, _): &(&SubscriptionKey, _)| other.subscriber == key.subscriber;
-        let own = self.entries.range(..&key).rev().take_while(is_own).count()
-            + self.entries.range(&key..).take_while(is_own).count();
+        let own = self.of_subscriber(&key).count();
         let has_room = own < limits.subscriptions_per_user && self.len() < limits.subscriptions;
         if has_room {
             self.entries.insert(key, Box::default());

@@ -361,6 +361,10 @@ impl SubscriptionState for SipWatcherSubscriptions {
         self.notify(users, actions);
     }
 
+    fn has_dialog(&self, request: &SipRequest) -> bool {
+        self.watchers.iter().any(|it| it.dialog.matches(request))
+    }
+
     fn to_record(&self) -> Vec<u8> {
         let record = |watcher: &Watcher| {
             let mut dialog = watcher.dialog.clone();

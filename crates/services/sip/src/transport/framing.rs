@@ -5,7 +5,8 @@
 
 use bytes::{Buf, BytesMut};
 use memchr::memmem;
-use rsipstack::sip::{Header, SipMessage, Version};
+
+use super::parser::{ContentLength, ParsedSipMessage, content_length, parse};
 
 /// Maximum size of a received SIP message: that of the largest datagram.
 pub(super) const MAX_MESSAGE_BYTES: usize = 65_535;
@@ -14,14 +15,6 @@ pub(super) const MAX_MESSAGE_BYTES: usize = 65_535;
 const MAX_SKIPPED_BYTES: usize = 16 << 20;
 
 const END_OF_HEADERS: &[u8] = b"\r\n\r\n";
-
-/// A SIP message that could be parsed.
-#[derive(Debug, PartialEq)]
-pub(super) struct ParsedSipMessage {
-    pub(super) message: SipMessage,
-    /// The status code with which to refuse the request, if its size, method or version is not supported.
-    pub(super) refusal: Option<u32>,
-}
 
 /// One unit read from a SIP connection over TCP or TLS: a message, a keep-alive ping or invalid input.
 #[derive(Debug, PartialEq)]
@@ -61,16 +54,17 @@ impl SipFramer {
         let Some(head) = head_length(&self.buffer) else {
             return (self.buffer.len() > MAX_MESSAGE_BYTES).then_some(SipFrame::Unbounded);
         };
-        let body = content_length(self.buffer.get(..head)?);
-        let Some(body) = body.filter(|length| *length <= MAX_SKIPPED_BYTES) else {
-            return Some(SipFrame::Unbounded);
+        let body = match content_length(self.buffer.get(..head)?) {
+            ContentLength::Missing => 0,
+            ContentLength::Bytes(length) if length <= MAX_SKIPPED_BYTES => length,
+            ContentLength::Bytes(_) | ContentLength::Invalid => return Some(SipFrame::Unbounded),
         };
         let parsed = if head + body > MAX_MESSAGE_BYTES {
             self.to_skip = body;
             let refusal = Some(513);
-            parse(&self.buffer.split_to(head)).map(|it| ParsedSipMessage { refusal, ..it })
+            parse(&self.buffer.split_to(head), &[]).map(|it| ParsedSipMessage { refusal, ..it })
         } else if head + body <= self.buffer.len() {
-            parse(&self.buffer.split_to(head + body))
+            parse(&self.buffer.split_to(head), &self.buffer.split_to(body))
         } else {
             return None;
         };
@@ -82,38 +76,18 @@ impl SipFramer {
 ///
 /// Without a `Content-Length` header, the body is the rest of the datagram.
 pub(super) fn parse_datagram(datagram: &[u8]) -> Option<ParsedSipMessage> {
-    let mut parsed = parse(datagram)?;
-    let is_length = |header: &Header| matches!(header, Header::ContentLength(_));
-    if let SipMessage::Request(request) = &mut parsed.message
-        && !request.headers.iter().any(is_length)
-    {
-        request.body = datagram.get(head_length(datagram)?..)?.to_vec();
+    let datagram = datagram.trim_ascii_start();
+    let (head, rest) = datagram.split_at_checked(head_length(datagram)?)?;
+    let body = match content_length(head) {
+        ContentLength::Missing => Some(rest),
+        ContentLength::Bytes(length) => rest.get(..length),
+        ContentLength::Invalid => None,
+    };
+    let mut parsed = parse(head, body.unwrap_or_default())?;
+    if body.is_none() {
+        parsed.refusal = Some(400);
     }
     Some(parsed)
-}
-
-fn parse(bytes: &[u8]) -> Option<ParsedSipMessage> {
-    let Ok(message) = SipMessage::try_from(bytes) else {
-        return parse_unknown_method(bytes);
-    };
-    let is_other_version =
-        matches!(&message, SipMessage::Request(request) if request.version != Version::V2);
-    let refusal = is_other_version.then_some(505);
-    Some(ParsedSipMessage { message, refusal })
-}
-
-/// Parses a request whose method `rsipstack` does not know, so that it can be refused with 501
-/// (RFC 3261 §21.5.2). The method is replaced with `INFO` in the request line. `CSeq` keeps the
-/// real method, for the response.
-fn parse_unknown_method(bytes: &[u8]) -> Option<ParsedSipMessage> {
-    let (method, rest) = bytes.split_at_checked(memchr::memchr(b' ', bytes)?)?;
-    let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"-.!%*_+`'~".contains(byte);
-    if method.is_empty() || !method.iter().all(is_token) {
-        return None;
-    }
-    let message = SipMessage::try_from([b"INFO", rest].concat().as_slice()).ok()?;
-    let refusal = Some(501);
-    Some(ParsedSipMessage { message, refusal })
 }
 
 /// The length of the start line and the headers, with the empty line after them.
@@ -121,24 +95,11 @@ fn head_length(bytes: &[u8]) -> Option<usize> {
     Some(memmem::find(bytes, END_OF_HEADERS)? + END_OF_HEADERS.len())
 }
 
-/// The announced length of the body: 0 without a `Content-Length` header, and `None` if that is no number.
-fn content_length(head: &[u8]) -> Option<usize> {
-    let value = head.split(|byte| *byte == b'\n').find_map(|line| {
-        let (name, value) = line.split_at_checked(memchr::memchr(b':', line)?)?;
-        let name = name.trim_ascii_end();
-        let is_length =
-            name.eq_ignore_ascii_case(b"Content-Length") || name.eq_ignore_ascii_case(b"l");
-        value.get(1..).filter(|_| is_length)
-    });
-    value.map_or(Some(0), |it| str::from_utf8(it).ok()?.trim().parse().ok())
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rsipstack::sip::Transport;
+    use rsipstack::sip::SipMessage;
     use rsipstack::transaction::key::{TransactionKey, TransactionRole};
-    use rsipstack::transport::SipConnection;
 
     use super::super::convert;
     use super::*;
@@ -167,12 +128,10 @@ mod tests {
     /// Converts a received message and builds a response to it, as the gateway does.
     fn process(message: SipMessage) {
         let source = "192.0.2.7:5060".parse().unwrap();
-        match SipConnection::update_msg_received(message, source, Transport::Udp) {
-            Ok(SipMessage::Request(request)) => {
-                drop(TransactionKey::from_request(
-                    &request,
-                    TransactionRole::Server,
-                ));
+        match message {
+            SipMessage::Request(mut request) => {
+                convert::record_source(&mut request, source);
+                convert::transaction_key(&request, source, TransactionRole::Server);
                 if let Some(request) = convert::from_request(&request) {
                     drop((
                         request.jid("From"),
@@ -184,14 +143,14 @@ mod tests {
                 let written = SipMessage::from(response).to_bytes();
                 assert_eq!(head_length(&written), Some(written.len()));
             }
-            Ok(SipMessage::Response(response)) => {
+            SipMessage::Response(response) => {
+                let response = convert::with_key_headers(response, source);
                 drop(TransactionKey::from_response(
                     &response,
                     TransactionRole::Client,
                 ));
                 convert::from_response(&response);
             }
-            Err(_) => {}
         }
     }
 
@@ -235,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_message_without_a_known_end_closes_the_connection() {
-        for length in ["x", "-1", "99999999", "18446744073709551615"] {
+        for length in ["x", "2\r\nl: 3", "-1", "99999999", "18446744073709551615"] {
             let request = REQUEST.replace("Length: 2", &format!("Length: {length}"));
             assert_eq!(frames(request.as_bytes(), 1000), [SipFrame::Unbounded]);
         }

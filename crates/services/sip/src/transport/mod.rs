@@ -1,10 +1,12 @@
 //! Sockets and SIP transactions.
 //!
-//! The `rsipstack` library parses and retransmits. This module owns the sockets, because the library's own
+//! The `rsipstack` library runs the transactions. This module owns the sockets, because the library's own
 //! listeners have unbounded queues and another TLS stack.
 
+mod connect;
 mod convert;
 mod framing;
+mod parser;
 mod proxy;
 mod server;
 mod stream;
@@ -29,7 +31,7 @@ use tokio::sync::mpsc;
 
 use crate::config::{SipConfig, SipTransport};
 use crate::metrics::{SipMetrics, SipRefusalReason};
-use framing::ParsedSipMessage;
+use parser::ParsedSipMessage;
 pub(crate) use proxy::SipProxy;
 pub(crate) use server::serve;
 
@@ -77,7 +79,6 @@ struct ReceivedSipMessage {
     /// The connection on which to respond.
     connection: SipConnection,
     source: SocketAddr,
-    transport: SipTransport,
 }
 
 impl SipEndpoint {

@@ -10,21 +10,25 @@ use std::time::Duration;
 
 use rookery_cpim::HeaderValue;
 use rookery_tls::to_ascii_host;
-use rsipstack::sip::SipMessage;
-use rsipstack::transaction::key::{TransactionKey, TransactionRole};
+use rsipstack::sip::{Request, SipMessage};
+use rsipstack::transaction::key::TransactionRole;
 use rsipstack::transaction::transaction::Transaction;
-use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio::net::{TcpSocket, UdpSocket, lookup_host};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
+use super::connect::{first_success, probe_request};
 use super::stream::SipConnectionHandle;
 use super::{SipEndpoint, convert, udp_connection};
 use crate::config::{SipDomainConfig, SipTransport, can_reach};
 use crate::message::{SipHeaders, SipMethod, SipRequest, SipResponse, random_id};
 use crate::metrics::{SipRequestDirection, SipResponseClass};
 
-/// Timeout for resolving the proxy's name and connecting to it.
+/// Timeout for resolving the proxy's name, and for connecting to each of its addresses.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout for the probe of one UDP address. It allows for one retransmission.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait for the final response to a SIP request. Must be below the 32 s timeout of `rsipstack` (RFC
 /// 3261 §17.1.2.2), which reports its timeout as if the proxy had sent an error response.
@@ -157,8 +161,16 @@ impl SipProxy {
         if is_message && request.to_bytes().len() > self.config.max_message_bytes {
             return Err(SipSendFailure::Unsent(513, "Message Too Large"));
         }
-        let key = TransactionKey::from_request(&request, TransactionRole::Client);
-        let key = key.map_err(|_| SipSendFailure::Unsent(400, "Malformed Request"))?;
+        self.run_transaction(request, link).await
+    }
+
+    async fn run_transaction(
+        &self,
+        request: Request,
+        link: SipProxyConnection,
+    ) -> Result<SipResponse, SipSendFailure> {
+        let key = convert::transaction_key(&request, link.proxy, TransactionRole::Client);
+        let key = key.ok_or(SipSendFailure::Unsent(400, "Malformed Request"))?;
         let library = Arc::clone(&self.endpoint.transactions);
         let mut transaction = Transaction::new_client(key, request, library, None);
         transaction.destination = Some(link.proxy.into());
@@ -189,11 +201,11 @@ impl SipProxy {
     }
 
     fn contact_at(&self, local: SocketAddr, user: &str) -> String {
-        let name = HeaderValue::parse(user)
-            .value
-            .split([':', '@'])
-            .nth(1)
-            .unwrap_or_default();
+        // After retargeting, the address may have no user part, as in a `tel:` URI.
+        let name = HeaderValue::parse(user).value.split_once('@');
+        let name = name
+            .and_then(|(it, _)| it.split(':').nth(1))
+            .unwrap_or("gateway");
         let address = match &self.endpoint.config.advertise {
             None => local.to_string(),
             Some(host) if host.contains(':') => format!("[{host}]:{}", local.port()),
@@ -224,8 +236,8 @@ impl SipProxy {
         if let Some((link, _)) = last.as_ref().filter(is_valid) {
             return link.clone();
         }
-        let connected = timeout(CONNECT_TIMEOUT, Box::pin(self.connect())).await;
-        let link = connected.map_err(io::Error::from).flatten().inspect_err(|error| {
+        let connected = Box::pin(self.connect()).await;
+        let link = connected.inspect_err(|error| {
             tracing::warn!(domain = self.config.name, proxy = self.config.proxy, %error, "cannot connect to the SIP proxy");
         });
         last.insert((link.ok(), self.endpoint.clock.now()))
@@ -235,20 +247,37 @@ impl SipProxy {
 
     /// Connects to the first address of the proxy that works.
     async fn connect(&self) -> io::Result<SipProxyConnection> {
-        let mut outcome = Err(io::Error::other(
-            "it cannot reach any address that the gateway listens on",
-        ));
-        for proxy in lookup_host(&self.config.proxy).await? {
-            let listeners = self.endpoint.config.addresses(self.config.transport);
+        let listeners = self.endpoint.config.addresses(self.config.transport);
+        let mut attempts = Vec::new();
+        for proxy in timeout(CONNECT_TIMEOUT, lookup_host(&self.config.proxy)).await?? {
             let mut listeners = listeners.iter().copied().enumerate();
             if let Some((index, listener)) = listeners.find(|(_, it)| can_reach(proxy.ip(), *it)) {
-                outcome = self.connect_to(proxy, listener, index).await;
-            }
-            if outcome.is_ok() {
-                break;
+                attempts.push(Box::pin(self.connect_to(proxy, listener, index)));
             }
         }
-        outcome
+        if self.config.transport != SipTransport::Udp || attempts.len() < 2 {
+            return first_success(attempts, CONNECT_TIMEOUT).await;
+        }
+        // UDP has no handshake, so only a request shows which address works. A proxy may ignore that one.
+        let (mut first, mut probes) = (None, Vec::new());
+        for attempt in attempts {
+            if let Ok(link) = attempt.await {
+                first.get_or_insert_with(|| link.clone());
+                probes.push(Box::pin(self.probe(link)));
+            }
+        }
+        first_success(probes, PROBE_TIMEOUT)
+            .await
+            .or_else(|error| first.ok_or(error))
+    }
+
+    /// Returns `link` once the proxy has shown that it is in service at that address.
+    async fn probe(&self, link: SipProxyConnection) -> io::Result<SipProxyConnection> {
+        let request = probe_request(link.local, link.proxy);
+        match self.run_transaction(request, link.clone()).await {
+            Ok(response) if response.status != 503 => Ok(link),
+            _ => Err(io::ErrorKind::HostUnreachable.into()),
+        }
     }
 
     /// Connects to one address of the proxy. `listener` is the local listen address that the proxy
@@ -268,7 +297,14 @@ impl SipProxy {
                 socket: ProxySocket::Udp(Arc::clone(socket)),
             });
         }
-        let socket = TcpStream::connect(proxy).await?;
+        let socket = if proxy.is_ipv4() {
+            TcpSocket::new_v4()?
+        } else {
+            TcpSocket::new_v6()?
+        };
+        // The proxy recognises the gateway by the listener's address.
+        socket.bind(SocketAddr::new(listener.ip(), 0))?;
+        let socket = socket.connect(proxy).await?;
         socket.set_nodelay(true)?;
         let stream = match endpoint
             .tls
@@ -292,10 +328,10 @@ impl SipProxy {
                     .verify_domain(host)
                     .or_else(|_| certificate.verify_domain(&domain));
                 verified.map_err(io::Error::other)?;
-                SipConnectionHandle::start(endpoint, socket, proxy, transport).await?
+                SipConnectionHandle::start(endpoint, socket, proxy).await?
             }
             None if transport == SipTransport::Tcp => {
-                SipConnectionHandle::start(endpoint, socket, proxy, transport).await?
+                SipConnectionHandle::start(endpoint, socket, proxy).await?
             }
             None => {
                 return Err(io::Error::other(

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use rookery_lifecycle::{TaskSpawnError, handle_accept};
 use rookery_stanza::BareJid;
-use rsipstack::sip::{Method, Request, SipMessage, Transport};
+use rsipstack::sip::{Method, Request, SipMessage};
 use rsipstack::transaction::TransactionReceiver;
-use rsipstack::transaction::key::{TransactionKey, TransactionRole};
+use rsipstack::transaction::key::TransactionRole;
 use rsipstack::transaction::transaction::Transaction;
-use rsipstack::transport::SipConnection;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::framing::{MAX_MESSAGE_BYTES, ParsedSipMessage, parse_datagram};
+use super::framing::{MAX_MESSAGE_BYTES, parse_datagram};
+use super::parser::ParsedSipMessage;
 use super::stream::SipConnectionHandle;
 use super::{ReceivedSipMessage, SipEndpoint, SipListeners, convert, udp_connection};
 use crate::config::SipTransport;
@@ -33,6 +33,14 @@ const ALLOW: &str = "MESSAGE, SUBSCRIBE, NOTIFY, OPTIONS";
 const STATELESS_TAG: &str = "rookery";
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A request that has passed all checks.
+struct AdmittedRequest {
+    /// The sender's SIP domain.
+    domain: BareJid,
+    original: Request,
+    request: SipRequest,
+}
 
 /// Starts the tasks that serve the listeners.
 pub(crate) fn serve(
@@ -84,7 +92,7 @@ async fn read_datagrams(endpoint: Arc<SipEndpoint>, socket: Arc<UdpSocket>) {
             endpoint.metrics.count_refusal(SipRefusalReason::Malformed);
             continue;
         };
-        let (connection, transport) = (connection.clone(), SipTransport::Udp);
+        let connection = connection.clone();
         // Ignore a send error: it means that the gateway has stopped, and this loop then ends
         // anyway.
         drop(
@@ -94,7 +102,6 @@ async fn read_datagrams(endpoint: Arc<SipEndpoint>, socket: Arc<UdpSocket>) {
                     parsed,
                     connection,
                     source,
-                    transport,
                 })
                 .await,
         );
@@ -132,9 +139,9 @@ async fn accept(
     {
         Some(tls) => {
             let (socket, _) = timeout(HANDSHAKE_TIMEOUT, tls.accept(socket, None, false)).await??;
-            SipConnectionHandle::start(endpoint, socket, peer, transport).await
+            SipConnectionHandle::start(endpoint, socket, peer).await
         }
-        None => SipConnectionHandle::start(endpoint, socket, peer, transport).await,
+        None => SipConnectionHandle::start(endpoint, socket, peer).await,
     }
 }
 
@@ -147,23 +154,30 @@ async fn admit_all(
 ) {
     let mut order = InboundMessageSequencer::default();
     while let Some(message) = received.recv().await {
-        let domain = admit(&context, message).await;
+        let source = message.source;
+        let mut admitted = admit(&context, message).await;
         // Empty the transaction queue of `rsipstack` after each message, because that queue is
         // unbounded.
-        while let Ok(transaction) = transactions.try_recv() {
-            let task = domain
-                .clone()
-                .zip(convert::from_request(&transaction.original));
-            let task = task.map(|(domain, request)| {
-                let guard = request.conversation().map(|it| order.push(it));
-                respond(
-                    Arc::clone(&context),
-                    domain,
-                    transaction,
-                    request,
-                    guard.unwrap_or_default(),
-                )
-            });
+        while let Ok(mut transaction) = transactions.try_recv() {
+            let task = admitted.take().map(
+                |AdmittedRequest {
+                     domain,
+                     original,
+                     request,
+                 }| {
+                    // The library has seen only the headers that identify the transaction.
+                    (transaction.original, transaction.destination) =
+                        (original, Some(source.into()));
+                    let guard = request.conversation().map(|it| order.push(it));
+                    respond(
+                        Arc::clone(&context),
+                        domain,
+                        transaction,
+                        request,
+                        guard.unwrap_or_default(),
+                    )
+                },
+            );
             if task.is_none_or(|task| context.tasks.spawn("request", task).is_err()) {
                 // Drop the request without a response. The proxy then retransmits it or times out.
                 context.metrics.count_refusal(SipRefusalReason::Overload);
@@ -172,52 +186,61 @@ async fn admit_all(
     }
 }
 
-/// Passes a received SIP message to `rsipstack`, or refuses it. For an accepted request, returns
-/// the sender's SIP domain.
-async fn admit(context: &SipGatewayContext, received: ReceivedSipMessage) -> Option<BareJid> {
+/// Passes a received SIP message to `rsipstack`, or refuses it.
+async fn admit(
+    context: &SipGatewayContext,
+    received: ReceivedSipMessage,
+) -> Option<AdmittedRequest> {
     let ReceivedSipMessage {
         parsed: ParsedSipMessage { message, refusal },
         connection,
         source,
-        transport,
     } = received;
     let malformed = || context.metrics.count_refusal(SipRefusalReason::Malformed);
-    let transport = match transport {
-        SipTransport::Udp => Transport::Udp,
-        SipTransport::Tcp => Transport::Tcp,
-        SipTransport::Tls => Transport::Tls,
-    };
-    let message = SipConnection::update_msg_received(message, source, transport);
-    let message = message.inspect_err(|_| malformed()).ok()?;
-    let domain = match &message {
+    let (message, admitted) = match message {
         SipMessage::Request(request) if request.method == Method::Ack => return None,
-        SipMessage::Request(request) => match check(context, request, refusal, source) {
-            Ok(domain) => Some(domain),
-            Err(refusal) => {
-                let response = convert::to_response(request, refusal, STATELESS_TAG);
-                let sent = connection.send(response.into(), None).await;
-                sent.unwrap_or_else(|_| tracing::debug!(%source, "cannot send a SIP response"));
+        SipMessage::Request(mut original) => {
+            if convert::record_source(&mut original, source).is_none() {
+                malformed();
                 return None;
             }
-        },
+            match check(context, &original, refusal, source) {
+                Ok((domain, request)) => (
+                    convert::key_request(&original, source).into(),
+                    Some(AdmittedRequest {
+                        domain,
+                        original,
+                        request,
+                    }),
+                ),
+                Err(refusal) => {
+                    let response = convert::to_response(&original, refusal, STATELESS_TAG);
+                    let sent = connection.send(response.into(), Some(&source.into())).await;
+                    sent.unwrap_or_else(|_| tracing::debug!(%source, "cannot send a SIP response"));
+                    return None;
+                }
+            }
+        }
         // Accept a response even if its body was dropped as too large: the gateway never reads it.
-        SipMessage::Response(_) => None,
+        SipMessage::Response(response) => {
+            (convert::with_key_headers(response, source).into(), None)
+        }
     };
     let (library, source) = (&context.endpoint.transactions, source.into());
     let passed = library
         .on_received_message(message, connection, &source)
         .await;
-    passed.inspect_err(|_| malformed()).ok().and(domain)
+    passed.inspect_err(|_| malformed()).ok().and(admitted)
 }
 
-/// Checks an incoming SIP request, and returns its sender's SIP domain. `Err` holds a response to
+/// Checks an incoming SIP request, and returns it with its sender's SIP domain. `Err` holds a response to
 /// send at once, without a transaction: a refusal, or the answer to `OPTIONS`.
 fn check(
     context: &SipGatewayContext,
     original: &Request,
     refusal: Option<u32>,
     source: SocketAddr,
-) -> Result<BareJid, SipResponse> {
+) -> Result<(BareJid, SipRequest), SipResponse> {
     if let Some(status) = refusal {
         context.metrics.count_refusal(SipRefusalReason::Malformed);
         return Err(SipResponse::new(status));
@@ -234,16 +257,17 @@ fn check(
         });
     };
     let checked = check_sender(context, &request, source).and_then(|domain| {
-        check_form(context, original, &request)?;
+        check_form(context, original, &request, source)?;
         Ok(domain)
     });
-    checked.inspect_err(|refusal| {
+    let domain = checked.inspect_err(|refusal| {
         context.metrics.count_request(
             SipRequestDirection::In,
             request.method(),
             SipResponseClass::of(refusal.status),
         );
-    })
+    })?;
+    Ok((domain, request))
 }
 
 /// Checks that the source address may send requests from the domain in the `From` header.
@@ -266,17 +290,15 @@ fn check_form(
     context: &SipGatewayContext,
     original: &Request,
     request: &SipRequest,
+    source: SocketAddr,
 ) -> Result<(), SipResponse> {
-    let length = request
-        .number("Content-Length")
-        .and_then(|it| usize::try_from(it).ok());
-    let is_whole = request.text("Content-Length").is_none() || length == Some(request.body.len());
-    let key = TransactionKey::from_request(original, TransactionRole::Server).ok();
-    let Some(key) = key.filter(|_| is_whole && request.is_unambiguous()) else {
+    let key = convert::transaction_key(original, source, TransactionRole::Server);
+    let Some(key) = key.filter(|_| request.is_unambiguous()) else {
         context.metrics.count_refusal(SipRefusalReason::Malformed);
         return Err(SipResponse::new(400));
     };
-    if let Some(required) = request.text("Require") {
+    let required = request.list("Require").join(", ");
+    if !required.is_empty() {
         return Err(SipResponse::new(420).with("Unsupported", required));
     }
     let library = &context.endpoint.transactions;

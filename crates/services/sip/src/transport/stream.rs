@@ -15,7 +15,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::framing::{SipFrame, SipFramer};
 use super::{ReceivedSipMessage, SipEndpoint};
-use crate::config::SipTransport;
 use crate::metrics::SipRefusalReason;
 
 /// Capacity of a connection's queue of outgoing SIP messages. While it is full, senders wait.
@@ -43,7 +42,6 @@ impl SipConnectionHandle {
         endpoint: &Arc<SipEndpoint>,
         socket: impl AsyncRead + AsyncWrite + Send + 'static,
         peer: SocketAddr,
-        transport: SipTransport,
     ) -> io::Result<Self> {
         let (sender, unwritten) = mpsc::channel(MAX_UNWRITTEN);
         #[expect(
@@ -63,7 +61,7 @@ impl SipConnectionHandle {
             let _closed = served.closed.clone().drop_guard();
             let ((reader, writer), pinged) = (tokio::io::split(socket), Notify::new());
             let outcome = tokio::select! {
-                outcome = served.read(&shared, reader, &pinged, peer, transport) => outcome,
+                outcome = served.read(&shared, reader, &pinged, peer) => outcome,
                 outcome = write(writer, unwritten, &pinged) => outcome,
                 () = served.closed.cancelled() => Ok(()),
             };
@@ -86,7 +84,6 @@ impl SipConnectionHandle {
         mut reader: impl AsyncRead + Unpin,
         pinged: &Notify,
         source: SocketAddr,
-        transport: SipTransport,
     ) -> io::Result<()> {
         let mut framer = SipFramer::default();
         loop {
@@ -96,7 +93,6 @@ impl SipConnectionHandle {
                         parsed: *parsed,
                         connection: self.connection.clone(),
                         source,
-                        transport,
                     };
                     let sent = endpoint.received.send(received).await;
                     sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
