@@ -209,13 +209,14 @@ impl Account {
         backlog.after = Some(row.id);
         backlog.bytes = backlog.bytes.saturating_sub(row.payload.len());
         let (row_id, own) = (row.id, backlog.routed_rows.remove(&row.id));
+        let is_confirmed = backlog.confirmed.remove(&row_id) && is_left;
         if is_left {
             self.owed.uncount_offline(row);
         }
-        if (own.is_some() || is_left) && !self.owed.is_unpersisted(row_id) {
+        if (own.is_some() || is_left && !is_confirmed) && !self.owed.is_unpersisted(row_id) {
             self.deliver_stored_row(id, row, cx, step);
         }
-        if own == Some(true) {
+        if own == Some(true) || is_confirmed {
             // Another client of the account has already received this message, so record it as
             // delivered now. Otherwise, if the current session ended without acknowledging the
             // message, the other client would get it again.
@@ -309,6 +310,23 @@ impl Account {
         }
         if let Some(backlog) = session.backlog.take() {
             confirm_received_by_others(backlog.routed_rows, step);
+        }
+    }
+
+    /// Stops delivering stored messages to a session that moves to another node, or is saved.
+    pub(super) fn suspend(&mut self, id: SessionId) {
+        let others = self.sessions.iter().filter(|it| it.key.id != id);
+        let rows = others
+            .flat_map(|it| &it.backlog)
+            .flat_map(|it| &it.routed_rows);
+        let confirmed: Vec<_> = rows.filter_map(|(row, had)| had.then_some(*row)).collect();
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.suspended = true;
+            session
+                .backlog
+                .get_or_insert_default()
+                .confirmed
+                .extend(confirmed);
         }
     }
 

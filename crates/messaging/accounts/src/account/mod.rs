@@ -309,9 +309,7 @@ impl Account {
                 self.confirmed(rows, step);
             }
             AccountInput::Suspend(id) => {
-                if let Some(session) = self.sessions.get_mut(id) {
-                    session.suspend();
-                }
+                self.suspend(id);
                 // Before the session may move, wait until its client's delivery confirmations are
                 // in the message log. The account may follow the session to the other node, which
                 // would otherwise deliver those messages again.

@@ -1,6 +1,6 @@
 //! The queues and flags that an account keeps for each of its sessions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rookery_delivery::SessionDelivery;
 use rookery_stanza::{Stanza, StoredMessageId};
@@ -33,6 +33,9 @@ pub(super) struct SessionBacklog {
     ///
     /// They go to no other session, and stay unconfirmed in the message log until this session has them.
     pub(super) routed_rows: BTreeMap<StoredMessageId, bool>,
+    /// The confirmed ids in the other sessions' `routed_rows` when this session moved or was saved. It skips these
+    /// messages even if those sessions are lost.
+    pub(super) confirmed: BTreeSet<StoredMessageId>,
     /// Messages that arrived while the session was behind, and that are not stored in the message log.
     pub(super) unlogged: UnstoredMessageQueue,
     /// Whether `routed_rows` may be incomplete, so that the session also gets the stored messages that name its

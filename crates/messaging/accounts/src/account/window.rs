@@ -62,12 +62,6 @@ impl AccountSession {
         })
     }
 
-    /// Stops delivering stored messages to the session while it moves to another node.
-    pub(super) fn suspend(&mut self) {
-        self.suspended = true;
-        self.backlog.get_or_insert_default();
-    }
-
     /// Makes the session reread the account's unconfirmed messages from the start of the message
     /// log. Used for existing sessions after this node has taken over the account.
     pub(super) fn restart_scan(&mut self) {

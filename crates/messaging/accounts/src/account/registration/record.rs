@@ -103,6 +103,9 @@ pub(super) struct BacklogRecord {
     /// Messages that are not in the message log, in order. They are delivered after the stored messages before them.
     #[prost(message, repeated, tag = "4")]
     pub(super) unlogged: Vec<UnstoredMessageRecord>,
+    /// Ids of messages that a client has confirmed, and that stay unconfirmed in the log for another session's backlog.
+    #[prost(message, repeated, tag = "5")]
+    pub(super) confirmed: Vec<MessageLogIdRecord>,
 }
 
 /// A serialised message that is queued for a session but is not in the message log. To preserve the
@@ -266,6 +269,7 @@ mod tests {
                 own: vec![row(11)],
                 had: vec![row(12)],
                 unlogged: Vec::new(),
+                confirmed: Vec::new(),
             }),
             of_account: Vec::new(),
             pushes: 0,

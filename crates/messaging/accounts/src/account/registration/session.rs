@@ -114,6 +114,7 @@ fn write_backlog(backlog: &SessionBacklog) -> BacklogRecord {
     BacklogRecord {
         own: own(false),
         had: own(true),
+        confirmed: backlog.confirmed.iter().copied().map(Into::into).collect(),
         unlogged: backlog
             .unlogged
             .iter()
@@ -141,6 +142,7 @@ fn read_backlog(message: BacklogRecord) -> Result<SessionBacklog, RecordDecodeEr
     let unlogged: Vec<_> = unlogged.collect::<Result<_, _>>()?;
     Ok(SessionBacklog {
         routed_rows: own.chain(had).collect(),
+        confirmed: message.confirmed.into_iter().map(Into::into).collect(),
         unlogged: UnstoredMessageQueue::of(unlogged.into_iter()),
         ..SessionBacklog::default()
     })

@@ -5,6 +5,7 @@ use rookery_stanza::ns;
 
 use super::owed::{numbers, owed_count, rows, send, server};
 use super::server::{TestServer, jid};
+use crate::AccountInput;
 use crate::config::RouterConfig;
 
 const ROMEO: &str = "romeo@example.com/orchard";
@@ -175,5 +176,36 @@ fn a_slow_clients_messages_do_not_count_against_the_offline_limits() {
             let (all, _) = catch_up(&mut server, JULIET);
             assert!(all.iter().copied().eq(0..backlog + 3), "{:?}", all.last());
         }
+    }
+}
+
+#[test]
+fn a_saved_session_does_not_get_again_what_it_confirmed_beside_a_slow_one() {
+    for is_slow_one_saved in [false, true] {
+        let mut server = server_with(RouterConfig {
+            window_messages: 1,
+            ..RouterConfig::default()
+        });
+        let (account, desk) = (jid(JULIET).bare(), "juliet@example.com/desk");
+        let id = SessionId(server.connect(desk));
+        server.send(desk, "<presence/>");
+        let fills_window = format!("<message to='{JULIET}' type='chat'><body>0</body></message>");
+        server.send(ROMEO, &fills_window);
+        send(&mut server, 1);
+        assert_eq!(catch_up(&mut server, desk).0, [1]);
+        assert_eq!(owed_count(&server), 2);
+
+        server.input(&account, AccountInput::Suspend(id));
+        let mut saved = server.registrations(account.as_str());
+        saved.retain(|it| is_slow_one_saved || it.key.id == id);
+        server.unload(account.as_str());
+        server.input(&account, AccountInput::Registered(saved));
+        if is_slow_one_saved {
+            assert_eq!(catch_up(&mut server, JULIET).0, [0, 1]);
+            assert_eq!(catch_up(&mut server, desk).0, [0; 0]);
+        } else {
+            assert_eq!(catch_up(&mut server, desk).0, [0]);
+        }
+        assert_eq!(owed_count(&server), 0);
     }
 }
