@@ -88,7 +88,7 @@ impl WorkerLocalAccounts {
     }
 
     /// Refuses the account's queued inputs that allow an error, and handles the others with the state in memory.
-    fn process_without_store(&mut self, account: &BareJid, place: AccountSlotIndex) {
+    pub(super) fn process_without_store(&mut self, account: &BareJid, place: AccountSlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };

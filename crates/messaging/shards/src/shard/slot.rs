@@ -101,6 +101,13 @@ impl LoadedAccount {
         shared.is_some_and(|shared| shared.pending_registrations.is_some())
     }
 
+    /// Whether the account is in memory and must be loaded again, but waits for nothing else.
+    pub(super) fn only_lacks_reload(&self) -> bool {
+        let scheduler = &self.home.scheduler;
+        let is_stale = scheduler.is_stale && !scheduler.is_fenced && self.home.account.is_loaded();
+        is_stale && self.may_begin() && self.is_done()
+    }
+
     /// Whether all sessions of the account are known.
     pub(super) fn knows_sessions(&self) -> bool {
         self.may_begin() && !self.home.scheduler.is_opening()

@@ -43,12 +43,30 @@ impl WorkerLocalAccounts {
             return;
         };
         if !slot.home.scheduler.is_busy() && slot.home.queue.is_empty() {
+            if matches!(input, AccountInput::Suspend(_)) && slot.only_lacks_reload() {
+                // A session's state is in memory. Waiting for a slow store could make it miss the shutdown deadline.
+                slot.home.queue.push((input, cause));
+                return self.process_without_store(account, place);
+            }
             return self.process_queue(
                 place,
                 Some((input, cause)),
                 EffectsAwaitingStoreWrite::new(),
             );
         }
+        self.queue_input(account, place, (input, cause));
+    }
+
+    /// Queues an input for a busy account, or refuses it if the queue is full.
+    fn queue_input(
+        &mut self,
+        account: &BareJid,
+        place: AccountSlotIndex,
+        (input, cause): QueuedInput,
+    ) {
+        let Some(slot) = self.slots.get_mut(place) else {
+            return;
+        };
         let config = self.env.config.get();
         let (stanzas, bytes) = (config.waiting_stanzas, config.waiting_bytes);
         if input.may_be_refused() && !slot.home.queue.has_room(&input, stanzas, bytes) {

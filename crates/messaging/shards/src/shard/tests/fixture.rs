@@ -70,6 +70,7 @@ pub(super) struct Client {
     pub(super) key: SessionKey,
     deliveries: mpsc::Receiver<Vec<SessionDelivery>>,
     closed: mpsc::Receiver<SessionCloseReason>,
+    suspended: Arc<Notify>,
     /// Deliveries that were received but not yet consumed by the test.
     read: VecDeque<SessionDelivery>,
 }
@@ -78,6 +79,7 @@ pub(super) struct Client {
 struct ChannelBackedSession {
     deliveries: mpsc::Sender<Vec<SessionDelivery>>,
     closed: mpsc::Sender<SessionCloseReason>,
+    suspended: Arc<Notify>,
 }
 
 /// Answers `<later xmlns='test'/>` when notified.
@@ -152,7 +154,9 @@ impl SessionDeliverySink for ChannelBackedSession {
         self.closed.try_send(reason).unwrap_or_default();
     }
 
-    fn suspended(&self, _: Bytes) {}
+    fn suspended(&self, _: Bytes) {
+        self.suspended.notify_one();
+    }
 
     fn queued(&self) -> usize {
         0
@@ -272,13 +276,16 @@ impl TestShards {
         let port = ChannelBackedSession {
             deliveries: to_client,
             closed: to_close,
+            suspended: Arc::default(),
         };
+        let suspended = Arc::clone(&port.suspended);
         let bound = self.bind(id, account, resource, port, terms);
         let BoundResource { jid, .. } = timeout(TIMEOUT, bound).await.expect("an answer")?;
         Ok(Client {
             key: SessionKey { jid, id },
             deliveries,
             closed,
+            suspended,
             read: VecDeque::new(),
         })
     }
@@ -296,6 +303,7 @@ impl TestShards {
         let port = ChannelBackedSession {
             deliveries: to_client,
             closed: to_close,
+            suspended: Arc::default(),
         };
         let bound = self.bind(id, account, resource, port, terms);
         (bound, closed)
@@ -384,6 +392,11 @@ impl TestShards {
 }
 
 impl Client {
+    /// Waits until the account has paused deliveries for a move.
+    pub(super) async fn suspended(&self) {
+        timeout(TIMEOUT, self.suspended.notified()).await.unwrap();
+    }
+
     /// The next stanza, serialised.
     pub(super) async fn next(&mut self) -> String {
         written(&self.next_delivery().await)

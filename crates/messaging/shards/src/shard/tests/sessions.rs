@@ -2,6 +2,7 @@
 
 use rookery_delivery::BindRefused;
 use rookery_stanza::Condition;
+use rookery_storage::StoreError;
 
 use super::fixture::UNARCHIVED_HOST;
 use super::*;
@@ -275,5 +276,26 @@ fn a_cancelled_bind_holds_no_resource() {
         shards.store.open();
         shards.connect(&account, "other").await;
         assert_eq!(shards.router.sessions().await, 1);
+    });
+}
+
+#[test]
+fn a_session_is_saved_without_waiting_for_its_account_to_be_reloaded() {
+    run(async {
+        let shards = TestShards::new(RouterConfig::default()).await;
+        let account = shards.account(0, 0);
+        let mut romeo = shards.connect(&account, "orchard").await;
+        let failure = StoreError::Unavailable("test".to_owned());
+        shards.store.memory.inject_failure(Some(failure));
+        let set =
+            "<iq type='set' id='r'><query xmlns='jabber:iq:roster'><item jid='a@b'/></query></iq>";
+        // The outcome of the first write is unknown, and the second waits for a reload that fails.
+        for _ in 0..2 {
+            shards.submit(&romeo, &[set]);
+            assert!(romeo.next().await.contains("type='error'"));
+        }
+        shards.store.close();
+        shards.router.suspend(&romeo.key).unwrap();
+        romeo.suspended().await;
     });
 }
