@@ -6,8 +6,8 @@ import subprocess
 from pathlib import Path
 
 from certificates import Authority, Identity
-from processes import Process
 from pykit.ports import free_port
+from pykit.processes import Process
 from servers import Rookery
 
 TABLES = Path("/usr/share/kamailio/dbtext/kamailio")

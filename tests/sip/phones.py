@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import ClassVar
 
 from kamailio import Kamailio
-from processes import POLL_INTERVAL, TIMEOUT, Process, until
 from pykit.ports import free_port
+from pykit.processes import POLL_INTERVAL, TIMEOUT, Process, until
 from servers import SIP_DOMAIN
 
 BARESIP_CONFIG = """

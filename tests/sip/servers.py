@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from certificates import Authority
-from processes import Process, is_listening
 from pykit.ports import free_port
+from pykit.processes import Process, is_listening
 from pykit.programs import redis_server, rookery
 
 XMPP_DOMAIN, SIP_DOMAIN = "capulet.example", "montague.example"

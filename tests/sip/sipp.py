@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from processes import Process
+from pykit.processes import Process
 from servers import SIP_DOMAIN, Rookery
 from user_agent import SipMessage
 

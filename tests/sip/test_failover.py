@@ -4,7 +4,7 @@ import asyncio
 
 from fixture import GatewayTest
 from phones import Baresip, Linphone
-from processes import until
+from pykit.processes import until
 from servers import Cluster, ProxySettings
 
 

@@ -4,7 +4,7 @@ from certificates import Authority
 from fixture import GatewayTest
 from kamailio import Kamailio
 from phones import Baresip, Linphone
-from processes import until
+from pykit.processes import until
 from servers import SIP_DOMAIN, ProxySettings, Rookery
 
 NON_ASCII = "Grüße, 世界 🌹 <&>"

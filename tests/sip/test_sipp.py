@@ -1,8 +1,8 @@
 """Errors, retransmissions and load, with SIPp as the proxy."""
 
 from fixture import GatewayTest
-from processes import until
 from pykit.ports import free_port
+from pykit.processes import until
 from servers import SIP_DOMAIN, XMPP_DOMAIN, ProxySettings
 from sipp import RECEIVE_MESSAGE, Sipp, receive_response, send_message, send_response
 

@@ -5,7 +5,7 @@ import socket
 from dataclasses import dataclass
 from uuid import uuid4
 
-from processes import TIMEOUT
+from pykit.processes import TIMEOUT
 from servers import SIP_DOMAIN
 
 

@@ -5,7 +5,7 @@ from collections import deque
 from typing import Any
 
 import slixmpp
-from processes import TIMEOUT, until
+from pykit.processes import TIMEOUT, until
 from servers import PASSWORD, Rookery
 from slixmpp.xmlstream.handler import Callback
 from slixmpp.xmlstream.matcher import MatchXPath
