@@ -80,6 +80,9 @@ pub struct HostAuthConfig {
     pub anonymous_federation: bool,
     /// Whether clients that use TLS can log in with tokens that the server gave them, in one round trip (XEP-0484).
     pub fast: bool,
+    /// Whether mechanisms with channel binding, such as SCRAM-SHA-1-PLUS, are offered. Turn it off only for clients that
+    /// insist on the unsupported type `tls-unique`, as gloox 1.0.24 does.
+    pub channel_binding: bool,
     /// The strongest SCRAM mechanism to offer. Lower it if imported accounts have keys only for a
     /// weaker mechanism, because many clients try only the strongest on offer. Raise it again once
     /// the clients have upgraded those keys (XEP-0480).
@@ -214,6 +217,7 @@ impl Default for HostAuthConfig {
             anonymous: false,
             anonymous_federation: false,
             fast: true,
+            channel_binding: true,
             strongest_scram: MaxScramMechanism::Sha512,
             is_suspended: false,
         }

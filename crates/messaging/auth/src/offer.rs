@@ -105,7 +105,9 @@ impl SaslOffer {
         protection: Option<&TlsAuthCapabilities>,
     ) -> Self {
         let available = |binding: &ChannelBinding| {
-            protection.is_some_and(|protection| protection.channel_bindings.contains(binding))
+            policy.channel_binding
+                && protection
+                    .is_some_and(|protection| protection.channel_bindings.contains(binding))
         };
         let channel_bindings: Vec<_> = ChannelBinding::ALL.into_iter().filter(available).collect();
         let encrypted = protection.is_some();
@@ -224,6 +226,27 @@ mod tests {
             ["SCRAM-SHA-512", "SCRAM-SHA-256", "SCRAM-SHA-1"]
         );
         assert_eq!(offer.channel_bindings(), []);
+    }
+
+    #[test]
+    fn a_host_can_turn_channel_binding_off() {
+        let policy = HostAuthConfig {
+            channel_binding: false,
+            ..HostAuthConfig::default()
+        };
+        let offer = SaslOffer::new("localhost", &policy, Some(&tls()));
+        assert_eq!(
+            names(&offer),
+            ["SCRAM-SHA-512", "SCRAM-SHA-256", "SCRAM-SHA-1", "PLAIN"]
+        );
+        assert_eq!(offer.channel_bindings(), []);
+        assert!(
+            offer
+                .tokens()
+                .iter()
+                .map(|it| it.name())
+                .eq(["HT-SHA-256-NONE"])
+        );
     }
 
     #[test]
