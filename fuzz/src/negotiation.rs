@@ -298,6 +298,7 @@ impl NegotiationHarness {
                 condition: SaslCondition::NotAuthorized,
                 text: None,
                 fatal: false,
+                is_incompatible: false,
             },
         })
     }
@@ -389,16 +390,15 @@ impl NegotiationHarness {
                 );
                 assert!(["SCRAM-SHA-1", "PLAIN"].contains(&mechanism.as_str()));
                 self.logins += 1;
-                assert!(
-                    self.logins <= 1 + self.config.sasl_retries,
-                    "too many logins"
-                );
+                let allowed = 1 + self.config.sasl_retries;
+                assert!(self.logins <= allowed, "too many logins");
                 self.wants_verdict = true;
             }
             SaslRequest::Response(_) | SaslRequest::Next(_) | SaslRequest::TaskData(_) => {
                 self.wants_verdict = true;
             }
-            SaslRequest::Abort => {}
+            // An aborted exchange tests no password.
+            SaslRequest::Abort => self.logins = self.logins.saturating_sub(1),
         }
     }
 

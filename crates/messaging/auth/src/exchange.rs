@@ -159,6 +159,8 @@ pub struct SaslFailure {
     pub condition: SaslCondition,
     /// Human-readable error text.
     pub text: Option<&'static str>,
+    /// Whether the mechanism failed before it tested a credential, because the two sides are incompatible.
+    pub is_incompatible: bool,
 }
 
 // === impl SaslExchange ===
@@ -465,11 +467,25 @@ impl fmt::Debug for PasswordCheck {
 
 // === impl SaslFailure ===
 
+impl SaslFailure {
+    /// Whether the two sides disagree about channel binding (RFC 5802 §6).
+    pub(crate) fn is_about_channel_binding(self) -> bool {
+        self.is_incompatible && self.condition == SaslCondition::NotAuthorized
+    }
+
+    /// Whether the client may have been guessing a password or a token.
+    pub(crate) fn may_be_a_guess(self) -> bool {
+        use SaslCondition::{CredentialsExpired, NotAuthorized};
+        !self.is_incompatible && matches!(self.condition, NotAuthorized | CredentialsExpired)
+    }
+}
+
 impl From<SaslCondition> for SaslFailure {
     fn from(condition: SaslCondition) -> Self {
         Self {
             condition,
             text: None,
+            is_incompatible: false,
         }
     }
 }
@@ -479,6 +495,7 @@ impl From<ScramError> for SaslFailure {
         Self {
             condition: error.condition(),
             text: error.text(),
+            is_incompatible: !matches!(error, ScramError::Nonce | ScramError::Proof),
         }
     }
 }

@@ -130,6 +130,8 @@ pub enum LoginReply {
         text: Option<String>,
         /// Whether to close the stream after the failure instead of allowing a retry (RFC 6120 §6.4.5).
         close: bool,
+        /// Whether the mechanism failed before it tested a credential, so that the attempt uses up no retry.
+        is_incompatible: bool,
     },
 }
 

@@ -40,7 +40,8 @@ pub struct ClientStreamConfig {
     /// Seconds without input from the client after which the server sends a whitespace keepalive, to detect dead
     /// connections. 0 turns this off.
     pub keepalive_seconds: u64,
-    /// Number of retries after a failed authentication: 2 to 5.
+    /// Number of retries after a failed authentication: 2 to 5. Up to 12 attempts that the client aborts, or
+    /// that SCRAM refuses without testing the password, do not count.
     pub sasl_retries: u32,
     /// Number of retries after a failed resource binding: 5 to 10.
     pub bind_retries: u32,

@@ -77,6 +77,8 @@ pub enum SaslReply {
         text: Option<String>,
         /// Whether to close the stream instead of allowing a retry.
         fatal: bool,
+        /// Whether the mechanism failed before it tested a credential, so that the attempt uses up no retry.
+        is_incompatible: bool,
     },
 }
 

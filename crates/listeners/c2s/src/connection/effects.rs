@@ -66,7 +66,7 @@ impl C2sConnection {
                 StreamEffect::Closing(ending) => {
                     self.submit(std::mem::take(&mut batch), ctx);
                     self.context.metrics.stream_errors.count(&ending);
-                    self.log_unknown_host(&ending);
+                    self.log_refused_login(&ending);
                     if ending == StreamEndReason::NoTls && self.phase == ConnectionPhase::Open {
                         self.count_handshake(TlsHandshakeResult::Timeout);
                     }

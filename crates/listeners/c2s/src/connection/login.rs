@@ -9,7 +9,9 @@ use rookery_auth::{LoginOrigin, LoginReply, LoginRequest, LoginStepResult, SaslL
 use rookery_delivery::ExceededLimit;
 use rookery_extension::IqMethod;
 use rookery_stanza::{Condition, IqType, StanzaError, StanzaType, StreamCondition, StreamError};
-use rookery_stream::{SaslReply, SaslRequest, StreamEndReason, StreamInput, UnauthenticatedIq};
+use rookery_stream::{
+    SaslReply, SaslRequest, StreamEndReason, StreamInput, StreamLimitKind, UnauthenticatedIq,
+};
 use rookery_tls::{TlsHandshakeResult, TlsSession};
 use rookery_xml::Element;
 
@@ -76,8 +78,18 @@ impl C2sConnection {
         }
     }
 
-    /// Logs a stream that ends because its domain is not served. Most clients do not show that cause.
-    pub(super) fn log_unknown_host(&self, ending: &StreamEndReason) {
+    /// Logs a stream that ends before login, for a cause that most clients do not show.
+    pub(super) fn log_refused_login(&self, ending: &StreamEndReason) {
+        if matches!(
+            ending,
+            StreamEndReason::Exceeded(StreamLimitKind::SaslRetries, _)
+        ) {
+            tracing::info!(
+                peer = %self.info.peer,
+                host = self.negotiation.host(),
+                "a client was disconnected after too many authentication attempts; `rookery session failed-logins` lists the causes"
+            );
+        }
         if matches!(ending, StreamEndReason::Error(it) if it.condition == StreamCondition::HostUnknown)
         {
             tracing::info!(
@@ -251,6 +263,7 @@ impl C2sConnection {
                 condition,
                 text,
                 close,
+                is_incompatible,
             } => {
                 self.login = Some(login);
                 if close {
@@ -260,6 +273,7 @@ impl C2sConnection {
                     condition,
                     text,
                     fatal: close,
+                    is_incompatible,
                 }
             }
         };

@@ -27,6 +27,7 @@ impl Authenticator {
             failure: SaslFailure {
                 condition: SaslCondition::TemporaryAuthFailure,
                 text: Some("too many failed logins; try again later"),
+                is_incompatible: false,
             },
             text: None,
             mechanism: Some(mechanism),

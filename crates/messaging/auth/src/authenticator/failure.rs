@@ -26,6 +26,17 @@ impl From<SaslCondition> for LoginFailure {
     }
 }
 
+impl From<SaslFailure> for LoginFailure {
+    fn from(failure: SaslFailure) -> Self {
+        let result = if failure.is_about_channel_binding() {
+            LoginResult::Policy
+        } else {
+            LoginResult::AuthFailed
+        };
+        Self::new(failure, result)
+    }
+}
+
 impl LoginFailure {
     pub(super) fn new(failure: SaslFailure, result: LoginResult) -> Self {
         Self {
@@ -46,6 +57,7 @@ impl LoginFailure {
         let failure = SaslFailure {
             condition: SaslCondition::TemporaryAuthFailure,
             text: Some("the server is busy; try again later"),
+            is_incompatible: false,
         };
         Self::new(failure, LoginResult::Internal)
     }

@@ -23,8 +23,7 @@ use crate::clients::ClientRegistry;
 use crate::config::{AuthConfig, HostAuthConfig};
 use crate::decoy::FakeScramKeyGenerator;
 use crate::exchange::{
-    SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslStepOutcome, ScramKeyLookupResult,
-    ScramKeyRequest,
+    SaslContext, SaslEntropy, SaslExchange, SaslStepOutcome, ScramKeyLookupResult, ScramKeyRequest,
 };
 use crate::failed_logins::FailedLogins;
 use crate::hashing::PasswordHashingPool;
@@ -405,9 +404,7 @@ impl Authenticator {
                 };
                 refusal
             }
-            Ok(SaslStepOutcome::Failure(failure)) => {
-                LoginFailure::new(failure, LoginResult::AuthFailed)
-            }
+            Ok(SaslStepOutcome::Failure(failure)) => failure.into(),
             // Unreachable unless there is a bug: the caller handles key lookups, token lookups and
             // password checks before it calls this function.
             Ok(
@@ -427,12 +424,9 @@ impl Authenticator {
         drop(login.take_tasks());
         self.count(login, mechanism, refusal.result);
         self.record_failure(login, mechanism, refusal);
-        let SaslFailure { condition, text } = refusal.failure;
-        let text = refusal.text.clone().or(text.map(str::to_owned));
-        if matches!(
-            condition,
-            SaslCondition::NotAuthorized | SaslCondition::CredentialsExpired
-        ) {
+        let failure = refusal.failure;
+        let text = refusal.text.clone().or(failure.text.map(str::to_owned));
+        if failure.may_be_a_guess() {
             self.remember_failure(login.origin().address);
         }
         // After a failed SASL EXTERNAL, close the stream: a retry would present the same certificate (XEP-0178).
@@ -442,14 +436,15 @@ impl Authenticator {
             host = login.host(),
             address = %login.origin().address,
             mechanism = MechanismLabel(mechanism).value(),
-            condition = condition.as_str(),
+            condition = failure.condition.as_str(),
             close,
             "login refused"
         );
         LoginReply::Failure {
-            condition,
+            condition: failure.condition,
             text,
             close,
+            is_incompatible: failure.is_incompatible,
         }
     }
 

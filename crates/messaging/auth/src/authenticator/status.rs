@@ -103,6 +103,7 @@ pub(crate) fn refuse_if_banned(login: &SaslLogin) -> Result<(), LoginFailure> {
 fn cause(login: &SaslLogin, refusal: &LoginFailure) -> &'static str {
     let (claimed, exists) = (login.claimed(), login.stored_key_info().salt.is_some());
     match (refusal.failure.condition, refusal.result) {
+        _ if refusal.failure.is_about_channel_binding() => "channel_binding",
         (SaslCondition::AccountDisabled, _) if claimed.account.is_none() => "host_suspended",
         (SaslCondition::AccountDisabled, _) => "banned",
         (SaslCondition::CredentialsExpired, _) => "invalid_token",

@@ -107,6 +107,7 @@ fn failure(condition: SaslCondition) -> LoginReply {
         condition,
         text: None,
         close: false,
+        is_incompatible: false,
     }
 }
 
@@ -207,7 +208,8 @@ async fn a_refused_certificate_closes_the_stream_by_xep_0178() {
         LoginReply::Failure {
             condition,
             text: None,
-            close: true
+            close: true,
+            is_incompatible: false
         }
     );
 }
@@ -224,6 +226,36 @@ async fn a_store_that_fails_is_a_temporary_failure_by_rfc_6120_s6_5_11() {
     server.store.inject_failure(None);
     let (_, reply) = server.plain(login, "\0juliet\0pencil").await;
     assert!(matches!(reply, LoginReply::Success(_)), "a retry succeeds");
+}
+
+#[tokio::test]
+async fn channel_binding_refusals_do_not_throttle_the_ip_address() {
+    let server = Server::new().await;
+    for (mechanism, flag) in [("SCRAM-SHA-1-PLUS", "p=tls-unique"), ("SCRAM-SHA-1", "y")].repeat(4)
+    {
+        let request = start(
+            mechanism,
+            Some(&format!("{flag},,n=juliet,r=0123456789abcdef")),
+        );
+        let (_, reply) = server.step(server.login(), request).await;
+        assert!(
+            matches!(
+                reply,
+                LoginReply::Failure {
+                    is_incompatible: true,
+                    ..
+                }
+            ),
+            "{reply:?}"
+        );
+    }
+    let failed = server.authenticator.failed_logins();
+    assert_eq!(
+        failed.list(100, |it| it.cause == "channel_binding").len(),
+        8
+    );
+    let (_, reply) = server.plain(server.login(), "\0juliet\0pencil").await;
+    assert!(matches!(reply, LoginReply::Success(_)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,6 +13,9 @@ use crate::limit::StreamLimitKind;
 use crate::sasl::{self, SaslClientElement, SaslCondition, SaslInitialResponse};
 use crate::sasl2;
 
+/// Maximum attempts that do not count as retries: two for each SCRAM mechanism.
+const MAX_EXCUSED_ATTEMPTS: u8 = 12;
+
 impl StreamNegotiation {
     /// Handles an element in the SASL namespace.
     pub(super) fn sasl(
@@ -42,7 +45,12 @@ impl StreamNegotiation {
             Ok(SaslClientElement::Response(_)) => {
                 self.reject(SaslCondition::MalformedRequest, effects);
             }
-            Ok(SaslClientElement::Abort) => self.reject(SaslCondition::Aborted, effects),
+            Ok(SaslClientElement::Abort) => {
+                if matches!(self.state, StreamNegotiationState::Challenged) {
+                    self.excuse_auth_attempt();
+                }
+                self.reject(SaslCondition::Aborted, effects);
+            }
             Err(condition) => self.reject(condition, effects),
         }
     }
@@ -55,13 +63,8 @@ impl StreamNegotiation {
         now: Instant,
         effects: &mut Vec<StreamEffect>,
     ) {
-        self.auth_attempts = self.auth_attempts.saturating_add(1);
-        if u32::from(self.auth_attempts) > 1 + self.config.sasl_retries {
-            return self.fail(
-                StreamFailure::exceeded(StreamLimitKind::SaslRetries, "too many authentications"),
-                now,
-                effects,
-            );
+        if let Err(failure) = self.count_auth_attempt() {
+            return self.fail(failure, now, effects);
         }
         if !self.is_offered(&mechanism) {
             // The client chose a mechanism that was not offered. Without TLS, answer
@@ -83,6 +86,28 @@ impl StreamNegotiation {
                 }));
             }
             Err(condition) => self.reject(condition, effects),
+        }
+    }
+
+    /// Counts a SASL or SASL2 attempt, and fails if the retries are used up (§6.4.5).
+    pub(super) fn count_auth_attempt(&mut self) -> Result<(), StreamFailure> {
+        self.auth_attempts = self.auth_attempts.saturating_add(1);
+        if u32::from(self.auth_attempts) > 1 + self.config.sasl_retries {
+            return Err(StreamFailure::exceeded(
+                StreamLimitKind::SaslRetries,
+                "too many authentications",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Stops counting the current attempt, which has ended without guessing a credential.
+    ///
+    /// COMPAT: slixmpp 1.8 knows only the channel binding `tls-unique`. It tries all six SCRAM mechanisms before PLAIN.
+    pub(super) fn excuse_auth_attempt(&mut self) {
+        if self.excused_auth_attempts < MAX_EXCUSED_ATTEMPTS {
+            self.excused_auth_attempts += 1;
+            self.auth_attempts = self.auth_attempts.saturating_sub(1);
         }
     }
 
@@ -135,7 +160,11 @@ impl StreamNegotiation {
                 condition,
                 text,
                 fatal,
+                is_incompatible,
             } => {
+                if is_incompatible {
+                    self.excuse_auth_attempt();
+                }
                 if extended {
                     self.send_sasl2_failure(condition, text.as_deref(), effects);
                 } else {

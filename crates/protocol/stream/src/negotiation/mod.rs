@@ -68,6 +68,8 @@ pub struct StreamNegotiation {
     pre_auth_requests: u8,
     /// Number of authentication attempts that the client has made on this connection.
     auth_attempts: u8,
+    /// Number of further attempts, which tested no credential.
+    excused_auth_attempts: u8,
     bind_attempts: u8,
     /// The host for a pending `see-other-host` redirect. It is sent once the stream is open and, if STARTTLS is
     /// offered, encrypted.
@@ -151,6 +153,7 @@ impl StreamNegotiation {
             sasl2_state: None,
             pre_auth_requests: 0,
             auth_attempts: 0,
+            excused_auth_attempts: 0,
             bind_attempts: 0,
             redirect: None,
             has_more: false,

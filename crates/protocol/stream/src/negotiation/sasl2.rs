@@ -7,9 +7,7 @@ use rookery_xml::Element;
 
 use super::{StreamNegotiation, StreamNegotiationState};
 use crate::effect::{BindOptions, SaslRequest, StreamEffect};
-use crate::failure::StreamFailure;
 use crate::input::Sasl2SuccessDetails;
-use crate::limit::StreamLimitKind;
 use crate::sasl::SaslCondition;
 use crate::sasl2::{self, Bind2Request, Sasl2Authenticate, Sasl2ClientElement};
 
@@ -57,6 +55,7 @@ impl StreamNegotiation {
             (Ok(Sasl2ClientElement::Next(task)), true) => SaslRequest::Next(task),
             (Ok(Sasl2ClientElement::TaskData(payload)), true) => SaslRequest::TaskData(payload),
             (Ok(Sasl2ClientElement::Abort), true) => {
+                self.excuse_auth_attempt();
                 return self.abort_and_fail_sasl2(SaslCondition::Aborted, effects);
             }
             (Err(condition), true) => return self.abort_and_fail_sasl2(condition, effects),
@@ -80,13 +79,8 @@ impl StreamNegotiation {
         now: Instant,
         effects: &mut Vec<StreamEffect>,
     ) {
-        self.auth_attempts = self.auth_attempts.saturating_add(1);
-        if u32::from(self.auth_attempts) > 1 + self.config.sasl_retries {
-            return self.fail(
-                StreamFailure::exceeded(StreamLimitKind::SaslRetries, "too many authentications"),
-                now,
-                effects,
-            );
+        if let Err(failure) = self.count_auth_attempt() {
+            return self.fail(failure, now, effects);
         }
         let Sasl2Authenticate {
             mechanism,

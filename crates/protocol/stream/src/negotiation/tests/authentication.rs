@@ -27,6 +27,7 @@ fn refusal(condition: SaslCondition, fatal: bool) -> StreamInput {
         condition,
         text: None,
         fatal,
+        is_incompatible: false,
     })
 }
 

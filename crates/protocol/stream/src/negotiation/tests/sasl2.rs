@@ -239,6 +239,7 @@ fn client_can_retry_after_a_sasl2_failure_xep0388() {
         condition: SaslCondition::NotAuthorized,
         text: None,
         fatal: false,
+        is_incompatible: false,
     });
     assert_eq!(test.handle(refused), failure("not-authorized"));
     assert_eq!(test.feed(AUTH), "[start SCRAM-SHA-1 Some(\"n,,\")]");
@@ -305,6 +306,49 @@ fn second_authentication_is_not_authorized_xep0388() {
     test.handle(granted(None));
     test.feed("");
     assert_error(&test.feed(&authenticate("")), "not-authorized");
+}
+
+fn refusal(is_incompatible: bool) -> StreamInput {
+    StreamInput::Sasl(SaslReply::Failure {
+        condition: SaslCondition::NotAuthorized,
+        text: None,
+        fatal: false,
+        is_incompatible,
+    })
+}
+
+#[test]
+fn refusals_that_test_no_credential_have_their_own_limit_s6_4_5() {
+    for start in [AUTH.to_owned(), authenticate("")] {
+        for (incompatible, guesses) in [(6, 4), (12, 4), (16, 0)] {
+            let mut test = TestStream::greeted();
+            for attempt in 0..incompatible + guesses {
+                assert!(test.feed(&start).starts_with("[start"), "{attempt}");
+                test.handle(refusal(attempt < incompatible));
+            }
+            assert_error(&test.feed(&start), "policy-violation");
+        }
+    }
+}
+
+#[test]
+fn an_abort_excuses_only_an_unfinished_attempt_s6_4_5() {
+    let abort = format!("<abort xmlns='{}'/>", ns::SASL);
+    let mut test = TestStream::greeted();
+    for (start, abort) in [
+        (AUTH, &abort),
+        (&authenticate(""), &format!("<abort {SASL2}/>")),
+    ] {
+        test.feed(start);
+        test.handle(StreamInput::Sasl(SaslReply::Challenge(Vec::new())));
+        test.feed(abort);
+    }
+    for _ in 0..4 {
+        assert!(test.feed(AUTH).starts_with("[start"));
+        test.handle(refusal(false));
+        test.feed(&abort);
+    }
+    assert_error(&test.feed(AUTH), "policy-violation");
 }
 
 #[test]
