@@ -34,7 +34,9 @@ s2s_use_starttls: {tls}
 listen:
   - {{port: {clients}, ip: "127.0.0.1", module: ejabberd_c2s, starttls: true}}
   - {{port: {servers}, ip: "127.0.0.1", module: ejabberd_s2s_in}}
-  - {{port: {direct}, ip: "127.0.0.1", module: ejabberd_s2s_in, tls: true}}
+  - {{port: {direct}, ip: "127.0.0.1", module: ejabberd_s2s_in, tls: true, max_stanza_size: 131072, shaper: s2s_shaper}}
+shaper: {{slow: 14000}}
+shaper_rules: {{s2s_shaper: slow}}
 modules:
   mod_caps: {{}}
   mod_disco: {{}}

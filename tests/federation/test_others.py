@@ -85,3 +85,28 @@ class WithProsody(WithAnother, Meeting):
 
 class WithEjabberd(WithAnother, Meeting):
     kind = Ejabberd
+
+    async def send_large_message(self, ours: Rookery, theirs: Other):
+        """Sends it between two small ones. Returns a queue of bounces, and the ids that arrive."""
+        juliet, romeo = await self.person("juliet", ours), await self.person("romeo", theirs)
+        bounces = asyncio.Queue()
+        juliet.add_event_handler("message_error", bounces.put_nowait)
+        for name, size in (("before", 1), ("large", 261_900), ("after", 1)):
+            juliet.send_raw(f"<message to='{romeo.boundjid}' id='{name}'><body>{'x' * size}</body></message>")
+        arrived = []
+        while "after" not in arrived:
+            arrived.append((await romeo.hear())["id"])
+        return bounces, arrived
+
+    async def test_a_large_message_arrives(self):
+        _, arrived = await self.send_large_message(*self.certificates)
+        self.assertEqual(arrived, ["before", "large", "after"])
+
+    async def test_only_the_large_message_bounces_when_a_shaper_delays_the_refusal(self):
+        started = time.monotonic()
+        bounces, arrived = await self.send_large_message(*self.direct)
+        self.assertGreater(time.monotonic() - started, 5, "the shaper has no effect")
+        self.assertEqual(arrived, ["before", "after"])
+        bounce = await asyncio.wait_for(bounces.get(), PATIENCE)
+        self.assertEqual(bounce["id"], "large")
+        self.assertIn("policy-violation", str(bounce))

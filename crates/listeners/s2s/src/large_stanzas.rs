@@ -13,17 +13,21 @@ use tokio::time::Instant;
 /// Every server accepts stanzas of this size (RFC 6120 §13.12, rule 4).
 pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
 
-/// Most servers accept stanzas up to this size. After a stanza above it is sent, any even larger stanza is delayed
-/// until the peer has accepted the first.
-const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
+/// Nearly all servers accept stanzas up to this size. After a stanza above it is sent, any even larger stanza is delayed
+/// until the peer has probably accepted the first.
+const USUALLY_ACCEPTED_BYTES: usize = 64_000;
 
-/// Minimum time to keep a copy of a large stanza after writing it, in case the peer rejects it as
-/// too large.
-///
-/// `HOLD_PER_BYTE` adds the time that the peer needs to read the stanza at 100 kB per second, which
-/// is ejabberd's rate limit.
-const BASE_HOLD: Duration = Duration::from_secs(2);
-const HOLD_PER_BYTE: Duration = Duration::from_micros(10);
+/// Time for the peer's stream error to arrive, once the peer has read the stanza.
+const ERROR_LATENCY: Duration = Duration::from_secs(2);
+
+/// Bytes per second that most peers read at least. A larger stanza waits for a peer of this speed.
+const USUAL_READ_RATE: u32 = 100_000;
+
+/// Bytes per second of `normal`, the slowest shaper that ejabberd ships. Copies are kept for a peer of this speed.
+const SLOWEST_READ_RATE: u32 = 3000;
+
+/// A stream error that follows a large stanza this closely is about that stanza, and not about an earlier one.
+const PROMPT_ERROR: Duration = Duration::from_secs(1);
 
 /// How long to remember that a peer rejected a stanza as too large. During this time, stanzas of
 /// that size or larger are bounced without being sent.
@@ -37,7 +41,10 @@ pub(crate) struct LearnedStanzaSizeLimit {
     /// Size of the largest recently sent stanza, while the peer may still reject it as too large.
     /// Otherwise 0.
     held: usize,
-    held_until: Option<Instant>,
+    /// When that stanza was completely written to the socket.
+    flushed_at: Option<Instant>,
+    /// Whether a peer of the usual speed would have rejected that stanza by now.
+    is_probably_accepted: bool,
     /// The smallest stanza size that the peer has refused as too large, and when this knowledge expires.
     refused: Option<(usize, Instant)>,
 }
@@ -56,13 +63,14 @@ impl LearnedStanzaSizeLimit {
     /// Whether to delay a stanza of this size until the peer has accepted an earlier large one. If both were sent, a
     /// stream error would not show which of them was too large.
     pub(crate) fn must_wait(&self, size: usize) -> bool {
-        self.held > USUALLY_ACCEPTED_BYTES && size > self.held
+        self.held > USUALLY_ACCEPTED_BYTES && size > self.held && !self.is_probably_accepted
     }
 
     /// Records the size of a stanza that is written on a stream without stream management.
     pub(crate) fn record_written(&mut self, size: usize) {
         if size > ALWAYS_ACCEPTED_BYTES.max(self.accepted).max(self.held) {
-            (self.held, self.held_until) = (size, None);
+            self.end_hold();
+            self.held = size;
         }
     }
 
@@ -70,20 +78,44 @@ impl LearnedStanzaSizeLimit {
     /// as too large. The time for keeping them counts from the first call after a large stanza was
     /// sent.
     pub(crate) fn is_holding(&mut self, now: Instant) -> bool {
-        let hold = BASE_HOLD + HOLD_PER_BYTE * u32::try_from(self.held).unwrap_or(u32::MAX);
-        let holds = self.held > 0 && now < *self.held_until.get_or_insert(now + hold);
+        if self.held == 0 {
+            return false;
+        }
+        let flushed_at = *self.flushed_at.get_or_insert(now);
+        self.is_probably_accepted = now >= flushed_at + self.time_to_reject(USUAL_READ_RATE);
+        let holds = now < flushed_at + self.time_to_reject(SLOWEST_READ_RATE);
         if !holds {
             self.accepted = self.accepted.max(self.held);
         }
         holds
     }
 
+    fn time_to_reject(&self, bytes_per_second: u32) -> Duration {
+        ERROR_LATENCY + Duration::from_secs(self.held as u64) / bytes_per_second
+    }
+
+    /// When to call [`Self::is_holding`] again.
     pub(crate) fn held_until(&self) -> Option<Instant> {
-        self.held_until
+        let rate = if self.is_probably_accepted {
+            SLOWEST_READ_RATE
+        } else {
+            USUAL_READ_RATE
+        };
+        Some(self.flushed_at? + self.time_to_reject(rate))
+    }
+
+    pub(crate) fn is_probably_accepted(&self) -> bool {
+        self.is_probably_accepted
+    }
+
+    /// Whether a stream error at `now` may be about a stanza of this size that was written before the largest one.
+    pub(crate) fn is_also_suspect(&self, size: usize, now: Instant) -> bool {
+        size > USUALLY_ACCEPTED_BYTES.max(self.accepted)
+            && self.flushed_at.is_some_and(|at| now > at + PROMPT_ERROR)
     }
 
     pub(crate) fn end_hold(&mut self) {
-        (self.held, self.held_until) = (0, None);
+        (self.held, self.flushed_at, self.is_probably_accepted) = (0, None, false);
     }
 }
 

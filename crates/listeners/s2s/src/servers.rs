@@ -81,7 +81,8 @@ impl FederationService {
         let is_any = |is: fn(&RemoteServerQueue) -> bool| {
             self.shared.queues.lock().all().any(|(_, link)| is(link))
         };
-        let (share, is_sent) = (time_limit / 5, || !is_any(|link| link.stanzas() > 0));
+        let share = time_limit / 5;
+        let is_sent = || !is_any(|link| link.stanzas() > link.probably_delivered());
         // Keep accepting connections while the queues empty: to authenticate a new outbound stream,
         // the remote server may connect back for dialback.
         poll_until(2 * share, is_sent).await;

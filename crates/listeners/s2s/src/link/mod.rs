@@ -21,7 +21,7 @@ const BATCH_BYTES: usize = 64 * 1024;
 const MAX_STREAM_ERRORS_PER_STANZA: u32 = 2;
 
 /// Maximum number of written stanzas kept for resending, in case the peer closes the stream because one is too large.
-const MAX_HELD_STANZAS: usize = 256;
+const MAX_HELD_STANZAS: usize = 2048;
 /// Maximum total size of the written stanzas kept for resending, in case the peer rejects one as too large.
 const MAX_HELD_BYTES: usize = 2 * 1024 * 1024;
 
@@ -328,6 +328,15 @@ impl RemoteServerQueue {
         through
     }
 
+    /// Number of stanzas that are kept only in case the peer is unusually slow. Nothing needs to wait for them.
+    pub(crate) fn probably_delivered(&self) -> usize {
+        if self.large.is_probably_accepted() {
+            self.flushed
+        } else {
+            0
+        }
+    }
+
     pub(crate) fn held_until(&self) -> Option<Moment> {
         self.large.held_until()
     }
@@ -354,7 +363,8 @@ impl RemoteServerQueue {
     /// Returns `None` if that stanza cannot have been the cause.
     ///
     /// Returns the removed stanza, and separately the stanzas sent before it, which the peer has
-    /// processed. The stanzas sent after it are queued for resending.
+    /// processed. The stanzas sent after it are queued for resending. If a slow peer may have stopped at
+    /// an earlier large stanza, resending starts there.
     pub(crate) fn take_too_large(
         &mut self,
         now: Moment,
@@ -367,10 +377,12 @@ impl RemoteServerQueue {
         if size <= ALWAYS_ACCEPTED_BYTES || self.has_stream_management && at > 0 {
             return None;
         }
+        let mut earlier = self.sent.iter().take(at);
+        let suspect = earlier.position(|it| self.large.is_also_suspect(it.stanza.size(), now));
         self.large.record_refusal(size, now);
-        self.flushed = at;
+        self.flushed = suspect.unwrap_or(at);
         let through = self.release_flushed();
-        Some((self.take_first()?, through))
+        Some((self.take_unacknowledged(at - through.len())?, through))
     }
 
     /// Counts a stream error that the first unacknowledged stanza may have caused. On the second such error, removes
@@ -381,17 +393,17 @@ impl RemoteServerQueue {
         if self.stream_error_count < MAX_STREAM_ERRORS_PER_STANZA {
             return None;
         }
-        self.take_first()
+        self.take_unacknowledged(0)
     }
 
-    /// Removes the first unacknowledged stanza. The stream can then no longer be resumed, because
+    /// Removes one unacknowledged stanza. The stream can then no longer be resumed, because
     /// our stanza count would differ from the peer's.
-    fn take_first(&mut self) -> Option<ServiceStanza> {
+    fn take_unacknowledged(&mut self, at: usize) -> Option<ServiceStanza> {
         self.send_again();
         (self.stream_error_count, self.resumable) = (0, None);
-        let first = self.waiting.pop_front();
-        self.subtract_bytes(first.as_slice());
-        first
+        let taken = self.waiting.remove(at);
+        self.subtract_bytes(taken.as_slice());
+        taken
     }
 
     /// Removes all stanzas, so that they can be bounced.

@@ -1,5 +1,7 @@
 //! Tests of the outbound stanza queue for one remote server.
 
+use std::time::Duration;
+
 use super::*;
 
 fn link(ids: &[&str]) -> RemoteServerQueue {
@@ -129,10 +131,42 @@ fn without_acks_a_large_stanza_is_held_for_a_stream_error() {
 }
 
 #[test]
+fn a_slow_peer_may_reject_a_stanza_after_a_minute() {
+    let mut link = link_with_sizes(&[1, 261_900, 1], false);
+    let later = Moment::now() + Duration::from_secs(80);
+    write_all(&mut link);
+    link.flush(Moment::now());
+    assert!(link.flush(later).is_empty());
+    let (refused, through) = link.take_too_large(later).unwrap();
+    assert_eq!([ids(&[refused]), ids(&through)], [["1"], ["0"]]);
+    assert_eq!(ids(&link.take_all()), ["2"]);
+}
+
+#[test]
+fn only_a_late_error_resends_an_earlier_large_stanza() {
+    for (seconds, resent) in [(0, &["4"][..]), (10, &["1", "2", "4"])] {
+        let mut link = link_with_sizes(&[1, 150_000, 1, 200_000, 1], false);
+        write_all(&mut link);
+        link.flush(Moment::now());
+        let now = link.held_until().unwrap();
+        link.flush(now);
+        write_all(&mut link);
+        link.flush(now);
+        let (refused, _) = link
+            .take_too_large(now + Duration::from_secs(seconds))
+            .unwrap();
+        assert_eq!(ids(&[refused]), ["3"]);
+        assert_eq!(ids(&link.take_all()), resent);
+    }
+}
+
+#[test]
 fn held_stanzas_are_released_on_timeout_or_at_the_limit() {
     let mut link = link_with_sizes(&[150_000, 1, 200_000], false);
     write_all(&mut link);
     assert!(link.flush(Moment::now()).is_empty());
+    assert!(link.flush(link.held_until().unwrap()).is_empty());
+    assert_eq!(link.probably_delivered(), 2);
     assert_eq!(ids(&link.flush(link.held_until().unwrap())), ["0", "1"]);
     let mut sizes = vec![1; MAX_HELD_STANZAS + 1];
     sizes[0] = 20_000;

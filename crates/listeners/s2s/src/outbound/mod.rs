@@ -115,7 +115,7 @@ impl StreamSendHalf {
             let through = if leaves {
                 self.link(RemoteServerQueue::mark_all_delivered)
             } else {
-                self.link(|link| link.flush(now))
+                self.link(|link| flush(link, stream, now))
             };
             self.mark_delivered(&through.unwrap_or_default());
         }
@@ -347,6 +347,15 @@ impl StreamSendHalf {
     fn link<T>(&self, act: impl FnOnce(&mut RemoteServerQueue) -> T) -> Option<T> {
         self.request.servers.shared().with(&self.request.route, act)
     }
+}
+
+/// See [`RemoteServerQueue::flush`]. A queue that has to move to its own stream does not wait for a slow peer.
+fn flush(link: &mut RemoteServerQueue, stream: &S2sStream, now: Instant) -> Vec<ServiceStanza> {
+    let mut delivered = link.flush(now);
+    if link.needs_own_stream && !stream.is_outbound() && link.probably_delivered() > 0 {
+        delivered.extend(link.mark_all_delivered());
+    }
+    delivered
 }
 
 /// Whether a stanza of ours may have caused this stream error. False for errors about the peer or the connection.
