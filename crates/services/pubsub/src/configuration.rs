@@ -1,6 +1,7 @@
 //! The configuration of a pubsub node, and its form (XEP-0060 §8.2).
 
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
+use rookery_stanza::{Condition, StanzaError};
 
 use crate::config::PubsubLimits;
 use crate::setting::{NodeConfigOption, NodeOptionType, SETTINGS};
@@ -241,7 +242,9 @@ impl PubsubNodeConfig {
             let field = setting.field();
             let field = match (&setting.values, self.values(setting)) {
                 (_, Some(values)) => field.with_values(values.iter().map(ToString::to_string)),
-                (NodeOptionType::Many | NodeOptionType::Language, None) => field,
+                (NodeOptionType::Many | NodeOptionType::Jids | NodeOptionType::Language, None) => {
+                    field
+                }
                 (_, None) => field.with_value(setting.default(self.profile)),
             };
             let options: Vec<&str> = match setting.values {
@@ -270,6 +273,27 @@ impl PubsubNodeConfig {
         form.fields.extend(self.fields(|_| true));
         form
     }
+}
+
+/// Refuses a form that asks for collections (XEP-0248) or for XSL transformations (XEP-0060 §16.4.4). Empty fields
+/// pass, because libraries submit them.
+pub(crate) fn refuse_unsupported_options(form: &DataForm) -> Result<(), StanzaError> {
+    for field in &form.fields {
+        let value = field.values.iter().find(|value| !value.is_empty());
+        match field.var.as_deref().zip(value.map(|value| &**value)) {
+            Some(
+                ("pubsub#node_type", "collection") | ("pubsub#collection" | "pubsub#children", _),
+            ) => {
+                return Err(crate::error::unsupported("collections"));
+            }
+            Some((var @ ("pubsub#body_xslt" | "pubsub#dataform_xslt"), _)) => {
+                let error = StanzaError::new(Condition::NotAcceptable);
+                return Err(error.with_text(format!("the field {var} is not supported")));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 // === impl PubsubServiceKind ===

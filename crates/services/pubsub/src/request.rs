@@ -1,10 +1,13 @@
 //! Parses pubsub requests (XEP-0060 §5 to §8).
 
+use std::collections::BTreeSet;
+
 use rookery_stanza::payload::data_form::{DataForm, FormType, MalformedForm};
 use rookery_stanza::payload::result_set::ResultSetRequest;
 use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_xml::Element;
 
+use crate::configuration::refuse_unsupported_options;
 use crate::error::specific;
 use crate::{OWNER, PUBSUB};
 
@@ -39,12 +42,12 @@ pub enum ParsedPubsubRequest {
         /// The publish options: preconditions on the node's configuration (§7.1.5).
         options: Option<DataForm>,
     },
-    /// §7.2: retract an item.
+    /// §7.2: retract items, all or none (§"Batch Processing").
     Retract {
         /// The node's name.
         node: Box<str>,
-        /// The item's id.
-        id: Box<str>,
+        /// The items' ids.
+        ids: Vec<Box<str>>,
         /// Whether to notify subscribers regardless of the node's configuration.
         notify: bool,
     },
@@ -111,7 +114,7 @@ impl ParsedPubsubRequest {
             (false, "publish") => Self::publish(first, node_options(pubsub)?)?,
             (false, "retract") => Self::Retract {
                 node: node(first)?,
-                id: retracted(first)?,
+                ids: retracted(first)?,
                 notify: matches!(first.attribute("notify"), Some("1" | "true")),
             },
             (false, "subscribe") if pubsub.child("options", PUBSUB).is_some() => {
@@ -120,6 +123,7 @@ impl ParsedPubsubRequest {
             (false, "subscribe") => Self::Subscribe(node(first)?, subscriber(first)?),
             (false, "unsubscribe") => Self::Unsubscribe(node(first)?, subscriber(first)?),
             (false, "create") => {
+                require_leaf(first)?;
                 let configure = node_options(pubsub)?;
                 let wanted = first.attribute("node").filter(|it| !it.is_empty());
                 Self::Create(wanted.map(name).transpose()?, configure)
@@ -190,7 +194,13 @@ impl ParsedPubsubOwnerRequest {
         let first = children.next().ok_or(Condition::BadRequest)?;
         Ok(match (is_get, first.name()) {
             (true, "configure") => Self::Configuration(node(first)?),
-            (true, "default") => Self::Defaults,
+            (true, "default") => {
+                require_leaf(first)?;
+                if let Some(form) = DataForm::child_of(first)? {
+                    refuse_unsupported_options(&form)?;
+                }
+                Self::Defaults
+            }
             (false, "configure") => {
                 let form = DataForm::child_of(first)?.ok_or(MalformedForm)?;
                 Self::Configure(node(first)?, form)
@@ -275,13 +285,22 @@ fn name(name: &str) -> Result<Box<str>, StanzaError> {
     Ok(name.into())
 }
 
-/// The id of the item to retract, which is required (§7.2.3.4).
-fn retracted(retract: &Element) -> Result<Box<str>, StanzaError> {
-    let item = named(retract, "item").next();
-    match item.and_then(|item| item.attribute("id")) {
-        Some(id) if !id.is_empty() => name(id),
-        _ => Err(specific(Condition::BadRequest, "item-required")),
+/// Refuses `type='collection'`, with which older libraries ask for a collection node.
+fn require_leaf(request: &Element) -> Result<(), StanzaError> {
+    match request.attribute("type") {
+        Some("collection") => Err(crate::error::unsupported("collections")),
+        _ => Ok(()),
     }
+}
+
+/// The distinct ids of the items to retract. At least one is required (§7.2.3.4).
+fn retracted(retract: &Element) -> Result<Vec<Box<str>>, StanzaError> {
+    let ids = named(retract, "item").map(|item| item.attribute("id").unwrap_or_default());
+    let ids: BTreeSet<_> = ids.collect();
+    if ids.is_empty() || ids.contains("") {
+        return Err(specific(Condition::BadRequest, "item-required"));
+    }
+    ids.into_iter().map(name).collect()
 }
 
 /// The subscriber's JID, which must be present and valid (§6.1.3.1).

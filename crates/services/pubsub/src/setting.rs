@@ -1,5 +1,6 @@
 //! The table of pubsub node settings (XEP-0060 §8.2), with their names, labels, types and defaults.
 
+use rookery_stanza::Jid;
 use rookery_stanza::payload::data_form::{FormField, FormFieldType};
 
 use crate::config::PubsubLimits;
@@ -27,6 +28,7 @@ pub(crate) enum NodeOptionType {
     Number,
     OneOf(&'static [&'static str]),
     Many,
+    Jids,
     /// Only `false` is accepted: the feature is not supported.
     Unsupported,
 }
@@ -63,6 +65,18 @@ pub(crate) static SETTINGS: &[NodeConfigOption] = &[
         "type",
         "Payload type, usually its namespace",
         NodeOptionType::Text,
+        [""; 2],
+    ),
+    setting(
+        "node_type",
+        "Node type",
+        NodeOptionType::OneOf(&["leaf"]),
+        ["leaf"; 2],
+    ),
+    setting(
+        "contact",
+        "Whom to contact with questions",
+        NodeOptionType::Jids,
         [""; 2],
     ),
     setting(
@@ -237,6 +251,12 @@ impl NodeConfigOption {
                 number if number >= most => "max".into(),
                 number => number.to_string().into(),
             },
+            NodeOptionType::Jids => {
+                let values = field.values.iter().filter(|value| !value.is_empty());
+                return values
+                    .map(|value| Some(Jid::parse(value).ok()?.as_str().into()))
+                    .collect();
+            }
             NodeOptionType::Many => {
                 let values = field.values.iter().filter(|value| !value.is_empty());
                 return Some(values.map(|value| (&**value).into()).collect());
@@ -252,6 +272,7 @@ impl NodeConfigOption {
             NodeOptionType::Text | NodeOptionType::Number => FormFieldType::TextSingle,
             NodeOptionType::OneOf(_) | NodeOptionType::Language => FormFieldType::ListSingle,
             NodeOptionType::Many => FormFieldType::ListMulti,
+            NodeOptionType::Jids => FormFieldType::JidMulti,
         };
         field.with_type(kind).with_label(self.label)
     }

@@ -47,8 +47,8 @@ pub(crate) enum PubsubItemsChange {
     /// subscribers.
     Publish(Option<PubsubItem>),
     Retract {
-        id: Box<str>,
-        /// If set, the item is retracted only if this JID published it.
+        ids: Vec<Box<str>>,
+        /// If set, the items are retracted only if this JID published them.
         by: Option<Jid>,
         notify: bool,
     },
@@ -145,7 +145,9 @@ impl PubsubNodeChange {
                 items.iter().collect(),
                 gone.iter().map(|id| &**id).collect(),
             ),
-            PubsubItemsChange::Retract { id, .. } => (Vec::new(), vec![id]),
+            PubsubItemsChange::Retract { ids, .. } => {
+                (Vec::new(), ids.iter().map(|id| &**id).collect())
+            }
             PubsubItemsChange::Untouched | PubsubItemsChange::Clear | PubsubItemsChange::Trim => {
                 (Vec::new(), Vec::new())
             }
@@ -206,8 +208,10 @@ impl PubsubNodeChange {
                     editing.publish(Some(item))?;
                 }
             }
-            PubsubItemsChange::Retract { id, by, notify } => {
-                editing.retract(&id, by.as_ref(), notify)?;
+            PubsubItemsChange::Retract { ids, by, notify } => {
+                for id in ids {
+                    editing.retract(&id, by.as_ref(), notify)?;
+                }
             }
         }
         if let Some(newest) = editing.drop_outdated_last_item() {

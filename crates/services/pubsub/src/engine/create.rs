@@ -7,6 +7,7 @@ use rookery_xml::Element;
 use super::{PubsubAction, PubsubRequestProcessor};
 use crate::PUBSUB;
 use crate::access::PubsubRequester;
+use crate::configuration::refuse_unsupported_options;
 use crate::error::specific;
 use crate::node::PubsubNode;
 
@@ -61,6 +62,7 @@ impl PubsubRequestProcessor<'_> {
         node: &mut PubsubNode,
         form: &DataForm,
     ) -> Result<(), StanzaError> {
+        refuse_unsupported_options(form)?;
         let refused = |field: String| {
             let error = StanzaError::new(Condition::NotAcceptable);
             error.with_text(format!("invalid value for field {field}"))

@@ -10,7 +10,7 @@ use crate::access::PubsubRequester;
 use crate::affiliation::PubsubAffiliation;
 
 /// The settings shown as public metadata.
-const PUBLIC_SETTINGS: [&str; 7] = [
+const PUBLIC_SETTINGS: [&str; 8] = [
     "title",
     "description",
     "language",
@@ -18,6 +18,7 @@ const PUBLIC_SETTINGS: [&str; 7] = [
     "access_model",
     "publish_model",
     "max_items",
+    "contact",
 ];
 
 // === impl PubsubRequestProcessor ===

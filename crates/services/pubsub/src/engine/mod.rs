@@ -88,8 +88,8 @@ impl PubsubRequestProcessor<'_> {
                 item,
                 options,
             } => self.publish(&node, item, options.as_ref(), requester),
-            ParsedPubsubRequest::Retract { node, id, notify } => {
-                self.retract(&node, id, notify, requester)
+            ParsedPubsubRequest::Retract { node, ids, notify } => {
+                self.retract(&node, ids, notify, requester)
             }
             ParsedPubsubRequest::Subscribe(node, jid) => self.subscribe(&node, jid, requester),
             ParsedPubsubRequest::Unsubscribe(node, jid) => self.unsubscribe(&node, &jid, requester),

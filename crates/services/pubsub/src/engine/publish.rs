@@ -133,7 +133,7 @@ impl PubsubRequestProcessor<'_> {
     pub(super) fn retract(
         &self,
         name: &str,
-        id: Box<str>,
+        ids: Vec<Box<str>>,
         notify: bool,
         requester: &PubsubRequester<'_>,
     ) -> Result<PubsubAction, StanzaError> {
@@ -148,7 +148,7 @@ impl PubsubRequestProcessor<'_> {
         }
         let audience = self.audience(node, None);
         let mut change = self.change(name, PubsubNode::clone(node));
-        change.items = PubsubItemsChange::Retract { id, by, notify };
+        change.items = PubsubItemsChange::Retract { ids, by, notify };
         change.audience = audience;
         Ok(PubsubAction::Change(Box::new(change)))
     }
