@@ -15,12 +15,8 @@ use crate::{FeaturesConfig, catalog, disco, ping};
 
 /// The host's disco features that cannot be tested by sending an IQ get in their namespace. Each is paired with the
 /// name of the module that advertises it.
-const WITHOUT_REQUEST: [(&str, &str); 11] = [
+const WITHOUT_REQUEST: [(&str, &str); 10] = [
     (ns::COMMANDS, "commands"),
-    (
-        "http://jabber.org/protocol/pubsub#publish-options",
-        "personal_eventing",
-    ),
     (ns::CAPS, "caps"),
     (ns::OFFLINE, "offline"),
     (ns::CARBONS, "carbons"),
@@ -75,7 +71,10 @@ fn every_announced_host_feature_is_implemented() {
             let by_request = is_answered(feature, |request| {
                 matches!(fixture.get_on_host(request), Some(Ok(_)))
             });
-            let otherwise = WITHOUT_REQUEST.contains(&(feature, spec.name));
+            // The host repeats the PEP features that its accounts implement.
+            let is_pep =
+                spec.name == "personal_eventing" && spec.account_features.contains(feature);
+            let otherwise = is_pep || WITHOUT_REQUEST.contains(&(feature, spec.name));
             assert!(by_request != otherwise, "{feature} of {}", spec.name);
         }
     }

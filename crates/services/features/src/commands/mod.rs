@@ -3,6 +3,7 @@
 //! Any feature can add a command by implementing `AdHocCommand`. This module dispatches them, and
 //! holds the commands that belong to no other feature.
 
+mod ping;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ impl Feature for AdHocCommandsFeature {
 
     fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.command(sessions::EndSessionsCommand);
+        registry.command(ping::PingCommand);
         registry.host_nodes(AdHocCommandsFeature);
         registry.account_nodes(AdHocCommandsFeature);
         registry.iq(*self);

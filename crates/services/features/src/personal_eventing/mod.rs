@@ -38,7 +38,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::changes::PepSideEffects;
 use self::changes::{PepState, apply_changes};
 use self::notifications::PepLastItemSender;
-use self::standards::{FEATURES, PEP, STANDARDS};
+use self::standards::{FEATURES, HOST_FEATURES, PEP, STANDARDS};
 use crate::chat_notifications::ChatPushSettings;
 use crate::{FeaturesConfigError, bookmarks, vcard4};
 
@@ -306,7 +306,7 @@ impl Feature for PepFeature {
             standards: STANDARDS,
             // COMPAT: some clients look for PEP support in the host's disco#info, not the account's (XEP-0223 §6).
             host_identities: PEP,
-            host_features: &["http://jabber.org/protocol/pubsub#publish-options"],
+            host_features: HOST_FEATURES,
             account_identities: PEP,
             account_features: FEATURES,
             ..FeatureSpec::EMPTY

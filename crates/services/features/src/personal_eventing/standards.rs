@@ -90,10 +90,26 @@ pub(super) const STANDARDS: &[SupportedStandard] = &[
     },
 ];
 
-/// The XEP-0060 §10 features that accounts support.
+/// The PEP features that the host repeats.
+///
+/// COMPAT: Smack and other clients look for PEP, OMEMO and OpenPGP support in the host's disco#info, not the account's.
+pub(super) const HOST_FEATURES: &[&str] = &[
+    "http://jabber.org/protocol/pubsub",
+    "http://jabber.org/protocol/pubsub#access-whitelist",
+    "http://jabber.org/protocol/pubsub#publish-options",
+];
+
+/// The XEP-0060 §10 features that accounts support, followed by those for bookmarks.
+///
+/// COMPAT: XEP-0060 defines `access-*` as the default access model, but clients read it as a supported one (XEP-0373
+/// §"Required PEP features").
 pub(super) const FEATURES: &[&str] = &[
     "http://jabber.org/protocol/pubsub",
+    "http://jabber.org/protocol/pubsub#access-authorize",
+    "http://jabber.org/protocol/pubsub#access-open",
     "http://jabber.org/protocol/pubsub#access-presence",
+    "http://jabber.org/protocol/pubsub#access-roster",
+    "http://jabber.org/protocol/pubsub#access-whitelist",
     "http://jabber.org/protocol/pubsub#auto-create",
     "http://jabber.org/protocol/pubsub#auto-subscribe",
     "http://jabber.org/protocol/pubsub#config-node",
@@ -113,6 +129,7 @@ pub(super) const FEATURES: &[&str] = &[
     "http://jabber.org/protocol/pubsub#multi-items",
     "http://jabber.org/protocol/pubsub#outcast-affiliation",
     "http://jabber.org/protocol/pubsub#persistent-items",
+    "http://jabber.org/protocol/pubsub#presence-notifications",
     "http://jabber.org/protocol/pubsub#presence-subscribe",
     "http://jabber.org/protocol/pubsub#publish",
     "http://jabber.org/protocol/pubsub#publish-node-full",
