@@ -59,6 +59,8 @@ pub(super) fn read(
         "a key as long as the stored key",
     )?;
     check(is_base64(salt), "salt", "base64")?;
+    // pandas writes `4096.0` if the column has empty cells.
+    let iterations = iterations.strip_suffix(".0").unwrap_or(iterations);
     let is_count = iterations.parse::<u32>().is_ok_and(|it| it > 0);
     check(
         is_count,
@@ -93,6 +95,7 @@ mod tests {
         for (row, column) in [
             ("KEY;KEY;c2FsdA==;", "iterationcount"),
             ("KEY;KEY;c2FsdA==;4,096", "iterationcount"),
+            ("KEY;KEY;c2FsdA==;10.000", "iterationcount"),
             ("KEY;KEY;#NAME?;4096", "salt"),
             ("KEY;;c2FsdA==;4096", "serverkey"),
             ("AAAA;KEY;c2FsdA==;4096", "password"),
@@ -107,6 +110,13 @@ mod tests {
                 "{row}: {error}"
             );
         }
+    }
+
+    #[test]
+    fn an_iteration_count_may_be_written_as_a_float() {
+        let row = format!("{0}=;{0}=;c2FsdA==;4096.0", "A".repeat(27));
+        let keys = password("password;serverkey;salt;iterationcount", &row).unwrap();
+        assert!(keys.starts_with("SCRAM-SHA-1$4096:"), "{keys}");
     }
 
     #[test]
