@@ -239,6 +239,7 @@ overview:
         queries:
           '{{type}}': sum by (type) (rate(rookery_webhook_events_total[$__rate_interval]))
           'dropped: {{reason}}': sum by (reason) (rate(rookery_webhook_events_dropped_total[$__rate_interval]))
+          'dropped for a host: {{reason}}': sum by (reason) (rate(rookery_webhook_host_events_dropped_total[$__rate_interval]))
       - title: Webhook failures
         question: What fraction of the requests to the webhook service fails?
         unit: percentunit

@@ -260,7 +260,8 @@ RookeryWebhooksFailing:
   fires:  # all requests with events fail, and many successful checks do not hide that
     'rookery_webhook_requests_total{kind="events",result="status"}': 0+2x15
     'rookery_webhook_requests_total{kind="check",result="ok"}': 0+1000x15
-  silent:  # rare failures; one failure on an idle server; the operator has turned events off
+  silent:  # rare failures; one failure on an idle server; the operator has turned events off; a host's own webhook is down
+    'rookery_webhook_requests_total{kind="host_events",result="connection"}': 0+2x15
     'rookery_webhook_requests_total{kind="check",result="timeout"}': 0+5x15
     'rookery_webhook_requests_total{kind="check",result="ok"}': 0+1000x15
     'rookery_webhook_requests_total{kind="events",result="status",job="idle"}': 0+0x8 1x6

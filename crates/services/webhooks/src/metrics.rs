@@ -63,6 +63,7 @@ label! {
 pub(crate) struct WebhookMetrics {
     pub(crate) events: CounterFamily<EventType>,
     pub(crate) dropped: CounterFamily<DropReason>,
+    pub(crate) dropped_for_hosts: CounterFamily<DropReason>,
     pub(crate) queued_events: Gauge,
     pub(crate) queued_bytes: Gauge,
     pub(crate) requests: CounterFamily2<RequestKind, RequestResult>,
@@ -76,6 +77,7 @@ impl WebhookMetrics {
         Self {
             events: registry.counters("webhook_events_total", "Events that passed the webhook filters, by type."),
             dropped: registry.counters("webhook_events_dropped_total", "Events that the webhook service will never get, by reason."),
+            dropped_for_hosts: registry.counters("webhook_host_events_dropped_total", "Events that a host's own webhook will never get, by reason."),
             queued_events: registry.gauge("webhook_queue_events", "Events that the webhook service has not yet accepted."),
             queued_bytes: registry.gauge("webhook_queue_bytes", "Size of the events that the webhook service has not yet accepted."),
             requests: registry.counters2("webhook_requests_total", "Requests to the webhook service, by kind and result."),

@@ -68,14 +68,22 @@ impl Receiver {
         };
         self.update(state, |queue| {
             if self.is_closed.load(Ordering::Relaxed) {
-                return state.metrics.dropped.of(DropReason::Disabled).increment();
+                return self.count_dropped(state, DropReason::Disabled, 1);
             }
             let dropped = queue.push(encoded, config.queue_events, max_bytes);
-            state.metrics.dropped.of(DropReason::QueueFull).add(dropped);
+            self.count_dropped(state, DropReason::QueueFull, dropped);
             if queue.waiting() == 1 {
                 self.has_work.notify_one();
             }
         });
+    }
+
+    /// Counts a host's losses separately, because the provider's alert must ignore them.
+    pub(crate) fn count_dropped(&self, state: &WebhookState, reason: DropReason, count: u64) {
+        match self.host {
+            Some(_) => state.metrics.dropped_for_hosts.of(reason).add(count),
+            None => state.metrics.dropped.of(reason).add(count),
+        }
     }
 
     /// Changes the size of the queue, and updates the node's totals.

@@ -303,7 +303,8 @@ impl Sender {
     }
 
     fn count_dropped(&self, count: usize, reason: DropReason) {
-        self.state.metrics.dropped.of(reason).add(count as u64);
+        self.receiver
+            .count_dropped(&self.state, reason, count as u64);
         let (host, reason) = (&self.receiver.host, reason.value());
         tracing::warn!(host, count, reason, "webhook events dropped");
     }

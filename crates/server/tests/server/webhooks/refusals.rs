@@ -3,7 +3,7 @@
 use rookery_testkit::{MockHttpService, Server};
 use serde_json::Value;
 
-use super::{online, options, response, verified};
+use super::{ROOM, online, options, response, run, verified};
 
 /// Queues an event for each body, before the service has answered anything.
 async fn backlog(bodies: &[String]) -> (MockHttpService, Server) {
@@ -94,4 +94,45 @@ async fn an_outage_with_any_status_keeps_the_order() {
         accepted(&mut service, 40, |_| outage.next().unwrap_or(200)).await,
         numbers()
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deferred_event_is_shortened_for_a_size_limit() {
+    let bodies = ["x".repeat(2000), "later".to_owned()];
+    let (mut service, _server) = backlog(&bodies).await;
+    let above_limit = |status| move |body: &str| if body.len() > 3000 { status } else { 200 };
+    assert_eq!(accepted(&mut service, 1, above_limit(400)).await, ["later"]);
+    assert_eq!(
+        accepted(&mut service, 1, above_limit(413)).await,
+        bodies[..1]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hosts_webhook_gets_no_shared_room_and_its_losses_are_counted_apart() {
+    let mut service = MockHttpService::start(None).await.unwrap();
+    let server = Server::start(options("[muc]\ndomains = ['conference.localhost']"))
+        .await
+        .unwrap();
+    run(&server, &["host", "webhook", "localhost", &service.url]);
+    run(
+        &server,
+        &["room", "create", ROOM, "--owner", "romeo@localhost"],
+    );
+    run(&server, &["user", "ban", "nurse@localhost"]);
+    let request = service.next().await.unwrap();
+    let events = String::from_utf8_lossy(&request.body);
+    assert!(
+        events.contains("account.banned") && !events.contains(ROOM),
+        "{events}"
+    );
+    request.answer(response(422, ""));
+    server
+        .until_metric("rookery_webhook_host_events_dropped_total", 1.0)
+        .await
+        .unwrap();
+    server
+        .until_metric("rookery_webhook_events_dropped_total", 0.0)
+        .await
+        .unwrap();
 }
