@@ -146,9 +146,11 @@ fn acceptor(
     let chain = vec![CertificateDer::from_pem_slice(pem.certificate.as_bytes())?];
     let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes())?;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = rustls::ServerConfig::builder_with_provider(provider)
+    let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, key)?;
+    // Like most services, prefer HTTP/2. A client that offers it then fails here.
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config).into())
 }

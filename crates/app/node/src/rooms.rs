@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use rookery_admin::rooms::{
     Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room, UserRoom, UserRoomFinder,
 };
@@ -14,6 +15,7 @@ use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{BareJid, Condition, Stanza};
 use rookery_storage::AccountDataStore;
 use rookery_telemetry::MetricRegistry;
+use rookery_webhooks::{OccupantFinder, RoomOccupants};
 
 use crate::hosts::ServedHosts;
 use rookery_config::RookeryConfig;
@@ -62,6 +64,12 @@ impl UserRoomFinder for StoredRooms {
             has_messages: it.has_messages,
         });
         Ok(rooms.collect())
+    }
+}
+
+impl OccupantFinder for RoomAdmin {
+    fn occupants<'a>(&'a self, room: &'a BareJid) -> BoxFuture<'a, Option<RoomOccupants>> {
+        Box::pin(async { self.0.occupants(room).await.ok() })
     }
 }
 

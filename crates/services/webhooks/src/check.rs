@@ -1,6 +1,6 @@
 //! Asks the service whether stanzas and registrations are allowed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use reqwest::StatusCode;
 use rookery_delivery::HookVerdict;
-use rookery_stanza::{BareJid, Condition, Stanza, StanzaError, StanzaType};
+use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError, StanzaType};
 use serde::Deserialize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -18,6 +18,7 @@ use crate::config::DefaultVerdict;
 use crate::content;
 use crate::endpoint::{Endpoint, Request, RequestError, read_body};
 use crate::metrics::{CheckResult, RequestKind};
+use crate::occupants::OccupantLookup;
 use crate::payload::{Fields, random_id};
 use crate::queue::batch_len;
 
@@ -52,8 +53,21 @@ struct Refusal {
 }
 
 impl Check {
+    async fn occupants(&self, lookup: &mut OccupantLookup<'_>) -> Option<BTreeSet<Jid>> {
+        match self {
+            Self::Stanza(stanza) => lookup.recipients(stanza).await,
+            Self::Registration(..) => Some(BTreeSet::new()),
+        }
+    }
+
     /// Serialises the check, which has the index `check`. Returns `None` if it is too large.
-    fn questions(&self, check: usize, has_bodies: bool, now: u64) -> Option<Vec<Question>> {
+    fn questions(
+        &self,
+        check: usize,
+        occupants: &BTreeSet<Jid>,
+        has_bodies: bool,
+        now: u64,
+    ) -> Option<Vec<Question>> {
         let question = |kind, fields: Fields| {
             let id = random_id();
             Question {
@@ -76,7 +90,7 @@ impl Check {
             StanzaType::Presence(_) => "check.presence",
             StanzaType::Iq(_) => "check.iq",
         };
-        let listed = content::listed_recipients(&stanza);
+        let listed = &content::listed_recipients(&stanza) | occupants;
         if listed.len() > MAX_COPIES || listed.len() * stanza.size() > MAX_COPIED_BYTES {
             return None;
         }
@@ -132,6 +146,12 @@ impl WebhookState {
         verdicts.into_iter().map(decide).collect()
     }
 
+    /// Starts a lookup that leaves half of the time to check the text, even with a slow store.
+    fn occupant_lookup(&self, deadline: Instant) -> OccupantLookup<'_> {
+        let half = (deadline - self.clock.now()) / 2;
+        OccupantLookup::new(self.occupants.get().map(Box::as_ref), deadline - half)
+    }
+
     /// Returns the service's verdicts, with `None` for the checks of a failed request.
     async fn ask_in_batches(
         &self,
@@ -143,24 +163,26 @@ impl WebhookState {
         let mut verdicts = vec![Some(Ok(())); checks.len()];
         let (mut unasked, mut questions) = (checks.iter().enumerate(), VecDeque::<Question>::new());
         let mut max_bytes = config.batch_bytes;
+        let mut lookup = self.occupant_lookup(deadline);
         while let Some(target) = &endpoint.check {
             // Serialise only the next request, because copies multiply the size of a stanza.
             let mut bytes = size(&questions);
             while bytes < max_bytes
                 && let Some((index, check)) = unasked.next()
             {
-                if let Some(more) = check.questions(index, config.check.bodies, now) {
+                let occupants = check.occupants(&mut lookup).await.unwrap_or_else(|| {
+                    combine(&mut verdicts, index, None);
+                    BTreeSet::new()
+                });
+                if let Some(more) = check.questions(index, &occupants, config.check.bodies, now) {
                     bytes += size(&more);
                     questions.extend(more);
                 } else {
                     combine(&mut verdicts, index, Some(too_large()));
                 }
             }
-            let count = batch_len(
-                questions.iter().map(|it| &it.json),
-                config.batch_events,
-                max_bytes,
-            );
+            let encoded = questions.iter().map(|it| &it.json);
+            let count = batch_len(encoded, config.batch_events, max_bytes);
             if count == 0 {
                 break;
             }

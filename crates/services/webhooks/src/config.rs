@@ -64,7 +64,7 @@ pub struct WebhookCheckConfig {
     pub messages: bool,
     /// Whether to also check presence with text: a status, or a nickname for a room.
     pub presence: bool,
-    /// Whether to also check requests that publish text: vCards, pubsub items, and the administration of rooms.
+    /// Whether to also check requests with text: vCards, pubsub items, the administration of rooms, and offers of calls and files.
     pub iq: bool,
     /// Whether to check in-band registrations.
     pub registrations: bool,

@@ -6,6 +6,7 @@ use rookery_archive::MessageContentKind;
 use rookery_stanza::{IqType, Jid, PayloadName, PresenceType, Stanza, StanzaType, ns};
 
 const ADDRESS: &str = "http://jabber.org/protocol/address";
+const JINGLE: &str = "urn:xmpp:jingle:1";
 const NICK: &str = "http://jabber.org/protocol/nick";
 const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 const REAL_TIME_TEXT: &str = "urn:xmpp:rtt:0";
@@ -44,7 +45,7 @@ const UNCHECKED_PEP_NODES: [&str; 7] = [
     "urn:xmpp:openpgp:",
 ];
 
-/// Whether a stanza can show a user's text to others. Unknown payloads of messages and presence count as text.
+/// Whether a stanza can show a user's text to others. Unknown payloads count as text, unless the server handles them.
 pub(crate) fn has_content(stanza: &Stanza) -> bool {
     let mut payloads = stanza.names().iter();
     match stanza.kind {
@@ -65,7 +66,9 @@ pub(crate) fn has_content(stanza: &Stanza) -> bool {
                         .as_ref()
                         .is_some_and(|it| it.is_bare() && it.local().is_some())
             }
-            namespace => PUBLISHING_REQUESTS.contains(&namespace),
+            "http://jabber.org/protocol/ibb" | "http://jabber.org/protocol/bytestreams" => false,
+            JINGLE if is_jingle_transport(stanza) => false,
+            namespace => PUBLISHING_REQUESTS.contains(&namespace) || is_for_another_user(stanza),
         }),
         StanzaType::Iq(_) => false,
     }
@@ -89,6 +92,21 @@ fn is_presence_content(payload: &PayloadName) -> bool {
 fn is_for_own_account(stanza: &Stanza) -> bool {
     let own = stanza.from.as_ref().map(Jid::bare_str);
     stanza.to.as_ref().is_none_or(|to| Some(to.as_str()) == own)
+}
+
+/// Whether a request goes to a client of another account, or to an occupant (RFC 6121 §8.5.3.1).
+fn is_for_another_user(stanza: &Stanza) -> bool {
+    let own = stanza.from.as_ref().map(Jid::bare_str);
+    (stanza.to.as_ref()).is_some_and(|to| to.is_full() && Some(to.bare_str()) != own)
+}
+
+/// Whether a request only negotiates the network path of a call or transfer (XEP-0166 §7.2).
+fn is_jingle_transport(stanza: &Stanza) -> bool {
+    let jingle = stanza.child("jingle", JINGLE).ok().flatten();
+    jingle.is_some_and(|it| {
+        it.attribute("action")
+            .is_some_and(|it| it.starts_with("transport-"))
+    })
 }
 
 /// Whether a pubsub request creates a node or publishes an item that others read (XEP-0060 §7.1, §8.1).
@@ -160,6 +178,8 @@ mod tests {
         let publish = |node| format!("<pubsub xmlns='{PUBSUB}'><publish node='{node}'/></pubsub>");
         let register = "<query xmlns='jabber:iq:register'/>";
         let command = "<command xmlns='http://jabber.org/protocol/commands'/>";
+        let jingle = |action| format!("<jingle xmlns='{JINGLE}' action='{action}'/>");
+        let link = "<query xmlns='jabber:iq:oob'/>";
         for (expected, xml) in [
             (true, "<message><rtt xmlns='urn:xmpp:rtt:0'/></message>"),
             (true, "<presence><status>s</status></presence>"),
@@ -169,6 +189,14 @@ mod tests {
             (true, &set("pubsub.b", &publish("storage:bookmarks"))),
             (true, &set("room@b", register)),
             (true, &set("room@b", command)),
+            (true, &set("d@b/e", &jingle("session-initiate"))),
+            (true, &set("d@b/e", link)),
+            (false, &set("a@b/e", link)),
+            (false, &set("d@b/e", &jingle("transport-info"))),
+            (
+                false,
+                &set("d@b/e", "<data xmlns='http://jabber.org/protocol/ibb'/>"),
+            ),
             (false, &set("b", command)),
             (false, "<presence><show>away</show></presence>"),
             (false, "<presence to='room@b/nick' type='unavailable'/>"),

@@ -306,3 +306,32 @@ impl From<reqwest::Error> for RequestError {
         Self::Connection(causes.join(": "))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_drops_packets_does_not_hide_the_next_one() {
+        // A listener with a full backlog ignores further connections.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let (dead, live) = (
+            socket.listen(0).unwrap(),
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        );
+        let addresses = [&dead, &live].map(|it| it.local_addr().unwrap());
+        let _backlog = TcpStream::connect(addresses[0]).await.unwrap();
+        let builder = client_builder(Duration::from_secs(4)).tls_certs_only([]);
+        let client = build(builder.resolve_to_addrs("localhost", &addresses)).unwrap();
+        let request = client
+            .post("http://localhost/")
+            .timeout(Duration::from_secs(20));
+        tokio::select! {
+            accepted = live.accept() => drop(accepted.unwrap()),
+            result = request.send() => panic!("the second address was not tried: {result:?}"),
+        }
+    }
+}

@@ -12,6 +12,7 @@ mod content;
 mod endpoint;
 mod hosts;
 mod metrics;
+mod occupants;
 mod payload;
 mod queue;
 mod receiver;
@@ -21,8 +22,8 @@ mod signature;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -42,6 +43,7 @@ use endpoint::{Endpoint, RequestError};
 use hosts::HostSettings;
 pub use hosts::HostWebhook;
 use metrics::{RequestKind, RequestResult, WebhookMetrics};
+pub use occupants::{OccupantFinder, RoomOccupants};
 use receiver::Receiver;
 use sender::Sender;
 
@@ -64,6 +66,7 @@ struct WebhookState {
     sends_events: AtomicBool,
     checks_messages: AtomicBool,
     shares_rooms: AtomicBool,
+    occupants: OnceLock<Box<dyn OccupantFinder>>,
     /// Signals that a queue has become empty.
     emptied: Notify,
     is_stopping: AtomicBool,
@@ -96,6 +99,7 @@ impl Webhooks {
             sends_events: AtomicBool::new(false),
             checks_messages: AtomicBool::new(false),
             shares_rooms: AtomicBool::new(false),
+            occupants: OnceLock::new(),
             emptied: Notify::new(),
             is_stopping: AtomicBool::new(false),
             senders: TaskScope::new("webhook senders", runtime.clone(), MAX_SENDERS),
@@ -133,6 +137,11 @@ impl Webhooks {
     /// Declares that all hosts share one room service, so that no host's own webhook gets its events.
     pub fn set_shared_rooms(&self, is_shared: bool) {
         self.0.shares_rooms.store(is_shared, Ordering::Relaxed);
+    }
+
+    /// Lets checks name the accounts behind occupant JIDs. Only the first call has an effect.
+    pub fn set_occupant_finder(&self, finder: Box<dyn OccupantFinder>) {
+        self.0.occupants.get_or_init(|| finder);
     }
 
     fn change_hosts(&self, change: impl FnOnce(&mut HostSettings)) {

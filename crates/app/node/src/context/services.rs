@@ -121,6 +121,8 @@ impl NodeContext {
             secret.to_vec(),
             self.webhooks.hooks(),
         );
+        let finder = rooms::RoomAdmin(self.built_in.rooms.clone());
+        self.webhooks.set_occupant_finder(Box::new(finder));
         relay::open_pass(self, &environment);
         sip::open(self, certificates, environment.clone())?;
         self.built_in.pubsub.open(environment);

@@ -1,10 +1,10 @@
 //! Checks of messages.
 
-use rookery_testkit::{MockHttpService, Server};
+use rookery_testkit::{MockHttpService, Server, TestCertificateAuthority};
 use serde_json::json;
 
 use super::{
-    accept, enable_resumption, next_body, online, options, refuse, response, resume, run,
+    ROOM, accept, enable_resumption, next_body, online, options, refuse, response, resume, run,
     until_text, verified,
 };
 
@@ -153,7 +153,7 @@ async fn text_is_checked_with_its_real_recipients() {
             "<message to='hall@conference.localhost'><x xmlns='http://jabber.org/protocol/muc#user'>\
           <invite to='nurse@localhost'><reason>spam</reason></invite></x></message>",
             "check.message",
-            &[super::ROOM, "nurse@localhost"],
+            &[ROOM, "nurse@localhost"],
         ),
         (
             "<message to='nurse@localhost'><rtt xmlns='urn:xmpp:rtt:0'><t>spam</t></rtt></message>",
@@ -217,4 +217,65 @@ async fn padding_does_not_bypass_a_check_or_harm_other_messages() {
     until_text(&mut romeo, "too large").await;
     assert_eq!(next_body(&mut juliet).await, "first");
     assert_eq!(next_body(&mut juliet).await, "last");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stanza_to_an_occupant_is_checked_with_the_account() {
+    let (mut service, server) = start("presence = false\ntimeout_milliseconds = 3000").await;
+    run(
+        &server,
+        &["room", "create", ROOM, "--owner", "nurse@localhost"],
+    );
+    let (mut romeo, mut juliet) = (
+        online(&server, "romeo").await,
+        online(&server, "juliet").await,
+    );
+    for (client, nick) in [(&mut romeo, "pilgrim"), (&mut juliet, "saint")] {
+        let join = format!(
+            "<presence to='{ROOM}/{nick}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
+        );
+        client.send(join).await.unwrap();
+        until_text(client, "<subject").await;
+    }
+    let to = format!("{ROOM}/saint");
+    for stanza in [
+        format!("<message to='{to}' type='chat'><body>spam</body></message>"),
+        format!(
+            "<iq to='{to}' type='set' id='1'><query xmlns='jabber:iq:oob'><desc>spam</desc></query></iq>"
+        ),
+        format!(
+            "<message to='localhost'><body>spam</body><addresses xmlns='http://jabber.org/protocol/address'>\
+             <address type='to' jid='{to}'/></addresses></message>"
+        ),
+    ] {
+        romeo.send(stanza).await.unwrap();
+        let request = service.next().await.unwrap();
+        let checks = verified(&request);
+        let named: Vec<_> = checks.iter().map(|it| it["data"]["to"].clone()).collect();
+        assert_eq!(named, [&to, "juliet@localhost"]);
+        request.answer(refuse(&checks[1], "no"));
+        until_text(&mut romeo, "policy-violation").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hung_https_connection_fails_only_one_check() {
+    let authority = TestCertificateAuthority::new("provider").unwrap();
+    let certificate = authority.issue("127.0.0.1").unwrap();
+    let mut service = MockHttpService::start(Some(certificate)).await.unwrap();
+    let ca = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&ca, authority.pem()).unwrap();
+    let settings = format!(
+        "ca = '{}'\n[webhooks.check]\nurl = '{}'\non_failure = 'refuse'\ntimeout_milliseconds = 3000",
+        ca.path().display(),
+        service.url
+    );
+    let server = Server::start(options(&settings)).await.unwrap();
+    let mut romeo = online(&server, "romeo").await;
+    romeo.tell("romeo@localhost", "first").await.unwrap();
+    let _hung = service.next().await.unwrap();
+    until_text(&mut romeo, "resource-constraint").await;
+    romeo.tell("romeo@localhost", "second").await.unwrap();
+    service.next().await.unwrap().answer(accept());
+    assert_eq!(next_body(&mut romeo).await, "second");
 }

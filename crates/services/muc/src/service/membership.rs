@@ -1,12 +1,13 @@
 //! Finds the rooms that hold data of an account, and keeps the index of authors that this needs.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use rookery_lifecycle::DomainSet;
 use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{AccountDataStore, AccountRecordWrite, StoreError, removal};
 
+use super::{MucService, RoomAdminError};
 use crate::affiliation::Affiliation;
 use crate::home::RoomStoreWrite;
 use crate::room::record::{AUTHOR_KIND, AffiliationRecord, OccupantRecord};
@@ -63,6 +64,28 @@ pub async fn rooms_of(
         }
     }
     Ok(rooms)
+}
+
+impl MucService {
+    /// Reads the accounts in a room from the store, by nickname. Any other address has none.
+    ///
+    /// # Errors
+    /// See [`RoomAdminError`].
+    pub async fn occupants(
+        &self,
+        room: &BareJid,
+    ) -> Result<HashMap<String, BareJid>, RoomAdminError> {
+        let mut occupants = HashMap::new();
+        if self.serves(room.domain()) {
+            let store = &self.context()?.store.store;
+            for record in store.read_data(room, OccupantRecord::KIND, None).await? {
+                let account = record.name.split('/').next().unwrap_or_default();
+                let nick = OccupantRecord::from_record(&record.value)?.nick;
+                occupants.insert(nick, BareJid::from_prepared(account));
+            }
+        }
+        Ok(occupants)
+    }
 }
 
 impl IndexedAuthors {
