@@ -29,6 +29,7 @@ pub(crate) fn installed() -> InstalledFeatures {
         accounts: accounts(store, &runtime),
         metrics: rookery_telemetry::MetricRegistry::new(),
         files: None,
+        upload_domains: DomainSet::default(),
         hosts: ReloadableSettings::default(),
     };
     let mut registry = FeatureRegistry::new();

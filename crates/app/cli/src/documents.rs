@@ -167,6 +167,7 @@ fn features() -> Result<InstalledFeatures, NodeError> {
         log: Arc::new(MemoryMessageLog::new()),
         archive: ReloadableSettings::new(config.archive),
         files: None,
+        upload_domains: DomainSet::default(),
         hosts: ReloadableSettings::default(),
         metrics,
     };

@@ -380,6 +380,7 @@ pub(crate) fn parts_on(store: Arc<MemoryStore>) -> FeatureDependencies {
         clock: Clock::system(),
         accounts: accounts(store.clone()),
         files: None,
+        upload_domains: DomainSet::default(),
         hosts: ReloadableSettings::default(),
         store,
         log: Arc::new(MemoryMessageLog::new()),

@@ -123,6 +123,8 @@ pub struct FeaturesConfigError {
 /// Dependencies of the features, other than their configuration.
 #[derive(Clone, Debug)]
 pub struct FeatureDependencies {
+    /// The domains of the upload service.
+    pub upload_domains: rookery_lifecycle::DomainSet,
     /// The source of the current time.
     pub clock: Clock,
     /// The store of accounts and their records.

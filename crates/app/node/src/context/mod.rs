@@ -209,6 +209,7 @@ impl NodeContext {
             archive,
             accounts,
             files,
+            upload_domains: self.hosts.upload.clone(),
             hosts: self.hosts.table.clone(),
             metrics: self.registry.clone(),
         };

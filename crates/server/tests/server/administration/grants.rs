@@ -57,7 +57,7 @@ fn last(client: &Client) -> String {
     String::from_utf8_lossy(client.raw()).replace("&amp;", "&")
 }
 
-fn between(text: &str, start: &str, end: char) -> String {
+pub(super) fn between(text: &str, start: &str, end: char) -> String {
     let (_, rest) = text
         .split_once(start)
         .unwrap_or_else(|| panic!("{start}: {text}"));

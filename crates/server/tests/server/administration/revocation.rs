@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::certificate_files;
 use super::fixture::{TENANT, column, expect, options, options_with, register, request, run};
-use super::grants::{Grants, HOST, User, ask, registration};
+use super::grants::{Grants, HOST, User, ask, between, registration};
 
 const ALL: &str = "session login token push invitation link slot";
 
@@ -193,5 +193,27 @@ async fn users_and_tenants_cannot_overrule_the_provider() {
                 .await
                 .contains("reserved")
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slot_that_is_requested_during_a_revocation_ends_with_it() {
+    let server = Server::start(options()).await.unwrap();
+    let wish =
+        "<request xmlns='urn:xmpp:http:upload:0' filename='a' size='1' credential-version='7'/>";
+    let alice = json!({ "jid": "alice@localhost" });
+    for service in ["localhost", "upload.localhost"].repeat(5) {
+        let mut client = server.log_in("alice", "phone").await.unwrap();
+        let mut last = ask(&mut client, "get", service, wish).await.unwrap();
+        let keep_asking = async {
+            while let Some(slot) = ask(&mut client, "get", service, wish).await {
+                last = slot;
+            }
+        };
+        let ((status, _), ()) =
+            tokio::join!(request(&server, "admin", "log_out", &alice), keep_asking);
+        let path = format!("/upload/{}", between(&last, "/upload/", '\''));
+        let upload = http::request(server.http, "PUT", &path, "", b"x").await;
+        assert_eq!((status, upload.unwrap().status), (200, 403), "{service}");
     }
 }

@@ -4,6 +4,7 @@
 //! listener transfers them.
 
 mod service;
+mod version;
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use rookery_extension::{
     IqHandlerScope, IqMethod, IqRequest, SupportStatus, SupportedStandard, VirtualHost,
 };
 use rookery_files::{UploadManager, UploadSlotError, UploadSlotRequest, UploadSlotUrls};
+use rookery_lifecycle::DomainSet;
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError, StanzaErrorType, date};
 use rookery_storage::records::to_stanza_error;
@@ -49,6 +51,7 @@ pub(crate) struct FileUploadFeature {
     /// The file store; `None` if uploads are disabled.
     files: Option<UploadManager>,
     store: Arc<dyn AccountDataStore>,
+    domains: DomainSet,
 }
 
 /// A request for an upload slot ("Requesting a slot").
@@ -61,6 +64,7 @@ impl FileUploadFeature {
         Self {
             files: parts.files.clone(),
             store: parts.store.clone(),
+            domains: parts.upload_domains.clone(),
         }
     }
 }
@@ -91,6 +95,7 @@ impl Feature for FileUploadFeature {
     }
 
     fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.filter(version::VersionStamp(self.domains.clone()));
         registry.iq(*self);
     }
 }
@@ -122,7 +127,10 @@ impl IqHandler for FileUploadFeature {
             self.store.clone(),
             context.account.jid.clone(),
         );
-        IqAnswer::Later(async move { slot(&files, &*store, &account, &url, wish).await }.boxed())
+        let version = Some(context.account.access.version(None));
+        IqAnswer::Later(
+            async move { slot(&files, &*store, &account, version, &url, wish).await }.boxed(),
+        )
     }
 }
 
@@ -131,6 +139,7 @@ async fn slot(
     files: &UploadManager,
     store: &dyn AccountDataStore,
     account: &BareJid,
+    session_version: Option<u64>,
     url: &str,
     mut wish: UploadSlotRequest,
 ) -> Result<Option<Element>, StanzaError> {
@@ -145,6 +154,9 @@ async fn slot(
         // quota.
         let error = StanzaError::new(Condition::Forbidden);
         return Err(error.with_text("only registered accounts can upload files"));
+    }
+    if !access.is_current(session_version, None) {
+        return Err(Condition::NotAuthorized.into());
     }
     let slot = files.slot(account, url, wish).await;
     slot.map(|slot| Some(element(&slot))).map_err(slot_error)

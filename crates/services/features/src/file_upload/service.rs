@@ -17,7 +17,7 @@ use rookery_stanza::{Condition, IqType, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::AccountDataStore;
 use rookery_xml::Element;
 
-use super::{FEATURES, IDENTITY, NAMESPACE, UploadSlotIqRequest, form, slot};
+use super::{FEATURES, IDENTITY, NAMESPACE, UploadSlotIqRequest, form, slot, version};
 use crate::disco::info;
 
 /// The upload service. Cheap to clone.
@@ -126,7 +126,8 @@ impl UploadServiceContext {
             let host = hosts.get(from.domain());
             let uploads = host.and_then(|host| host.uploads.as_ref());
             let url = &uploads.ok_or(Condition::Forbidden)?.url;
-            return slot(&self.files, &*self.store, &from.bare(), url, wish).await;
+            let version = version::stamped(&payload);
+            return slot(&self.files, &*self.store, &from.bare(), version, url, wish).await;
         }
         let query = payload("query", ns::DISCO_INFO).or_else(|| payload("query", ns::DISCO_ITEMS));
         match query.filter(|_| is_get) {
