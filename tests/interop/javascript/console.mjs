@@ -68,7 +68,9 @@ async function addHost(page) {
   await check(page, "hosts", "localhost", "Accounts");
   for (const host of ["pubsub.shop.example", "shop.example"]) {
     await click(page, "Add host");
-    await submit(page, "Add host", { host, options: `contact.abuse=xmpp:${MARKUP.replaceAll(" ", "/")}` });
+    await page.click("main summary");
+    await check(page, "new-host", "Registration");
+    await submit(page, "Add host", { host, "option.contact.abuse": `xmpp:${MARKUP.replaceAll(" ", "/")}` });
     await check(page, "host-added", host === "shop.example" ? "Warning: pubsub.shop.example is a host" : "added");
   }
   await click(page, "shop.example");

@@ -2,13 +2,18 @@
 
 use rookery_admin::AdminOperations;
 use rookery_admin::console::{self, ConsoleState, OptionChoice, OptionField, OptionKind};
-use rookery_config::{ConfigKey, ConfigKeys, ConfigValueKind};
+use rookery_config::{ConfigKey, ConfigKeys, ConfigValueKind, HostOptions};
 use rookery_lifecycle::TaskScope;
 use rookery_telemetry::MetricRegistry;
 
 pub(crate) fn state(registry: &MetricRegistry) -> ConsoleState {
     ConsoleState::new(registry, rookery_web::process::render, || {
-        ConfigKeys::new().keys().filter_map(host_option).collect()
+        let new_host = HostOptions::default().to_section("example.org");
+        let defaults = new_host.map(|it| HostOptions::of(&it)).unwrap_or_default();
+        ConfigKeys::new()
+            .keys()
+            .filter_map(|key| host_option(key, &defaults))
+            .collect()
     })
 }
 
@@ -18,7 +23,8 @@ pub(crate) fn start(operations: &AdminOperations, scope: &TaskScope) {
     }
 }
 
-fn host_option(key: &ConfigKey) -> Option<OptionField> {
+fn host_option(key: &ConfigKey, defaults: &HostOptions) -> Option<OptionField> {
+    let (name, default) = defaults.0.get_key_value(key.path.strip_prefix("host.")?)?;
     let mut help = key.description.clone();
     let (kind, mut choices) = match &key.kind {
         ConfigValueKind::Boolean if key.default.is_null() => (
@@ -45,7 +51,8 @@ fn host_option(key: &ConfigKey) -> Option<OptionField> {
         choices.insert(0, OptionChoice::new("", "Server default"));
     }
     Some(OptionField {
-        name: key.path.strip_prefix("host.")?.to_owned(),
+        name: name.clone(),
+        values: vec![default.clone()],
         help,
         kind,
         choices,

@@ -62,6 +62,9 @@ async fn a_change_needs_a_login_the_role_and_the_form_of_that_login() {
         log_in(&server, "viewer").await,
     );
     let extended = support.replacen('=', "=9", 1);
+    // The signature is right, but the hint names another token.
+    let hint = |cookie: &str| format!(".{}", cookie.split_once('.').unwrap().1.split_at(4).0);
+    let misdirected = support.replacen(&hint(&support), &hint(&viewer), 1);
     let cross_site = format!("{support}Sec-Fetch-Site: cross-site\r\n");
     let is_banned = || !run(&server, "user show bob@localhost")["ban"].is_null();
     let ban = async |headers: &str, csrf: &str| {
@@ -81,6 +84,7 @@ async fn a_change_needs_a_login_the_role_and_the_form_of_that_login() {
         (&support, &viewer_csrf),
         (&viewer, &viewer_csrf),
         (&extended, &csrf),
+        (&misdirected, &csrf),
         (&cross_site, &csrf),
     ] {
         assert_eq!(ban(headers, csrf).await, 403, "{headers} {csrf}");
@@ -308,6 +312,33 @@ async fn an_editor_shows_no_password_and_submits_only_changes() {
             &json!(["persistent", "moderated", "password"])
         )
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_is_added_with_its_defaults_or_with_edited_options() {
+    let server = Server::start(options()).await.unwrap();
+    let (cookie, csrf) = log_in(&server, "admin").await;
+    let page = get(&server, &cookie, "run/add_host").await;
+    assert!(
+        page.contains(r#"name="was.auth.fast" value="true""#),
+        "{page}"
+    );
+    assert!(
+        !page.contains("OPTION=VALUE") && !page.contains("option.name"),
+        "{page}"
+    );
+    for (host, input, fast) in [
+        ("a.example", "&option.auth.fast=on", true),
+        ("b.example", "", false),
+    ] {
+        let form = format!("_csrf={csrf}&host={host}&was.auth.fast=true{input}");
+        send(&server, "POST", "run/add_host", &cookie, &form).await;
+        let page = get(&server, &cookie, &format!("run/configure_host?host={host}")).await;
+        assert!(
+            page.contains(&format!(r#"name="was.auth.fast" value="{fast}""#)),
+            "{page}"
+        );
+    }
 }
 
 /// Starts an announcement whose parts have ten users each, and returns the path of its job.

@@ -143,7 +143,9 @@ async fn perform(cx: &ConsoleContext<'_>, operation: AnyOperation) -> AdminResul
         options => options?,
     };
     values.extend(editors::changes(cx.request, &options));
-    if !options.is_empty() && values.iter().all(|(name, _)| name != "options") {
+    if editors::is_editor(operation.spec.name, &options)
+        && values.iter().all(|(name, _)| name != "options")
+    {
         return Ok(go_back(
             cx,
             html! { p.success role="status" { "Nothing was changed." } },

@@ -169,8 +169,14 @@ pub(super) async fn options(
     match (operation, cx.request.text("jid"), cx.request.text("host")) {
         ("configure_room", Some(room), _) => room_options(cx, room).await,
         ("configure_host", _, Some(_)) => host_options(cx).await,
+        ("add_host", ..) => Ok((cx.services().node()?.console.host_options)()),
         _ => Ok(Vec::new()),
     }
+}
+
+/// Whether an operation only edits the options of something that exists.
+pub(super) fn is_editor(operation: &str, options: &[OptionField]) -> bool {
+    operation != "add_host" && !options.is_empty()
 }
 
 async fn room_options(cx: &ConsoleContext<'_>, room: &str) -> AdminResult<Vec<OptionField>> {

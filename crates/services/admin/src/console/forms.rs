@@ -54,7 +54,7 @@ pub(super) fn input_text(value: &Value) -> String {
     }
 }
 
-/// An operation's form, filled in from `pairs`. If there are `options`, their editor replaces the fields.
+/// An operation's form, filled in from `pairs`. The inputs of `options` replace the field of that name.
 pub(super) fn form(
     cx: &ConsoleContext<'_>,
     operation: AnyOperation,
@@ -62,6 +62,7 @@ pub(super) fn form(
     options: &[OptionField],
 ) -> Markup {
     let request = operation.describe();
+    let is_editor = editors::is_editor(operation.spec.name, options);
     let value = |name: &str| {
         pairs
             .iter()
@@ -71,8 +72,10 @@ pub(super) fn form(
     let inputs = html! {
         @for field in &request.fields {
             @let value = value(&field.name);
-            @if !options.is_empty() {
+            @if is_editor {
                 @if field.name == "options" { (editors::inputs(cx.request, options)) } @else { input type="hidden" name=(field.name) value=[value]; }
+            } @else if field.name == "options" && !options.is_empty() {
+                details open[cx.request.is_post] { summary { "Options" } (editors::inputs(cx.request, options)) }
             } @else if field.name == UNLIMITED_FIELD {
                 p { "Leave a number empty for no limit." }
             } @else if field.name != "after" {
@@ -85,10 +88,10 @@ pub(super) fn form(
             }
         }
     };
-    let button = if options.is_empty() {
-        title(cx, operation)
-    } else {
+    let button = if is_editor {
         "Save changes".to_owned()
+    } else {
+        title(cx, operation)
     };
     html! {
         @for paragraph in request.description.split("\n\n") { p { (with_code(paragraph)) } }
