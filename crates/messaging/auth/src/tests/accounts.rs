@@ -317,3 +317,51 @@ async fn each_account_of_a_name_has_a_version_of_its_own() {
         accounts.delete("romeo@localhost").await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_reset_between_the_writes_of_a_sessions_change_wins() {
+    let (store, accounts) = accounts();
+    let romeo = accounts
+        .create("romeo@localhost", "old".into())
+        .await
+        .unwrap();
+    let session = crate::PasswordChanger {
+        resource: String::new(),
+        client: None,
+        credential_version: accounts.status(&romeo).await.unwrap().access.version(None),
+    };
+    let pause = store.pause_next_key_change();
+    let reset = async {
+        pause.wait().await;
+        accounts
+            .set_password(romeo.as_str(), "new".into())
+            .await
+            .unwrap();
+        pause.wait().await;
+    };
+    let (renewed, ()) = tokio::join!(
+        accounts.change_password(&romeo, &session, "own".into()),
+        reset
+    );
+    assert_eq!(renewed.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_reset_whose_last_write_fails_has_revoked_the_grants() {
+    let (store, accounts) = accounts();
+    let romeo = accounts
+        .create("romeo@localhost", "old".into())
+        .await
+        .unwrap();
+    let version = async || accounts.status(&romeo).await.unwrap().access.version(None);
+    let (old, pause) = (version().await, store.pause_next_key_change());
+    let outage = async {
+        pause.wait().await;
+        store.inject_failure(Some(StoreError::Unavailable("down".into())));
+        pause.wait().await;
+    };
+    let (reset, ()) = tokio::join!(accounts.set_password(romeo.as_str(), "new".into()), outage);
+    reset.unwrap_err();
+    store.inject_failure(None);
+    assert_ne!(version().await, old);
+}

@@ -32,6 +32,12 @@ const AFFILIATIONS: [&str; 6] = [
     "outcast",
     "publish-only",
 ];
+const LIMITS: PubsubLimits = PubsubLimits {
+    nodes: 10,
+    items: 3,
+    item_bytes: 1000,
+    affiliates_or_subscribers: 10,
+};
 
 /// An action on the node.
 #[derive(Clone, Debug)]
@@ -183,12 +189,7 @@ impl TestNode {
             profile: self.profile,
             nodes: &self.nodes,
             contacts: &self.roster,
-            limits: &PubsubLimits {
-                nodes: 10,
-                items: 3,
-                item_bytes: 1000,
-                affiliates_or_subscribers: 10,
-            },
+            limits: &LIMITS,
             now: self.steps,
             id_prefix: &fresh,
         };
@@ -393,4 +394,36 @@ proptest! {
             fixture.check(step, &notices);
         }
     }
+}
+
+#[test]
+fn a_late_erasure_spares_the_nodes_and_items_of_a_later_account() {
+    let mut node = TestNode::new(PubsubServiceKind::Shared);
+    let [first, second] = ["first", "second"].map(|id| {
+        let publish =
+            format!("<publish node='news'><item id='{id}'><a xmlns='b'/></item></publish>");
+        node.own(false, &publish).unwrap();
+        node.steps
+    });
+    let service = PubsubRequestProcessor {
+        address: &node.address,
+        profile: node.profile,
+        nodes: &node.nodes,
+        contacts: &node.roster,
+        limits: &LIMITS,
+        now: second,
+        id_prefix: "",
+    };
+    let owner = node.owner().bare();
+    let erase = |until| {
+        let erasure = service.erase_account("news", &owner, until, &node.records);
+        erasure.now_or_never().unwrap().unwrap()
+    };
+    assert!(erase(0).is_none());
+    let partial = erase(first).unwrap();
+    assert_eq!(
+        (partial.items().1, partial.empties()),
+        (vec!["first"], false)
+    );
+    assert!(erase(second).unwrap().empties());
 }

@@ -3,11 +3,13 @@
 mod backup;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
+use tokio::sync::Barrier;
 use tokio::time::Instant;
 
 use crate::WriteFencingToken;
@@ -31,6 +33,7 @@ pub struct MemoryStore {
 #[derive(Debug, Default)]
 struct MemoryStoreState {
     failure: Option<StoreError>,
+    pause: Option<Arc<Barrier>>,
     accounts: BTreeMap<AccountSortKey, MemoryAccount>,
     claims: BTreeMap<String, String>,
     /// Values that nodes have published with `ClusterBootstrapStore::announce`, by name, each with its expiry time.
@@ -76,6 +79,35 @@ impl MemoryStore {
     /// Injects a failure: every later operation fails with this error and changes nothing. `None` clears the failure.
     pub fn inject_failure(&self, failure: Option<StoreError>) {
         self.state.lock().failure = failure;
+    }
+
+    /// Delays the reply to the next change of credentials. Wait on the barrier once for the change, and again to reply.
+    pub fn pause_next_key_change(&self) -> Arc<Barrier> {
+        Arc::clone(self.state.lock().pause.insert(Arc::new(Barrier::new(2))))
+    }
+
+    async fn change_keys(
+        &self,
+        account: &BareJid,
+        expected: Option<&ScramCredentials>,
+        new: ScramCredentials,
+    ) -> Result<bool, StoreError> {
+        let pause = {
+            let mut state = self.state()?;
+            let account = state.accounts.get_mut(&AccountSortKey::of(account));
+            let Some(account) =
+                account.filter(|it| expected.is_none() || it.entity.credentials() == expected)
+            else {
+                return Ok(false);
+            };
+            account.entity = StoredEntityKind::Account(new);
+            state.pause.take()
+        };
+        if let Some(pause) = pause {
+            pause.wait().await;
+            pause.wait().await;
+        }
+        Ok(true)
     }
 
     fn state(&self) -> Result<MutexGuard<'_, MemoryStoreState>, StoreError> {
@@ -165,11 +197,7 @@ impl AccountStore for MemoryStore {
         account: &BareJid,
         credentials: ScramCredentials,
     ) -> Result<bool, StoreError> {
-        let mut state = self.state()?;
-        let account = state.accounts.get_mut(&AccountSortKey::of(account));
-        Ok(account
-            .map(|account| account.entity = StoredEntityKind::Account(credentials))
-            .is_some())
+        self.change_keys(account, None, credentials).await
     }
 
     async fn replace_credentials(
@@ -178,12 +206,7 @@ impl AccountStore for MemoryStore {
         before: ScramCredentials,
         after: ScramCredentials,
     ) -> Result<bool, StoreError> {
-        let mut state = self.state()?;
-        let account = state.accounts.get_mut(&AccountSortKey::of(account));
-        let found = account.filter(|account| account.entity.credentials() == Some(&before));
-        Ok(found
-            .map(|account| account.entity = StoredEntityKind::Account(after))
-            .is_some())
+        self.change_keys(account, Some(&before), after).await
     }
 
     async fn delete_account(&self, account: &BareJid) -> Result<bool, StoreError> {
