@@ -4,6 +4,7 @@ use rookery_stanza::jid::JidError;
 use rookery_storage::StoreError;
 
 use crate::hashing::PasswordHashingError;
+use crate::links::MAX_INVITATIONS;
 use crate::password::PasswordError;
 use crate::stored_keys::InvalidScramKeys;
 
@@ -37,10 +38,8 @@ pub enum AccountError {
     #[error("this link is unknown, was used, or has expired")]
     InvalidLink,
     /// The host takes no more accounts, or its records have reached their size limit.
-    #[error(
-        "the host is suspended, or has reached its limit of accounts, reserved names or open invitations"
-    )]
-    HostFull,
+    #[error(transparent)]
+    HostFull(#[from] HostLimit),
     /// No account with this JID exists.
     #[error("there is no such account")]
     NoSuchAccount,
@@ -53,4 +52,23 @@ pub enum AccountError {
     /// No random bytes are available for a salt.
     #[error("no random bytes available for a salt: {0}")]
     Randomness(getrandom::Error),
+}
+
+/// The limit that a host has reached.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub enum HostLimit {
+    /// A host that is not active takes no accounts.
+    #[error("the host is suspended or being erased, so it takes no new accounts")]
+    Closed,
+    /// The host's quota of accounts.
+    #[error("the host has reached its quota of accounts ({0}); `rookery host quota` changes it")]
+    Accounts(u64),
+    /// The maximum number of open invitations.
+    #[error(
+        "the host has reached the limit of {MAX_INVITATIONS} open invitations; `rookery invitation revoke` ends one"
+    )]
+    Invitations,
+    /// The maximum size of the host's records.
+    #[error("the host's list of reserved names is full; `rookery name release` frees one")]
+    ReservedNames,
 }

@@ -10,7 +10,7 @@ use rookery_storage::{
     WriteFencingToken,
 };
 
-use crate::account_error::AccountError;
+use crate::account_error::{AccountError, HostLimit};
 use crate::accounts::AccountManager;
 use crate::status::StatusChange;
 
@@ -94,7 +94,7 @@ impl AccountManager {
             return Ok(());
         }
         match self.host_records(account.domain()).reserve(account).await {
-            Err(error @ AccountError::HostFull) => {
+            Err(error @ AccountError::HostFull(_)) => {
                 tracing::warn!(%account, %error, "the name of a deleted account is not reserved");
                 Ok(())
             }
@@ -195,7 +195,7 @@ impl HostRecords<'_> {
         self.accounts.store.create_entities(host).await?;
         match self.update(writes, limit).await? {
             RecordUpdateOutcome::Done => Ok(()),
-            RecordUpdateOutcome::QuotaExceeded => Err(AccountError::HostFull),
+            RecordUpdateOutcome::QuotaExceeded => Err(HostLimit::ReservedNames.into()),
             RecordUpdateOutcome::NoSuchAccount => {
                 Err(AccountError::UnknownHost(self.host.to_string()))
             }

@@ -45,7 +45,7 @@ mod stored_keys;
 mod tests;
 mod upgrade;
 
-pub use account_error::AccountError;
+pub use account_error::{AccountError, HostLimit};
 pub use accounts::{
     AccountManager, AccountQuotas, AccountReferenceLocations, DeferredRemoval, NewAccount,
 };

@@ -8,7 +8,7 @@ use rookery_storage::{
 };
 use sha2::{Digest, Sha256};
 
-use crate::account_error::AccountError;
+use crate::account_error::{AccountError, HostLimit};
 use crate::accounts::AccountManager;
 use crate::host_records::{HostRecords, NameReservation, RESERVED_NAME, put, removal};
 
@@ -98,7 +98,7 @@ impl HostRecords<'_> {
         let (open, mut obsolete): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|(_, it)| self.now() < it.expires);
         if open.len() >= MAX_INVITATIONS {
-            return Err(AccountError::HostFull);
+            return Err(HostLimit::Invitations.into());
         }
         obsolete.truncate(MAX_PRUNED);
         obsolete.extend(
@@ -155,7 +155,10 @@ impl HostRecords<'_> {
         let marker = self.claim(invitation).await?;
         let created = self.accounts.insert(account, credentials).await;
         // After a store error the account may exist, so the invitation stays used.
-        if matches!(created, Err(AccountError::Exists | AccountError::HostFull)) {
+        if matches!(
+            created,
+            Err(AccountError::Exists | AccountError::HostFull(_))
+        ) {
             let writes = vec![
                 removal(INVITATION, &marker),
                 put(INVITATION, &invitation.id, invitation),

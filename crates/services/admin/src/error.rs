@@ -246,7 +246,7 @@ impl From<AccountError> for AdminError {
             AccountError::Exists => ErrorCode::AccountExists.refuse(reason),
             AccountError::Reserved => ErrorCode::NameReserved.refuse(reason),
             AccountError::InvalidLink => ErrorCode::InvalidLink.refuse(reason),
-            AccountError::HostFull => ErrorCode::LimitReached.refuse(reason),
+            AccountError::HostFull(_) => ErrorCode::LimitReached.refuse(reason),
             AccountError::NoSuchAccount => ErrorCode::AccountNotFound.refuse(reason),
         }
     }

@@ -96,7 +96,8 @@ impl ServedHosts {
             .iter()
             .filter(|(_, it)| it.state() != HostState::Active);
         self.closed.set(closed.map(|(host, _)| host.clone()));
-        self.account_quotas.set(self.quotas(HostQuota::Accounts));
+        self.account_quotas
+            .set(self.quotas(HostQuota::Accounts), &self.closed);
         self.upload_quotas.set(self.quotas(HostQuota::UploadBytes));
         let auth = normalized_hosts(config).map(|(jid, host)| {
             let mut auth = host.auth.clone();

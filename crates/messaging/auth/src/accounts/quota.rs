@@ -3,13 +3,13 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use rookery_lifecycle::ReloadableSettings;
+use rookery_lifecycle::{DomainSet, ReloadableSettings};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::AccountManager;
-use crate::account_error::AccountError;
+use crate::account_error::{AccountError, HostLimit};
 
 /// The maximum number of accounts of each host that has a quota. Clones share their state.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +18,7 @@ pub struct AccountQuotas(ReloadableSettings<HashMap<String, AccountQuota>>);
 #[derive(Debug)]
 struct AccountQuota {
     max: usize,
+    limit: HostLimit,
     /// Held from counting the accounts until the new ones are stored.
     lock: Arc<Mutex<()>>,
 }
@@ -25,17 +26,22 @@ struct AccountQuota {
 /// How many more accounts some hosts may have. Until this is dropped, other creations on this node wait.
 #[derive(Default)]
 pub(super) struct FreePlaces {
-    by_host: HashMap<String, Result<usize, StoreError>>,
+    by_host: HashMap<String, (Result<usize, StoreError>, HostLimit)>,
     locks: Vec<OwnedMutexGuard<()>>,
 }
 
 impl AccountQuotas {
-    /// Replaces the quotas of all hosts.
-    pub fn set(&self, quotas: HashMap<String, u64>) {
+    /// Replaces the quotas of all hosts. `closed` has the hosts whose quota is 0 because they are not active.
+    pub fn set(&self, quotas: HashMap<String, u64>, closed: &DomainSet) {
         let before = self.0.snapshot();
         let quotas = quotas.into_iter().map(|(host, max)| {
             let quota = AccountQuota {
                 max: usize::try_from(max).unwrap_or(usize::MAX),
+                limit: if closed.contains(&host) {
+                    HostLimit::Closed
+                } else {
+                    HostLimit::Accounts(max)
+                },
                 lock: before
                     .get(&host)
                     .map(|it| Arc::clone(&it.lock))
@@ -72,7 +78,7 @@ impl AccountManager {
                 .push(Arc::clone(&quota.lock).lock_owned().await);
             let accounts = self.store.list_accounts(host, Some(""), quota.max).await;
             let free = accounts.map(|it| quota.max.saturating_sub(it.len()));
-            places.by_host.insert(host.to_owned(), free);
+            places.by_host.insert(host.to_owned(), (free, quota.limit));
         }
         places
     }
@@ -80,8 +86,8 @@ impl AccountManager {
 
 impl FreePlaces {
     pub(super) fn take(&mut self, account: &BareJid) -> Result<(), AccountError> {
-        if let Some(free) = self.by_host.get_mut(account.domain()) {
-            *free = Ok(free.clone()?.checked_sub(1).ok_or(AccountError::HostFull)?);
+        if let Some((free, limit)) = self.by_host.get_mut(account.domain()) {
+            *free = Ok(free.clone()?.checked_sub(1).ok_or(*limit)?);
         }
         Ok(())
     }

@@ -56,9 +56,11 @@ async fn suspend_and_resume([first, second, third]: [&Server; 3]) {
         .unwrap_err();
     assert!(error.to_string().contains("account-disabled"), "{error}");
     assert!(!tokens::works(third, &token).await);
-    assert_ne!(
-        try_run(third, "user add new@shop.example --password other-word").0,
-        0
+    let new = json!({ "jid": "new@shop.example", "password": "other-word" });
+    let (status, error) = request(third, "admin", "add_user", &new).await;
+    assert!(
+        status == 409 && error.to_string().contains("suspended"),
+        "{error}"
     );
     alice.tell("eve@shop.example", "kept").await.unwrap();
 
@@ -96,7 +98,10 @@ async fn fill_quotas([first, second, third]: [&Server; 3]) {
     let users = json!({ "users": [user("e"), user("f")] });
     let (_, answer) = request(third, TENANT, "import_users", &users).await;
     assert!(
-        answer["refused"][0].is_null() && answer["refused"][1].is_string(),
+        answer["refused"][0].is_null()
+            && answer["refused"][1]
+                .to_string()
+                .contains("quota of accounts (6)"),
         "{answer}"
     );
     let invitation = run(first, "invitation create localhost");

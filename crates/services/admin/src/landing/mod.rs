@@ -222,7 +222,8 @@ impl Visit<'_> {
                 .await;
             // After a store error the password may be new, and the link used up.
             if matches!(result, Ok(()) | Err(AccountError::Store(_))) {
-                self.services.end_sessions(account).await;
+                // The link cannot be used again, so a late confirmation is no error. The notice stays queued.
+                drop(self.services.end_sessions(account).await);
             }
             result?;
             tracing::info!(%account, peer = %self.request.from, "password reset through a link");
@@ -306,10 +307,11 @@ impl From<AccountError> for Refusal {
                 Self::Form(format!("Choose another password: {error}."))
             }
             AccountError::InvalidLink | AccountError::NoSuchAccount => Self::InvalidLink,
-            AccountError::Store(_)
-            | AccountError::Hashing(_)
-            | AccountError::Randomness(_)
-            | AccountError::HostFull => {
+            AccountError::HostFull(_) => {
+                tracing::warn!(%error, "an invitation was refused");
+                Self::Form("This server accepts no new accounts at the moment.".to_owned())
+            }
+            AccountError::Store(_) | AccountError::Hashing(_) | AccountError::Randomness(_) => {
                 tracing::warn!(%error, "an invitation or password-reset link failed");
                 Self::Unavailable
             }

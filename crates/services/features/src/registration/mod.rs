@@ -329,13 +329,16 @@ fn stanza_error(error: &AccountError) -> StanzaError {
         | AccountError::UnknownHost(_)
         | AccountError::Password(_)
         | AccountError::Keys(_) => Condition::NotAcceptable,
-        AccountError::HostFull | AccountError::Hashing(_) => Condition::ResourceConstraint,
+        AccountError::HostFull(_) | AccountError::Hashing(_) => Condition::ResourceConstraint,
         AccountError::Store(error) => return to_stanza_error(error),
         AccountError::Randomness(_) => Condition::InternalServerError,
     };
     let told = StanzaError::new(condition);
     match error {
         AccountError::Address(_) | AccountError::Password(_) => told.with_text(error.to_string()),
+        AccountError::HostFull(_) => {
+            told.with_text("this server accepts no new accounts at the moment")
+        }
         _ => told,
     }
 }
