@@ -138,12 +138,12 @@ impl NodeContext {
 
 #[async_trait]
 impl SessionControl for SessionAdmin {
-    async fn end(&self, account: &BareJid) {
-        self.0.close_account(account).await;
+    async fn end(&self, account: &BareJid) -> bool {
+        self.0.close_account(account).await
     }
 
-    async fn reload(&self, account: &BareJid) {
-        self.0.reload_account(account).await;
+    async fn reload(&self, account: &BareJid) -> bool {
+        self.0.reload_account(account).await
     }
 
     async fn send(&self, stanzas: Vec<Stanza>) {

@@ -53,7 +53,7 @@ pub use peer_message::{
 };
 pub use remote_occupants::RemoteRoomDeduplicator;
 pub use room_positions::LastRoomMessageIds;
-pub use routed::{RoutedPayload, RoutedStanzas};
+pub use routed::{RoutedPayload, RoutedStanzas, is_reload_notice};
 pub use service::{
     ComponentRouteRegistrar, DomainService, DomainServices, FullJidBindStatus, RejectedStanza,
     ResponsibleClusterNode, ServiceStanza, ServiceStanzaSink, UnreachableReason,

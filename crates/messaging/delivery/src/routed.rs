@@ -1,6 +1,6 @@
 //! Stanzas in transit from the actor of their sender to the actor of their recipient.
 
-use rookery_stanza::{Jid, Stanza, StanzaDedupId, StanzaType};
+use rookery_stanza::{Jid, PresenceType, Stanza, StanzaDedupId, StanzaType, ns};
 
 use crate::credit::FlowControlPermit;
 
@@ -28,6 +28,18 @@ pub enum RoutedPayload {
 
 /// Approximate size of a JID in memory, in bytes.
 const JID_BYTES: usize = 100;
+
+/// Whether a stanza is a host's notice that makes an account's home reload it, after a revocation. No queue refuses
+/// it, because nothing else would end the revoked sessions. The limit of administrative requests bounds their number.
+pub fn is_reload_notice(stanza: &Stanza) -> bool {
+    let (StanzaType::Presence(PresenceType::Unsubscribed), Some(from), Some(to)) =
+        (stanza.kind, &stanza.from, &stanza.to)
+    else {
+        return false;
+    };
+    from.as_str() == to.domain()
+        && matches!(stanza.child("item", ns::ROSTER), Ok(Some(it)) if it.attribute("jid") == Some(to.as_str()))
+}
 
 // === impl RoutedPayload ===
 

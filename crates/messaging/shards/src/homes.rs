@@ -173,8 +173,8 @@ impl AccountRouter {
     }
 
     /// Closes the sessions of an account and reloads its data, for a removal or password change. Returns after a
-    /// removed account's subscriptions have ended.
-    pub async fn close_account(&self, account: &BareJid) {
+    /// removed account's subscriptions have ended, with the result of [`Self::reload_account`].
+    pub async fn close_account(&self, account: &BareJid) -> bool {
         let home = self.shards.index_of(account.as_jid());
         self.shards
             .send_to_shard(
@@ -182,18 +182,19 @@ impl AccountRouter {
                 CloseAccount(account.clone(), SessionCloseReason::NotAuthorized),
             )
             .await;
-        self.reload_account(account).await;
+        self.reload_account(account).await
     }
 
-    /// Makes an account's home load it again, which closes the sessions that have been revoked.
-    pub async fn reload_account(&self, account: &BareJid) {
+    /// Makes an account's home load it again, which closes the sessions that have been revoked. Returns whether the
+    /// home has confirmed in time.
+    pub async fn reload_account(&self, account: &BareJid) -> bool {
         let removal = AccountRemovalNotifier {
             shards: Arc::clone(&self.shards),
             store: Arc::clone(&self.store),
             clock: self.clock.clone(),
             metrics: self.metrics.clone(),
         };
-        removal.reload_and_notify(account).await;
+        removal.reload_and_notify(account).await
     }
 
     /// How many sessions are bound.

@@ -23,14 +23,17 @@ use crate::rooms::RoomControl;
 use crate::settings::SettingsComparer;
 use crate::streams::FederationControl;
 
+const UNCONFIRMED: &str = "the change is stored, but the account's node has not confirmed it, so sessions may still be open; repeat the request";
+
 /// Ends an account's client sessions, and routes stanzas that come from no session.
 #[async_trait]
 pub trait SessionControl: Send + Sync + fmt::Debug {
-    /// Ends all sessions of an account, after its deletion, its ban or a password change.
-    async fn end(&self, account: &BareJid);
+    /// Ends all sessions of an account, after its deletion, its ban or a password change. Returns whether the account's
+    /// home has confirmed in time.
+    async fn end(&self, account: &BareJid) -> bool;
 
-    /// Applies a change to an account's stored grants or ban. Ends only the sessions that it has revoked.
-    async fn reload(&self, account: &BareJid);
+    /// Like [`Self::end`], but ends only the sessions that a change to the stored grants or ban has revoked.
+    async fn reload(&self, account: &BareJid) -> bool;
 
     /// Routes stanzas of a host or of a deleted account.
     async fn send(&self, stanzas: Vec<Stanza>);
@@ -193,15 +196,19 @@ impl AdminServices {
         }
     }
 
-    pub(crate) async fn end_sessions(&self, account: &BareJid) {
-        if let Some(sessions) = &self.sessions {
-            sessions.end(account).await;
+    pub(crate) async fn end_sessions(&self, account: &BareJid) -> AdminResult<()> {
+        match &self.sessions {
+            Some(sessions) if !sessions.end(account).await => Err(AdminError::failed(UNCONFIRMED)),
+            _ => Ok(()),
         }
     }
 
-    pub(crate) async fn reload_account(&self, account: &BareJid) {
-        if let Some(sessions) = &self.sessions {
-            sessions.reload(account).await;
+    pub(crate) async fn reload_account(&self, account: &BareJid) -> AdminResult<()> {
+        match &self.sessions {
+            Some(sessions) if !sessions.reload(account).await => {
+                Err(AdminError::failed(UNCONFIRMED))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use rookery_delivery::{
     AccountToSessionMessage, FederationBlockUpdate, PeerEnvelope, PeerMessage, RoutedPayload,
-    SessionDelivery, SessionToAccountMessage,
+    SessionDelivery, SessionToAccountMessage, is_reload_notice,
 };
 use rookery_stanza::StanzaType;
 
@@ -16,6 +16,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 200;
 /// message is never refused, because the number of sessions already bounds such messages.
 pub(super) fn limit_factor(envelope: &PeerEnvelope) -> Option<usize> {
     match &envelope.message {
+        PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) if is_reload_notice(stanza) => None,
         PeerMessage::Stanzas(RoutedPayload::One(stanza, _))
         | PeerMessage::ForService(stanza, _)
             if stanza.kind.gets_error_reply() =>

@@ -37,11 +37,15 @@ struct EndedSessions(mpsc::Sender<BareJid>);
 
 #[async_trait]
 impl SessionControl for EndedSessions {
-    async fn end(&self, account: &BareJid) {
+    async fn end(&self, account: &BareJid) -> bool {
         self.0.send(account.clone()).await.unwrap();
+        true
     }
 
-    async fn reload(&self, _: &BareJid) {}
+    /// Behaves like a home that cannot be reached.
+    async fn reload(&self, _: &BareJid) -> bool {
+        false
+    }
 
     async fn send(&self, stanzas: Vec<rookery_stanza::Stanza>) {
         assert!(stanzas.is_empty(), "nobody here has contacts");
@@ -599,4 +603,13 @@ fn node_removal_needs_confirmation_and_transfers_leadership_first() {
     remove(3, true).unwrap();
     assert_eq!(node.commands.blocking_recv().unwrap(), "lead 2");
     assert_eq!(node.commands.blocking_recv().unwrap(), "remove 3");
+}
+
+#[test]
+fn a_removal_that_the_home_does_not_confirm_fails() {
+    let (node, jid) = (Node::new(), "anna@example.org");
+    node.call("add_user", user(jid)).unwrap();
+    let removal = node.call("remove_device", json!({ "jid": jid, "id": "1" }));
+    let error = removal.unwrap_err().to_string();
+    assert!(error.contains("has not confirmed"), "{error}");
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use rookery_delivery::{
     BatchRejectReason, BindParams, FlowControlPermit, SessionDelivery, SessionId, SessionKey,
-    SessionRegistration,
+    SessionRegistration, is_reload_notice,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{
@@ -245,7 +245,7 @@ impl AccountInput {
             Self::Sent { stanza, .. } | Self::Received(stanza, _) => match stanza.kind {
                 StanzaType::Iq(kind) => kind.is_request(),
                 StanzaType::Message(_) => !stanza.is_error(),
-                StanzaType::Presence(_) => true,
+                StanzaType::Presence(_) => !is_reload_notice(stanza),
             },
             _ => false,
         }

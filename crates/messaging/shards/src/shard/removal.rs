@@ -46,13 +46,16 @@ pub(crate) struct AccountRemovalNotifier {
 impl AccountRemovalNotifier {
     /// Makes the account's actor reload it from the store. If the account was removed, also
     /// notifies its contacts and waits until the local ones have ended their subscriptions.
-    pub(crate) async fn reload_and_notify(&self, account: &BareJid) {
+    ///
+    /// Returns false if the home of an existing account has not confirmed in time. The notice stays queued.
+    pub(crate) async fn reload_and_notify(&self, account: &BareJid) -> bool {
         let own = removal_notice(account, account);
         if self.is_removed(account).await {
             self.send(own, None).await;
             self.notify_contacts(account).await;
+            true
         } else {
-            self.send_and_wait(own).await;
+            self.send_and_wait(own).await
         }
     }
 
@@ -105,8 +108,8 @@ impl AccountRemovalNotifier {
         Ok(noted.map(|(contact, _)| contact).collect())
     }
 
-    /// Sends stanzas to their recipients' accounts, and waits until those have processed them.
-    async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
+    /// Sends stanzas to their recipients' accounts, and waits until those have processed them. Returns false after a timeout.
+    async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) -> bool {
         let settlements = HandledStanzaNotifier::new();
         let load = StanzaAndByteCount {
             stanzas: 1,
@@ -115,9 +118,7 @@ impl AccountRemovalNotifier {
         let permit = SenderCredit::new(load).take(load, self.clock.now().into_std());
         let permit = permit.report_when_settled(&settlements, 0..1);
         self.send(stanzas, Some(permit)).await;
-        if timeout(SETTLE_TIMEOUT, settlements.next()).await.is_err() {
-            tracing::debug!("timed out waiting for accounts to process the removal of an account");
-        }
+        timeout(SETTLE_TIMEOUT, settlements.next()).await.is_ok()
     }
 
     /// Sends a removal notice to a room. A room that misses the notice finds the removal record when it loads.

@@ -70,7 +70,7 @@ impl Operation for BanUser {
             is_from_provider: cx.caller.host.is_none(),
         };
         cx.accounts.set_ban(account.clone(), Some(ban)).await?;
-        cx.end_sessions(&account).await;
+        cx.end_sessions(&account).await?;
         Ok(Done {})
     }
 }
@@ -93,7 +93,7 @@ impl Operation for UnbanUser {
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         check_may_change_ban(cx, &self.jid.0).await?;
         cx.accounts.set_ban(self.jid.0.clone(), None).await?;
-        cx.reload_account(&self.jid.0).await;
+        cx.reload_account(&self.jid.0).await?;
         Ok(Done {})
     }
 }

@@ -134,8 +134,10 @@ impl Operation for RemoveDevice {
             }
         };
         // Also if nothing was found: an earlier request may have been interrupted here.
-        cx.reload_account(account).await;
-        is_found?
+        let reloaded = cx.reload_account(account).await;
+        let is_found = is_found?;
+        reloaded?;
+        is_found
             .then_some(Done {})
             .ok_or_else(|| ErrorCode::NotFound.refuse("the account has no such device"))
     }
@@ -162,7 +164,7 @@ impl Operation for LogOut {
         cx.check_sessions_can_end()?;
         cx.check_account(&self.jid.0).await?;
         cx.accounts.log_out(&self.jid.0).await?;
-        cx.end_sessions(&self.jid.0).await;
+        cx.end_sessions(&self.jid.0).await?;
         Ok(Done {})
     }
 }

@@ -151,7 +151,7 @@ impl Operation for RevokeInvitation {
             return Err(ErrorCode::NotFound.refuse("there is no such invitation"));
         };
         cx.accounts.remove_invitation(inviter, &self.id).await?;
-        cx.reload_account(inviter).await;
+        cx.reload_account(inviter).await?;
         Ok(Done {})
     }
 }

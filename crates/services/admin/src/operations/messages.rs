@@ -211,9 +211,11 @@ async fn route(cx: &OperationContext<'_>, from: &BareJid, stanza: Stanza) -> Adm
     if from.local().is_none() {
         let host = cx.host(from.as_str())?;
         cx.admit(host.as_str()).await?;
-        cx.router()?
-            .send(vec![stanza.with_from(host.to_jid())])
-            .await;
+        let stanza = stanza.with_from(host.to_jid());
+        if rookery_delivery::is_reload_notice(&stanza) {
+            return Err(AdminError::invalid("xml", "is reserved for the server"));
+        }
+        cx.router()?.send(vec![stanza]).await;
         return Ok(Sent {
             id,
             replies: Vec::new(),

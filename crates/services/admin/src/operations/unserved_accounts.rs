@@ -95,7 +95,7 @@ async fn apply(services: &AdminServices, removal: DeferredRemoval) -> AdminResul
     // The account exists if its deletion was interrupted, or if another node has opened the host meanwhile.
     if !services.data.store.account_exists(&account).await? {
         services.accounts.apply_removal(&removal).await?;
-        services.end_sessions(&account).await;
+        services.end_sessions(&account).await?;
     }
     let records = services.accounts.host_records(account.domain());
     Ok(records.forget_removal(&removal).await?)

@@ -72,8 +72,8 @@ impl Operation for DeleteUser {
             return Ok(Done {});
         }
         // End the sessions first, while the server still knows the account's contacts and can send them unavailable
-        // presence.
-        cx.end_sessions(&account).await;
+        // presence. The deletion does not depend on that.
+        drop(cx.end_sessions(&account).await);
         let farewells = cx.accounts.removal_notifications(&account).await?;
         let deleted = cx.accounts.delete(&self.jid).await;
         if let (Ok(_), Some(sessions)) = (&deleted, &cx.sessions) {
@@ -81,8 +81,9 @@ impl Operation for DeleteUser {
         }
         // Call `end_sessions` again, because it also updates the deleted account's contacts. Do so even if the account
         // was already gone: an earlier deletion may have been interrupted before that update.
-        cx.end_sessions(&account).await;
+        let ended = cx.end_sessions(&account).await;
         deleted?;
+        ended?;
         // Traces and failed logins are only in memory, so there are none without a running server.
         let account = BareAddress(account);
         drop(tokio::join!(
@@ -114,7 +115,7 @@ impl Operation for SetPassword {
         let account = cx.accounts.parse_account_jid(&self.jid)?;
         cx.check_may_set_password(&account)?;
         cx.accounts.set_password(&self.jid, self.password.0).await?;
-        cx.end_sessions(&account).await;
+        cx.end_sessions(&account).await?;
         Ok(Done {})
     }
 }

@@ -2,7 +2,11 @@
 
 use rookery_delivery::BindRefused;
 use rookery_stanza::Condition;
-use rookery_storage::StoreError;
+use rookery_storage::access::{KIND, REVOCATION, Revocation};
+use rookery_storage::record::VersionedRecord as _;
+use rookery_storage::{
+    AccountRecordStore as _, AccountRecordUpdate, AccountRecordWrite, StoreError, WriteFencingToken,
+};
 
 use super::fixture::UNARCHIVED_HOST;
 use super::*;
@@ -148,13 +152,61 @@ fn sessions_are_counted_closed_and_displaced() {
     });
 }
 
+async fn store_version(shards: &TestShards, account: &BareJid, version: u64) {
+    let update = AccountRecordUpdate {
+        account: account.clone(),
+        writes: vec![AccountRecordWrite::Put {
+            kind: KIND,
+            name: REVOCATION.to_owned(),
+            value: Revocation { version, at: 0 }.to_record(),
+            terms: Vec::new(),
+        }],
+        limit: u64::MAX,
+    };
+    let written = shards
+        .store
+        .memory
+        .update_data(update, WriteFencingToken::NONE);
+    written.await.unwrap();
+}
+
+#[test]
+fn a_hosts_notice_takes_effect_although_the_queue_is_full() {
+    run(async {
+        let shards = TestShards::new(RouterConfig {
+            waiting_stanzas: 1,
+            ..RouterConfig::default()
+        })
+        .await;
+        // The first account gets a notice about itself, the second one about a contact.
+        let subject = shards.account(0, 0);
+        for account in [subject.clone(), shards.account(0, 1)] {
+            let params = BindParams {
+                connected_at: Some(0),
+                credential_version: Some(1),
+                ..BindParams::default()
+            };
+            let mut client = shards.connect_by(&account, "a", params).await.unwrap();
+            shards.store.close();
+            let add = "<iq type='set' id='1'><query xmlns='jabber:iq:roster'><item jid='a@b'/></query></iq>";
+            shards.submit(&client, &[add; 5]);
+            assert!(client.next().await.contains("resource-constraint"));
+            store_version(&shards, &account, 7).await;
+            let notice = rookery_accounts::removal_notice(&subject, &account).unwrap();
+            assert_eq!(
+                rookery_delivery::is_reload_notice(&notice),
+                account == subject
+            );
+            shards.router.send_all(vec![notice]).await;
+            shards.router.sessions().await;
+            shards.store.open();
+            assert_eq!(client.closed().await, SessionCloseReason::NotAuthorized);
+        }
+    });
+}
+
 #[test]
 fn a_login_with_a_newer_version_revokes_the_older_ones_without_any_notice() {
-    use rookery_storage::access::{KIND, REVOCATION, Revocation};
-    use rookery_storage::record::VersionedRecord as _;
-    use rookery_storage::{
-        AccountRecordStore as _, AccountRecordUpdate, AccountRecordWrite, WriteFencingToken,
-    };
     run(async {
         let shards = TestShards::new(RouterConfig::default()).await;
         let account = shards.account(0, 0);
@@ -167,21 +219,7 @@ fn a_login_with_a_newer_version_revokes_the_older_ones_without_any_notice() {
             shards.connect_by(&account, resource, params)
         };
         let mut old = bind("orchard", 1).await.unwrap();
-        let update = AccountRecordUpdate {
-            account: account.clone(),
-            writes: vec![AccountRecordWrite::Put {
-                kind: KIND,
-                name: REVOCATION.to_owned(),
-                value: Revocation { version: 7, at: 0 }.to_record(),
-                terms: Vec::new(),
-            }],
-            limit: u64::MAX,
-        };
-        let written = shards
-            .store
-            .memory
-            .update_data(update, WriteFencingToken::NONE);
-        written.await.unwrap();
+        store_version(&shards, &account, 7).await;
         let _new = bind("balcony", 7).await.unwrap();
         assert_eq!(old.closed().await, SessionCloseReason::NotAuthorized);
         let BindRefused(error) = bind("tomb", 1).await.unwrap_err();
