@@ -66,7 +66,7 @@ listeners:
   https: true
   # -- Enable federation (server-to-server) on port 5269.
   federation: false
-  # -- Accept unencrypted component connections from other pods on port 5347. Sidecar components do not need this.
+  # -- Accept unencrypted component connections from other pods on port 5347. With several replicas, every component needs this.
   component: false
 
 sip:
@@ -470,7 +470,7 @@ extraEnvFrom: []
 extraVolumes: []
 # -- Additional volume mounts of the server container.
 extraVolumeMounts: []
-# -- Sidecar containers, such as components, which reach the server at `127.0.0.1:5347`.
+# -- Sidecar containers. A component can be a sidecar (at `127.0.0.1:5347`) with one replica only, because its copies would disconnect each other.
 extraContainers: []
 # -- Additional init containers.
 extraInitContainers: []
