@@ -83,6 +83,7 @@ impl RouterHarness {
         let parts = AccountRouterDeps {
             store_timeout: std::time::Duration::from_secs(15),
             hooks: rookery_delivery::Hooks::default(),
+            privileged_iq_key: rookery_shards::PrivilegedIqKey::default(),
             config: RouterConfig::default(),
             hosts: ReloadableSettings::new(VirtualHosts::new([host])),
             services: rookery_delivery::DomainServices::default(),

@@ -35,6 +35,25 @@ pub(crate) fn domains(config: &RookeryConfig) -> Vec<String> {
     config.component.iter().filter_map(name).collect()
 }
 
+/// The domains of the components that have a permission.
+pub(crate) fn domains_with(
+    config: &RookeryConfig,
+    is_allowed: fn(&ComponentConfig) -> bool,
+) -> Vec<String> {
+    config
+        .component
+        .iter()
+        .filter(|it| is_allowed(it))
+        .filter_map(name)
+        .collect()
+}
+
+/// The components that may upload in their own names, with their quotas in bytes.
+pub(crate) fn upload_quotas(config: &RookeryConfig) -> impl Iterator<Item = (BareJid, u64)> {
+    let allowed = config.component.iter().filter(|it| it.upload_bytes > 0);
+    allowed.filter_map(|it| Some((BareJid::parse(&it.name).ok()?, it.upload_bytes)))
+}
+
 /// The privileges of components (XEP-0356), by domain.
 pub(crate) fn privileges(config: &RookeryConfig) -> BTreeMap<String, ComponentPrivileges> {
     let privileges = config.component.iter().filter_map(|component| {
@@ -43,6 +62,7 @@ pub(crate) fn privileges(config: &RookeryConfig) -> BTreeMap<String, ComponentPr
             changes_rosters: component.rosters == ComponentRosterAccess::Both,
             sends_messages: component.messages,
             iq_namespaces: component.requests.clone(),
+            uploads: component.upload_bytes > 0,
         };
         Some((name(component)?, privileges)).filter(|(_, it)| it.grants_any())
     });
@@ -57,11 +77,13 @@ pub(crate) fn privilege_messages(component: &str, hosts: &VirtualHosts) -> Vec<u
         else {
             continue;
         };
+        let permissions = privileges.to_element();
+        if permissions.children().next().is_none() {
+            continue;
+        }
         let message = Stanza::message(MessageType::Normal).with_id("privilege");
         let message = message.with_from(host.jid.to_jid()).with_to(to);
-        message
-            .with_payload(privileges.to_element())
-            .write(&mut written);
+        message.with_payload(permissions).write(&mut written);
     }
     written
 }

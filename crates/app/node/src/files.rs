@@ -10,7 +10,7 @@ use rustix::fs::{Access, access};
 
 use crate::directory::DataDirectory;
 use crate::error::NodeError;
-use crate::service_names;
+use crate::{components, service_names};
 use rookery_config::RookeryConfig;
 
 /// Whether uploads are accepted. A cluster needs shared storage: other nodes cannot read this one's `data_dir`.
@@ -53,7 +53,9 @@ pub fn open_with_secret(
         clock: Clock::system(),
         registry,
     };
-    Ok(Some(UploadManager::open(uploads, parts)?))
+    Ok(Some(
+        UploadManager::open(uploads, parts)?.with_components(components::upload_quotas(config)),
+    ))
 }
 
 /// Returns a warning if uploads are enabled but cannot work with this configuration. Chat is not affected.

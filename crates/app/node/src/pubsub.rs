@@ -18,6 +18,7 @@ pub(crate) fn prepare(
         config: config.pubsub.clone(),
         domains: hosts.pubsub.clone(),
         hosts: hosts.names.clone(),
+        creator_components: crate::components::domains_with(config, |it| it.create_nodes),
         clock: clock.clone(),
         registry: registry.clone(),
     })

@@ -55,6 +55,14 @@ pub struct ComponentConfig {
     /// such as `http://jabber.org/protocol/pubsub` for bookmarks. It covers the same accounts as
     /// `rosters`.
     pub requests: Vec<String>,
+    /// Maximum total size of the files that the component uploads in its own name, in bytes. With 0, it cannot.
+    pub upload_bytes: u64,
+    /// Whether all JIDs of the component may create rooms, whatever `muc.create` says. It covers the
+    /// services of the same hosts as `rosters`.
+    pub create_rooms: bool,
+    /// Whether all JIDs of the component may create pubsub nodes, whatever `pubsub.create` says. It
+    /// covers the services of the same hosts as `rosters`.
+    pub create_nodes: bool,
 }
 
 /// A component's access to rosters.

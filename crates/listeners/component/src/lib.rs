@@ -27,7 +27,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::ArbiterHandle;
-use rookery_delivery::{ComponentRouteRegistrar, ServiceStanzaSink, StanzaAndByteCount};
+use rookery_delivery::{ComponentRouteRegistrar, Hooks, ServiceStanzaSink, StanzaAndByteCount};
+use rookery_extension::VirtualHosts;
 use rookery_lifecycle::{Clock, DrainTrigger, Lease, ReloadableSettings, TaskScope};
 
 pub use components::{ComponentDefinition, ComponentRegistry};
@@ -55,6 +56,10 @@ pub struct ComponentListenerDependencies {
     pub components: ComponentRegistry,
     /// The node's time-limited permission from the cluster quorum to serve. Without it, components must disconnect.
     pub lease: Lease,
+    /// The hosts, with the privileges that they grant.
+    pub hosts: ReloadableSettings<VirtualHosts>,
+    /// Checks the stanzas that components send for accounts.
+    pub hooks: Hooks,
     /// Takes the stanzas received from components, and routes them to their recipients.
     pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The task scope that runs the accept loops.
@@ -88,6 +93,8 @@ pub fn listen(
         components: services.components,
         drain: signal,
         lease: services.lease,
+        hosts: services.hosts,
+        hooks: services.hooks,
         inlet: services.inlet,
         in_flight: StanzaAndByteCount {
             stanzas: config.in_flight_stanzas,

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use actix::ArbiterHandle;
 use parking_lot::Mutex;
-use rookery_delivery::{ComponentRouteRegistrar, ServiceStanzaSink, StanzaAndByteCount};
+use rookery_delivery::{ComponentRouteRegistrar, Hooks, ServiceStanzaSink, StanzaAndByteCount};
+use rookery_extension::VirtualHosts;
 use rookery_lifecycle::{Clock, DrainSignal, IpRateLimiter, Lease, ReloadableSettings, TaskScope};
 
 use crate::components::ComponentRegistry;
@@ -30,6 +31,10 @@ pub(crate) struct ComponentListenerContext {
     pub(crate) drain: DrainSignal,
     /// The node's time-limited permission from the cluster quorum to serve. Without it, components must disconnect.
     pub(crate) lease: Lease,
+    /// The hosts, with the privileges that they grant.
+    pub(crate) hosts: ReloadableSettings<VirtualHosts>,
+    /// Checks the stanzas that components send for accounts.
+    pub(crate) hooks: Hooks,
     /// Takes the stanzas received from components, and routes them to their recipients.
     pub(crate) inlet: Arc<dyn ServiceStanzaSink>,
     /// The limit on stanzas and bytes from one component that may be in processing at once.

@@ -112,6 +112,8 @@ fn run(change: impl FnOnce(&mut ComponentListenerConfig), test: impl FnOnce(&Fix
     let arbiters = [Arbiter::new(), Arbiter::new()];
     let services = ComponentListenerDependencies {
         service_directory: None,
+        hosts: rookery_lifecycle::ReloadableSettings::default(),
+        hooks: rookery_delivery::Hooks::default(),
         arbiters: arbiters.iter().map(Arbiter::handle).collect(),
         clock: Clock::system(),
         components: components.clone(),
@@ -494,6 +496,8 @@ fn nothing_listens_without_components() {
     let config = ComponentListenerConfig::default();
     let services = ComponentListenerDependencies {
         service_directory: None,
+        hosts: rookery_lifecycle::ReloadableSettings::default(),
+        hooks: rookery_delivery::Hooks::default(),
         arbiters: Vec::new(),
         clock: Clock::system(),
         components: ComponentRegistry::new([], &config, &MetricRegistry::new()),

@@ -21,9 +21,9 @@ pub use account::{
     AccountInputContext, AccountInputOutcome, AccountPanic, AccountSchedulerAction,
     ActionsAfterStoreReply, ClientUnackedMessageIds, CrashedSessionPresence,
     DeduplicationIdGenerator, EffectsAwaitingStoreWrite, FinishedAccountStoreJob, InputQueue,
-    InputSourceAndPermit, IqReplyPayload, QueuedInput, ResourceBindRequest, SharedAccountContext,
-    StoreJobResults, StoreOperationWithEffects, UnackedMessageSummary, decode_legacy_sessions,
-    messages, removal_notice, stamp_resent_message,
+    InputSourceAndPermit, IqReplyPayload, PrivilegedIqKey, QueuedInput, ResourceBindRequest,
+    SharedAccountContext, StoreJobResults, StoreOperationWithEffects, UnackedMessageSummary,
+    decode_legacy_sessions, messages, removal_notice, stamp_resent_message,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
 pub use destination::{StanzaDestination, destination_of};

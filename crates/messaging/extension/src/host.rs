@@ -73,6 +73,8 @@ pub struct VirtualHost {
     pub components: Vec<String>,
     /// The privileges that components have over the host's accounts, by component domain (XEP-0356).
     pub privileged: BTreeMap<String, ComponentPrivileges>,
+    /// Whether the host is suspended or being erased.
+    pub is_suspended: bool,
 }
 
 /// All virtual hosts of the server, and the domains of its components. Cheap to clone.
@@ -107,13 +109,20 @@ impl VirtualHost {
             uploads: None,
             components: Vec::new(),
             privileged: BTreeMap::new(),
+            is_suspended: false,
         }
     }
 
     /// The privileges of `from`, if it is a privileged component (XEP-0356).
     pub fn privileges(&self, from: &Jid) -> Option<&ComponentPrivileges> {
         let is_component = from.local().is_none() && from.is_bare();
-        self.privileged.get(from.domain()).filter(|_| is_component)
+        self.domain_privileges(from.domain())
+            .filter(|_| is_component)
+    }
+
+    /// The privileges of the component with this domain. A suspended host grants none.
+    pub fn domain_privileges(&self, domain: &str) -> Option<&ComponentPrivileges> {
+        self.privileged.get(domain).filter(|_| !self.is_suspended)
     }
 
     /// The host's domain name.

@@ -56,7 +56,9 @@ pub use iq::{
     EmptyPayloadIqSpec, IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod,
     IqRequest, OfflineMessagesCallback, SenderRelationToAccount,
 };
-pub use privileges::{ComponentPrivileges, PRIVILEGE};
+pub use privileges::{
+    ComponentPrivileges, PRIVILEGE, address_to_home, unwrap_privileged, wrap_privileged,
+};
 pub use registry::{FeatureConflictError, FeatureRegistry};
 pub use results::{ResultMessageSink, ResultMessageStream};
 pub use session_data::{SerializedSessionData, SessionData};

@@ -25,7 +25,7 @@ pub use returns::PeerMessagesToReturn;
 pub use scheduler::{
     ActorInputBatch, ActorInputOutcome, FinishedStoreJob, SchedulerAction, StoreJobScheduler,
 };
-pub use service_domains::is_service_of;
+pub use service_domains::{is_service_of, is_service_of_component};
 pub use service_homes::{
     ServiceActorDeps, ServiceActors, ServiceCloseProgress, ServiceOutput, ServiceStateMachine,
     ServiceUsageState, StoreFuture, StoredServiceState,

@@ -17,6 +17,20 @@ pub fn is_service_of(
     hosts.contains(host) && owner.is_none_or(|owner| owner == host)
 }
 
+/// Whether `service` belongs to a host that `component` serves: one above it, or any if there is none.
+pub fn is_service_of_component(
+    service: &str,
+    component: &str,
+    hosts: &DomainSet,
+    configured: Option<&[String]>,
+) -> bool {
+    let parents = component
+        .match_indices('.')
+        .filter_map(|(at, _)| component.get(at + 1..));
+    let mut own = parents.filter(|it| hosts.contains(it)).peekable();
+    own.peek().is_none() || own.any(|host| is_service_of(service, host, hosts, configured))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

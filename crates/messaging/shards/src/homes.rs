@@ -50,6 +50,8 @@ pub struct AccountRouterDeps {
     pub features: InstalledFeatures,
     /// The receiver of message events.
     pub hooks: rookery_delivery::Hooks,
+    /// The cluster-wide key that signs the ids of privileged IQ requests (XEP-0356).
+    pub privileged_iq_key: crate::PrivilegedIqKey,
     /// The store of rosters and feature data.
     pub store: Arc<dyn AccountDataStore>,
     /// The message log, which stores offline and archived messages.
@@ -71,7 +73,7 @@ pub struct AccountRouterDeps {
 pub struct AccountRouter {
     pub(crate) shards: Arc<AccountWorkerAddresses>,
     pub(crate) metrics: RouterMetrics,
-    config: ReloadableSettings<RouterConfig>,
+    pub(crate) config: ReloadableSettings<RouterConfig>,
     store: Arc<dyn AccountDataStore>,
     clock: Clock,
 }
@@ -100,6 +102,7 @@ impl AccountRouter {
             features: parts.features,
             services: shards.services.clone(),
             hooks: parts.hooks,
+            privileged_iq_key: parts.privileged_iq_key,
         });
         let entities = StoreAndMessageLog {
             store: parts.store,

@@ -23,6 +23,7 @@ mod shard;
 mod shutdown;
 
 pub use homes::{AccountRouter, AccountRouterDeps};
+pub use rookery_accounts::PrivilegedIqKey;
 pub use saved::SavedAccount;
 pub use saving::{SessionSaver, SessionsToSave};
 pub use shutdown::{Shutdown, ShutdownListeners, ShutdownOutcome};

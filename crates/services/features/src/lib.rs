@@ -30,7 +30,6 @@ pub mod personal_eventing;
 pub mod ping;
 pub mod privacy_lists;
 pub mod private_storage;
-pub mod privileged_entity;
 pub mod push;
 pub mod registration;
 pub mod reports;
@@ -255,7 +254,6 @@ pub fn catalog(
         Box::new(outage_status::OutageStatusFeature),
         Box::new(file_upload::FileUploadFeature::new(parts)),
         Box::new(external_services::ExternalServicesFeature::new(settings)),
-        Box::new(privileged_entity::PrivilegedEntityFeature),
     ];
     for spec in declared::SPECS {
         features.push(Box::new(*spec));

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use rookery_delivery::{
     DomainService, RejectedStanza, ResponsibleClusterNode, ServiceStanza, UnreachableReason,
 };
-use rookery_homes::{ServiceActorDeps, ServiceActors, is_service_of};
+use rookery_homes::{ServiceActorDeps, ServiceActors, is_service_of, is_service_of_component};
 use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings};
 use rookery_pubsub::{NodeCreationPolicy, PubsubConfig, PubsubLimits};
 use rookery_stanza::{BareJid, Jid};
@@ -36,6 +36,8 @@ pub struct PubsubDependencies {
     pub domains: DomainSet,
     /// The hosts whose accounts may create nodes.
     pub hosts: DomainSet,
+    /// The domains of the components that may create nodes.
+    pub creator_components: Vec<String>,
     /// The clock for item timestamps and generated ids.
     pub clock: Clock,
     /// The metrics registry.
@@ -51,6 +53,7 @@ pub struct PubsubService {
 struct PubsubSharedState {
     domains: DomainSet,
     hosts: DomainSet,
+    creator_components: Vec<String>,
     config: ReloadableSettings<PubsubConfig>,
     clock: Clock,
     /// Requests that failed in the store.
@@ -85,6 +88,14 @@ impl PubsubSharedState {
     /// Whether the user may create a node at the domain `service`.
     fn may_create(&self, user: &Jid, service: &str) -> bool {
         let config = self.config.get();
+        if self.creator_components.iter().any(|it| it == user.domain()) {
+            return is_service_of_component(
+                service,
+                user.domain(),
+                &self.hosts,
+                config.domains.as_deref(),
+            );
+        }
         match config.create {
             NodeCreationPolicy::Host => is_service_of(
                 service,
@@ -114,6 +125,7 @@ impl PubsubService {
             config,
             domains,
             hosts,
+            creator_components,
             clock,
             registry,
         } = parts;
@@ -121,6 +133,7 @@ impl PubsubService {
             shared: Arc::new(PubsubSharedState {
                 domains,
                 hosts,
+                creator_components,
                 config: ReloadableSettings::new(config),
                 clock,
                 failed: registry.counter(

@@ -59,6 +59,8 @@ pub struct UploadManager {
     clock: Clock,
     pub(crate) metrics: UploadMetrics,
     pub(crate) host_quotas: Option<Arc<HostUploadQuotas>>,
+    /// The maximum bytes of each component that may upload in its own name.
+    pub(crate) component_quotas: Arc<HashMap<FileOwnerId, u64>>,
 }
 
 /// Dependencies of [`UploadManager`].
@@ -146,6 +148,7 @@ impl UploadManager {
             clock: parts.clock,
             metrics: UploadMetrics::register(parts.registry),
             host_quotas: None,
+            component_quotas: Arc::default(),
         })
     }
 
@@ -236,9 +239,13 @@ impl UploadManager {
                 UploadSlotError::Unavailable
             })?;
         let config = self.config.get();
-        let refused = if usage.bytes.saturating_add(size) > config.bytes_per_account {
+        let (max_bytes, max_daily_bytes) = match self.component_quotas.get(&place.owner) {
+            Some(max) => (*max, u64::MAX),
+            None => (config.bytes_per_account, config.bytes_per_day),
+        };
+        let refused = if usage.bytes.saturating_add(size) > max_bytes {
             UploadSlotError::StorageQuotaExceeded
-        } else if usage.bytes_last_day.saturating_add(size) > config.bytes_per_day {
+        } else if usage.bytes_last_day.saturating_add(size) > max_daily_bytes {
             UploadSlotError::DailyQuotaExceeded(usage.oldest_upload_last_day.unwrap_or(now) + DAY)
         } else {
             return Ok(usage);

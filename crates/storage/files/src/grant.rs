@@ -38,6 +38,21 @@ impl UploadManager {
         self
     }
 
+    /// Lets these components upload in their own names, each up to a total size in bytes.
+    pub fn with_components(mut self, quotas: impl IntoIterator<Item = (BareJid, u64)>) -> Self {
+        let quotas = quotas
+            .into_iter()
+            .map(|(jid, max)| (self.secret.owner(&jid), max));
+        self.component_quotas = Arc::new(quotas.collect());
+        self
+    }
+
+    /// Whether `owner` is a component that may upload.
+    pub fn is_component(&self, owner: &BareJid) -> bool {
+        self.component_quotas
+            .contains_key(&self.secret.owner(owner))
+    }
+
     /// Fails if a slot is no longer valid for its account. Returns whether a deletion of the account would be noticed,
     /// which needs a stored version.
     pub(crate) async fn check_grant(
@@ -45,7 +60,8 @@ impl UploadManager {
         place: &FileLocation,
         grant: &str,
     ) -> Result<bool, FileTransferError> {
-        let Some(accounts) = self.accounts.as_ref().filter(|_| place.needs_grant()) else {
+        let needs_grant = place.needs_grant() && !self.component_quotas.contains_key(&place.owner);
+        let Some(accounts) = self.accounts.as_ref().filter(|_| needs_grant) else {
             return Ok(false);
         };
         let decoded = decode(grant, place, &self.secret).filter(|(it, _)| {

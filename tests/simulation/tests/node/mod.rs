@@ -161,14 +161,13 @@ impl Node {
             store: Arc::new(FaultyStore::new(context, &process, stores)),
             log: Arc::new(FaultyLog::new(context, &process, &stores.disk)),
             arbiters: vec![Arbiter::current(); shards],
-            nodes: joined
-                .as_ref()
-                .map(|joined| nodes_port(context, node, joined)),
+            nodes: joined.as_ref().map(|it| nodes_port(context, node, it)),
             scope: scope.clone(),
         };
         let parts = AccountRouterDeps {
             store_timeout: context.setup.store_timeout(),
             hooks: rookery_delivery::Hooks::default(),
+            privileged_iq_key: rookery_shards::PrivilegedIqKey::default(),
             config: router_config(context),
             hosts: ReloadableSettings::new(hosts()),
             services: services.all.clone(),

@@ -45,6 +45,7 @@ impl NodeServices {
         registry: &MetricRegistry,
     ) -> Self {
         let rooms = MucService::new(rookery_muc::MucDependencies {
+            creator_components: Vec::new(),
             config: rookery_muc::MucConfig::default(),
             domains: DomainSet::from_iter([ROOMS]),
             hosts: DomainSet::from_iter([HOST]),
@@ -53,6 +54,7 @@ impl NodeServices {
             registry: registry.clone(),
         });
         let pubsub = PubsubService::new(rookery_pubsub_service::PubsubDependencies {
+            creator_components: Vec::new(),
             config: rookery_pubsub::PubsubConfig::default(),
             domains: DomainSet::from_iter([PUBSUB]),
             hosts: DomainSet::from_iter([HOST]),

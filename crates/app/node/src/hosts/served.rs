@@ -116,7 +116,7 @@ impl ServedHosts {
             .set(names.iter().chain(&services).chain(&configured).cloned());
         self.names.set(names);
         // This table comes last, because it lets clients in.
-        let table = hosts(config)
+        let table = hosts(config, &self.closed)
             .with_federation(config.federation.is_enabled())
             .with_components(configured.into_iter().filter(|it| !gateways.contains(it)))
             .with_host_services(services)
@@ -142,7 +142,7 @@ pub(crate) fn default_host(config: &RookeryConfig) -> String {
 }
 
 /// Builds the table of served hosts from a validated configuration.
-fn hosts(config: &RookeryConfig) -> VirtualHosts {
+fn hosts(config: &RookeryConfig, closed: &DomainSet) -> VirtualHosts {
     VirtualHosts::new(normalized_hosts(config).map(|(jid, host)| VirtualHost {
         contacts: contacts(&host.contact),
         anonymous: host.auth.anonymous,
@@ -155,6 +155,7 @@ fn hosts(config: &RookeryConfig) -> VirtualHosts {
         privacy_lists: host.privacy_lists,
         outages: host.outages.clone(),
         uploads: files::host_uploads(config, jid.domain()),
+        is_suspended: closed.contains(jid.domain()),
         ..VirtualHost::new(jid)
     }))
 }

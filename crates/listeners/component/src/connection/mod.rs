@@ -4,6 +4,7 @@
 //! bytes between them and the socket.
 
 mod driver;
+mod privileged;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -22,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
+use self::privileged::PrivilegedGate;
 use crate::listener_context::{ComponentConnectionSlot, ComponentListenerContext};
 use crate::metrics::{ComponentConnectOutcome, ComponentStanzaDirection};
 use crate::queue::ComponentConnectionId;
@@ -54,6 +56,7 @@ struct ComponentConnection {
     /// Whether the other cluster nodes have been told that the component is connected here.
     is_attached: bool,
     credit: Arc<SenderCredit>,
+    gate: PrivilegedGate,
     input: Box<[u8]>,
     output: ComponentWriteBuffer,
     phase: ComponentConnectionPhase,
@@ -123,6 +126,7 @@ pub(crate) fn accept(
         component: None,
         is_attached: false,
         credit: SenderCredit::new(edge.in_flight),
+        gate: PrivilegedGate::new(),
         input: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
         output: ComponentWriteBuffer::default(),
         phase: ComponentConnectionPhase::Open,
@@ -228,7 +232,7 @@ impl ComponentConnection {
         };
         let span = metrics.shared.tracer.begin("xmpp.route");
         let permit = self.credit.take(load, now.into_std()).traced(span);
-        (self.listener.inlet).submit(stanzas.into_iter().map(|it| (it, None)).collect(), permit);
+        self.gate.submit(stanzas, permit, &self.listener);
     }
 
     /// Answers an invalid stanza with an error. IQ results and error stanzas get no answer.
@@ -312,7 +316,9 @@ impl ComponentConnection {
     /// Whether to read from the socket now. False while the write buffer is full, or too many of
     /// the component's stanzas are still being processed.
     fn may_read(&self, cx: &TaskContext<'_>) -> bool {
-        self.output.unwritten() < MAX_UNWRITTEN_BYTES && self.credit.available(cx.waker())
+        self.output.unwritten() < MAX_UNWRITTEN_BYTES
+            && self.gate.is_open(cx.waker())
+            && self.credit.available(cx.waker())
     }
 
     /// Reads and processes input, yielding after a few reads so that other tasks can run. Returns `Ready` when the

@@ -13,7 +13,7 @@
 
 use bytes::Bytes;
 use rookery_archive::{CarbonEligibility, MessageClassification, PushUrgency, SenderOrRecipient};
-use rookery_delivery::{ExceededLimit, SessionId, SessionKey, UndeliveredStanzaRecovery};
+use rookery_delivery::{ExceededLimit, SessionId, UndeliveredStanzaRecovery};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StoredMessageId};
 use rookery_storage::message_log::{
@@ -27,6 +27,7 @@ use super::effect::{
 };
 use super::events::MessageArrival;
 use super::notifications::is_call;
+use super::sender::StanzaSender;
 use super::session::AccountSession;
 use super::store_requests::{ActionAfterLogAppend, PendingMessageAppend};
 use super::{Account, AccountExistence, AccountInput, AccountInputContext, durable};
@@ -125,22 +126,12 @@ impl PendingMessageAppend {
         }
         let out = step.next_effects();
         let sender = match self.next_action {
-            ActionAfterLogAppend::Forward(id) => Some(id),
-            _ => self.own_sender,
+            ActionAfterLogAppend::Forward(sender) => Some(sender),
+            _ => self.own_sender.map(StanzaSender::Session),
         };
-        let input = match (sender, &self.stanza.from) {
-            (Some(id), Some(from)) => {
-                // The node that took over the account will count this message as accepted again. Count it as forwarded
-                // here, so that the metrics of accepted and finished messages still balance.
-                out.settled(self.stanza.kind, RoutingOutcome::Node);
-                let jid = from.clone();
-                AccountInput::Sent {
-                    session: SessionKey { jid, id },
-                    stanza: self.stanza,
-                    ingress: Some(self.ingress),
-                }
-            }
-            _ => AccountInput::Received(self.stanza, Some(self.ingress)),
+        let input = match sender {
+            Some(sender) => sender.redo(self.stanza, self.ingress, out),
+            None => AccountInput::Received(self.stanza, Some(self.ingress)),
         };
         out.push(AccountEffect::Redo(Box::new(input)));
     }
@@ -155,9 +146,8 @@ impl PendingMessageAppend {
             // Send the error straight to the sender's session, not through the account's queue.
             // There it would wait behind the session's later messages. If a crash then lost the
             // error, the failed message would be resent after those, out of order.
-            ActionAfterLogAppend::Forward(session) => {
-                let error = Box::new(Condition::ResourceConstraint.into());
-                out.push(AccountEffect::Return(session, self.stanza, error));
+            ActionAfterLogAppend::Forward(sender) => {
+                sender.refuse(self.stanza, Condition::ResourceConstraint, out);
             }
             ActionAfterLogAppend::DeliverTo(_) => {
                 out.bounce(self.stanza, Condition::ResourceConstraint);
@@ -202,10 +192,10 @@ impl Account {
         }
     }
 
-    /// Forwards a client's message to another address, and archives it for the sender if it qualifies.
+    /// Forwards the account's message to another address, and archives it for the sender if it qualifies.
     pub(super) fn message_sent(
         &mut self,
-        session: SessionId,
+        sender: &StanzaSender,
         mut stanza: Stanza,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
@@ -216,13 +206,15 @@ impl Account {
         match &stanza.to {
             Some(to) if treatment.archived && self.existence == AccountExistence::Stored => {
                 let is_external = cx.env.hosts.is_external(to.domain());
-                let plan =
-                    if cx.is_only_home && !is_external && !self.has_other_carbon_clients(session) {
-                        step.next_effects().forward(stanza.clone(), ingress);
-                        ActionAfterLogAppend::SendCarbons
-                    } else {
-                        ActionAfterLogAppend::Forward(session)
-                    };
+                let plan = if cx.is_only_home
+                    && !is_external
+                    && !self.has_other_carbon_clients(sender.session())
+                {
+                    step.next_effects().forward(stanza.clone(), ingress);
+                    ActionAfterLogAppend::SendCarbons
+                } else {
+                    ActionAfterLogAppend::Forward(sender.clone())
+                };
                 step.append_row(PendingMessageAppend {
                     with: to.clone(),
                     stanza,

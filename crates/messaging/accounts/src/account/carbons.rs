@@ -52,8 +52,8 @@ impl Account {
     }
 
     /// Whether any session other than `sender` has enabled carbons.
-    pub(super) fn has_other_carbon_clients(&self, sender: SessionId) -> bool {
-        let mut others = self.sessions.iter().filter(|it| it.key.id != sender);
+    pub(super) fn has_other_carbon_clients(&self, sender: Option<SessionId>) -> bool {
+        let mut others = self.sessions.iter().filter(|it| Some(it.key.id) != sender);
         others.any(|session| session.follows(ns::CARBONS))
     }
 

@@ -18,13 +18,7 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         let StanzaType::Iq(kind) = stanza.kind else {
-            return match self.send_for(&stanza, cx, step.next_effects()) {
-                Some(Ok(())) => step
-                    .next_effects()
-                    .settled(stanza.kind, RoutingOutcome::Local),
-                Some(Err(condition)) => step.next_effects().bounce(stanza, condition),
-                None => self.read_at_host(stanza, cx, step.next_effects()),
-            };
+            return self.read_at_host(stanza, cx, step.next_effects());
         };
         if !kind.is_request() {
             return step.next_effects().ignore(&stanza);

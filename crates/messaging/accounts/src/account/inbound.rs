@@ -1,12 +1,13 @@
 //! Handles stanzas addressed to the account (RFC 6121 §8.5).
 
-use rookery_extension::FilterVerdict;
+use rookery_extension::{FilterVerdict, unwrap_privileged};
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType};
 use rookery_storage::message_log::StanzaDedupId;
 
 use super::effect::AccountInputOutcome;
 use super::events::MessageArrival;
 use super::input::{is_departure, is_from_foreign_client};
+use super::privileged_iq::is_privileged_answer;
 use super::subscription::removed_contact;
 use super::{Account, AccountInputContext};
 
@@ -59,6 +60,14 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        if let Some(unwrapped) = unwrap_privileged(&stanza, &cx.env.hosts) {
+            return self.send_privileged(stanza, unwrapped, ingress, cx, step);
+        }
+        if is_privileged_answer(&stanza)
+            && self.return_privileged_answer(&stanza, cx, step.next_effects())
+        {
+            return;
+        }
         if self.jid.local().is_none() {
             return self.received_at_host(stanza, cx, step);
         }

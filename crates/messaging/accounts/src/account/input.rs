@@ -13,6 +13,8 @@ use rookery_stanza::{
 };
 use rookery_storage::message_log::StanzaDedupId;
 
+use super::privileged_iq::is_privileged_answer;
+
 /// An event for an account. Inputs are handled strictly in order.
 #[derive(Debug)]
 pub enum AccountInput {
@@ -178,7 +180,7 @@ impl AccountInput {
                 StanzaType::Presence(kind) => {
                     !matches!(kind, PresenceType::Unavailable | PresenceType::Error)
                 }
-                StanzaType::Iq(kind) => matches!(kind, IqType::Get | IqType::Set),
+                StanzaType::Iq(kind) => kind.is_request() || is_privileged_answer(stanza),
             },
             // The ended session's undelivered stanzas must be rerouted, even if that means loading the account again.
             Self::Unbound { undelivered, .. } => !undelivered.is_empty(),

@@ -95,6 +95,10 @@ impl Account {
         step: &mut AccountInputOutcome,
     ) {
         match answer {
+            // Results go to a session, and a privileged component has none.
+            IqAnswer::Results(_) if request.from.as_ref() == Some(self.jid.as_jid()) => {
+                step.next_effects().bounce(request, Condition::Forbidden);
+            }
             IqAnswer::Results(mut results) => {
                 let orders = std::mem::take(&mut results.actions);
                 self.run_orders(orders, request.from.as_ref(), cx, step);

@@ -14,6 +14,7 @@
 //! * `carbons` (XEP-0280), `offline` (XEP-0013), `directed` (RFC 6121 §4.6);
 //! * `bind` (RFC 6120 §7), `log_summary` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `client_activity`: which
 //!   clients the user is actively using;
+//! * `privileged`, `privileged_iq`, `sender`: components that act for the account (XEP-0356);
 //! * `anonymous`: keeps anonymous logins from federating (XEP-0175);
 //! * `revocation`: ends logins and sessions after a new password or a ban;
 //! * `registration`: existing sessions, which a node learns of when it takes over the account;
@@ -47,10 +48,12 @@ mod offline_usage;
 mod outbound;
 mod presence;
 mod privileged;
+mod privileged_iq;
 mod probe;
 mod registration;
 mod revocation;
 mod roster;
+mod sender;
 mod session;
 mod session_state;
 mod sessions;
@@ -87,6 +90,7 @@ pub use home::{
 pub use input::{AccountInput, CrashedSessionPresence, ResourceBindRequest, messages};
 pub use inputs::{InputQueue, InputSourceAndPermit, QueuedInput};
 pub use offline_usage::UnackedMessageSummary;
+pub use privileged_iq::PrivilegedIqKey;
 pub use registration::decode_legacy_sessions;
 pub use session_state::ClientUnackedMessageIds;
 pub(crate) use store_requests::PendingMessageAppend;
@@ -115,6 +119,8 @@ pub struct SharedAccountContext {
     pub services: rookery_delivery::DomainServices,
     /// The receiver of message events.
     pub hooks: rookery_delivery::Hooks,
+    /// Signs the ids of the requests that components send for accounts.
+    pub privileged_iq_key: PrivilegedIqKey,
 }
 
 /// The context in which an account handles one input.

@@ -1,4 +1,4 @@
-//! Handles stanzas from the account's own clients (RFC 6120 §10.3 to §10.5; RFC 6121 §4.6.3).
+//! Handles stanzas from the account's own clients and privileged components (RFC 6120 §10.3 to §10.5; RFC 6121 §4.6.3).
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaDedupId, StanzaType, ns};
 
 use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome, AccountStoreOperation};
+use super::sender::StanzaSender;
 use super::{Account, AccountInputContext, iq};
 use crate::destination::{StanzaDestination, destination_of};
 use crate::labels::RoutingOutcome;
@@ -35,13 +36,13 @@ impl Account {
             _ => {}
         }
         stanza.from = Some(session.jid.clone());
-        self.filter_sent(session, stanza, cx, step);
+        self.filter_sent(&StanzaSender::Session(session.id), stanza, cx, step);
     }
 
     /// Runs the outbound filters, then dispatches the stanza.
-    fn filter_sent(
+    pub(super) fn filter_sent(
         &mut self,
-        session: &SessionKey,
+        sender: &StanzaSender,
         mut stanza: Stanza,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
@@ -51,31 +52,27 @@ impl Account {
             None => cx.env.features.outbound(&mut stanza, self.view(cx)),
         };
         match verdict {
-            FilterVerdict::Pass => self.dispatch(session, stanza, cx, step),
+            FilterVerdict::Pass => self.dispatch(sender, stanza, cx, step),
             FilterVerdict::Ignore => step.next_effects().ignore(&stanza),
-            FilterVerdict::Refuse(error) => {
-                let error = Box::new(error);
-                step.next_effects()
-                    .push(AccountEffect::Return(session.id, stanza, error));
-            }
+            FilterVerdict::Refuse(error) => sender.refuse(stanza, error, step.next_effects()),
         }
     }
 
     /// Dispatches a stanza by its destination.
     fn dispatch(
         &mut self,
-        session: &SessionKey,
+        sender: &StanzaSender,
         stanza: Stanza,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
         let Some(to) = stanza.to.clone() else {
-            return self.sent_without_to(session, stanza, cx, step);
+            return self.sent_without_to(sender, stanza, cx, step);
         };
         match destination_of(&to, &cx.env.hosts) {
-            StanzaDestination::Account => self.sent_to_account(session, stanza, &to, cx, step),
-            StanzaDestination::Host(host) => self.sent_to_host(session, stanza, &host, cx, step),
-            StanzaDestination::Component => self.sent_to_component(session, stanza, &to, cx, step),
+            StanzaDestination::Account => self.sent_to_account(sender, stanza, &to, cx, step),
+            StanzaDestination::Host(host) => self.sent_to_host(sender, stanza, &host, cx, step),
+            StanzaDestination::Component => self.sent_to_component(sender, stanza, &to, cx, step),
             StanzaDestination::Remote => self.sent_without_federation(stanza, &to, cx, step),
         }
     }
@@ -83,7 +80,7 @@ impl Account {
     /// Handles a stanza without `to` (RFC 6120 §10.3).
     fn sent_without_to(
         &mut self,
-        session: &SessionKey,
+        sender: &StanzaSender,
         mut stanza: Stanza,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
@@ -91,9 +88,12 @@ impl Account {
         match stanza.kind {
             StanzaType::Message(_) => {
                 stanza.to = Some(self.jid.to_jid());
-                self.message_to_self(session.id, without_forged_delay(stanza, cx), cx, step);
+                self.message_to_self(sender.session(), without_forged_delay(stanza, cx), cx, step);
             }
-            StanzaType::Presence(kind) => self.broadcast(session, stanza, kind, cx, step),
+            StanzaType::Presence(kind) => match sender.session().zip(stanza.from.clone()) {
+                Some((id, jid)) => self.broadcast(&SessionKey { jid, id }, stanza, kind, cx, step),
+                None => step.next_effects().ignore(&stanza),
+            },
             StanzaType::Iq(kind) if kind.is_request() => self.iq_to_account(stanza, cx, step),
             StanzaType::Iq(_) => step.next_effects().ignore(&stanza),
         }
@@ -101,7 +101,7 @@ impl Account {
 
     fn sent_to_account(
         &mut self,
-        session: &SessionKey,
+        sender: &StanzaSender,
         stanza: Stanza,
         to: &Jid,
         cx: &AccountInputContext<'_>,
@@ -111,32 +111,16 @@ impl Account {
             StanzaType::Message(_) => {
                 let stanza = without_forged_delay(stanza, cx);
                 if self.is_own(to) {
-                    self.message_to_self(session.id, stanza, cx, step);
+                    self.message_to_self(sender.session(), stanza, cx, step);
                 } else {
-                    self.message_sent(session.id, stanza, cx, step);
+                    self.message_sent(sender, stanza, cx, step);
                 }
             }
-            StanzaType::Presence(PresenceType::Available) => {
-                let id = session.id;
-                if self
-                    .sessions
-                    .get_mut(id)
-                    .is_some_and(|session| !session.add_directed_recipient(to))
-                {
-                    return step
-                        .next_effects()
-                        .over_limit(ExceededLimit::DirectedPresence, stanza);
+            StanzaType::Presence(PresenceType::Available | PresenceType::Unavailable) => {
+                match sender.session() {
+                    Some(session) => self.send_directed(session, stanza, to, cx, step),
+                    None => step.next_effects().ignore(&stanza),
                 }
-                if cx.env.hosts.is_external(to.domain()) {
-                    self.record_directed(&session.jid, to, cx, step);
-                }
-                self.send_directed(id, stanza, to, cx, step);
-            }
-            StanzaType::Presence(PresenceType::Unavailable) => {
-                if let Some(session) = self.sessions.get_mut(session.id) {
-                    session.remove_directed_recipient(to);
-                }
-                self.send_directed(session.id, stanza, to, cx, step);
             }
             // The user's subscription request to this contact is still unanswered, so drop the probe. Silence does not
             // reveal whether the contact's account exists.
@@ -163,7 +147,7 @@ impl Account {
     /// inbound one, it would overtake the client's earlier stanzas, which wait for those that are still in flight.
     fn message_to_self(
         &mut self,
-        session: SessionId,
+        session: Option<SessionId>,
         stanza: Stanza,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
@@ -173,7 +157,7 @@ impl Account {
         self.received(stanza, Some(ingress), cx, step);
         for (write, _) in step.writes.iter_mut().skip(earlier) {
             if let AccountStoreOperation::Append(append) = &mut write.change {
-                append.own_sender = Some(session);
+                append.own_sender = session;
             }
         }
     }
@@ -187,7 +171,20 @@ impl Account {
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
+        let is_available = stanza.kind == StanzaType::Presence(PresenceType::Available);
+        if let Some(session) = self.sessions.get_mut(session) {
+            if !is_available {
+                session.remove_directed_recipient(to);
+            } else if !session.add_directed_recipient(to) {
+                return step
+                    .next_effects()
+                    .over_limit(ExceededLimit::DirectedPresence, stanza);
+            }
+        }
         if cx.env.hosts.is_external(to.domain()) {
+            if let Some(from) = stanza.from.as_ref().filter(|_| is_available) {
+                self.record_directed(from, to, cx, step);
+            }
             let ingress = StanzaDedupId::of_presence(session.0, self.ingress.next_id());
             let presence = AccountEffect::SendSessionPresence(stanza, ingress);
             step.next_effects().push(presence);
@@ -200,7 +197,7 @@ impl Account {
     /// those to a local account; IQ requests are always forwarded.
     fn sent_to_component(
         &mut self,
-        session: &SessionKey,
+        sender: &StanzaSender,
         stanza: Stanza,
         to: &Jid,
         cx: &AccountInputContext<'_>,
@@ -208,12 +205,12 @@ impl Account {
     ) {
         if !cx.env.hosts.is_local_domain(to.domain()) {
             let orders = cx.env.features.on_send_to_remote(&stanza, self.view(cx));
-            self.run_orders(orders, Some(&session.jid), cx, step);
+            self.run_orders(orders, stanza.from.as_ref(), cx, step);
         }
         match stanza.kind {
             StanzaType::Iq(_) => step.next_effects().route(stanza),
             StanzaType::Message(_) | StanzaType::Presence(_) => {
-                self.sent_to_account(session, stanza, to, cx, step);
+                self.sent_to_account(sender, stanza, to, cx, step);
             }
         }
     }
@@ -238,7 +235,7 @@ impl Account {
     /// (RFC 6120 §10.5.1, §10.5.2).
     fn sent_to_host(
         &mut self,
-        session: &SessionKey,
+        sender: &StanzaSender,
         stanza: Stanza,
         host: &Arc<VirtualHost>,
         cx: &AccountInputContext<'_>,
@@ -258,8 +255,9 @@ impl Account {
             Some(Ok(copies)) => {
                 step.next_effects()
                     .settled(stanza.kind, RoutingOutcome::Local);
-                for copy in copies {
-                    self.send_copy(session, copy, cx, step);
+                for mut copy in copies {
+                    copy.from.clone_from(&stanza.from);
+                    self.send_copy(sender, copy, cx, step);
                 }
             }
             Some(Err(error)) => step.next_effects().bounce(stanza, error),
@@ -271,12 +269,11 @@ impl Account {
     /// host again, it bounces.
     fn send_copy(
         &mut self,
-        session: &SessionKey,
+        sender: &StanzaSender,
         copy: Stanza,
         cx: &AccountInputContext<'_>,
         step: &mut AccountInputOutcome,
     ) {
-        let copy = copy.with_from(session.jid.clone());
         if let StanzaType::Message(_) = copy.kind {
             step.next_effects().push(AccountEffect::Accepted);
         }
@@ -286,7 +283,7 @@ impl Account {
                 .next_effects()
                 .bounce(copy, Condition::ServiceUnavailable);
         }
-        self.filter_sent(session, copy, cx, step);
+        self.filter_sent(sender, copy, cx, step);
     }
 
     /// Handles a stanza to another server while federation is off (RFC 6120 §10.4). Cancellations and pre-approvals of

@@ -1,17 +1,17 @@
-//! XEP-0356: components that read and change rosters, and send messages for accounts.
+//! XEP-0356: components that read and change rosters, and send stanzas for accounts.
 
-use rookery_extension::PRIVILEGE;
-use rookery_stanza::payload::forwarded::ForwardedStanza;
-use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaType, ns};
+use std::sync::Arc;
+
+use rookery_extension::address_to_home;
+use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaDedupId, StanzaType, ns};
 use rookery_storage::{RosterUpdate, RosterWrite, Subscription};
 use rookery_xml::Element;
 
-use super::effect::{AccountEffect, AccountEffects};
+use super::effect::{AccountEffects, AccountInputOutcome};
 use super::roster::item;
+use super::sender::{StanzaSender, bounce_wrapper};
 use super::{Account, AccountInputContext};
-
-/// The namespace of component streams (XEP-0114).
-const COMPONENT_NS: &str = "jabber:component:accept";
+use crate::labels::RoutingOutcome;
 
 impl Account {
     /// Whether a component may make this roster request (XEP-0356 §3).
@@ -22,10 +22,11 @@ impl Account {
         cx: &AccountInputContext<'_>,
     ) -> bool {
         let privileges = self.host(cx).and_then(|host| host.privileges(from));
-        privileges.is_some_and(|it| match kind {
-            StanzaType::Iq(IqType::Get) => it.reads_rosters,
-            _ => it.changes_rosters,
-        })
+        self.is_usable(cx)
+            && privileges.is_some_and(|it| match kind {
+                StanzaType::Iq(IqType::Get) => it.reads_rosters,
+                _ => it.changes_rosters,
+            })
     }
 
     /// The subscription state that a privileged component, such as a gateway, sets for a contact on its own domain.
@@ -78,33 +79,67 @@ impl Account {
         }
     }
 
-    /// Sends the message that a privileged component has wrapped in `<privilege/>`, on behalf of an
-    /// account or the host (XEP-0356 §4.1). Returns `None` if `stanza` has no such element.
-    pub(super) fn send_for(
+    /// Whether components may act for the account. They have no credential version, so a new password stops none.
+    fn is_usable(&self, cx: &AccountInputContext<'_>) -> bool {
+        self.exists() && self.access.allows(None, None, cx.now)
+    }
+
+    /// Sends the stanza that came in a component's `wrapper`, on the path of the account's own stanzas.
+    pub(super) fn send_privileged(
+        &mut self,
+        mut wrapper: Stanza,
+        unwrapped: Result<Stanza, Condition>,
+        ingress: Option<StanzaDedupId>,
+        cx: &AccountInputContext<'_>,
+        step: &mut AccountInputOutcome,
+    ) {
+        let out = step.next_effects();
+        let mut stanza = match unwrapped {
+            Ok(stanza) => stanza,
+            Err(condition) => return bounce_wrapper(wrapper, condition, out),
+        };
+        if !stanza.from.as_ref().is_some_and(|from| self.is_own(from)) {
+            address_to_home(&mut wrapper, &stanza);
+            return out.route(wrapper);
+        }
+        if self.jid.local().is_none() {
+            return out.route(stanza);
+        }
+        if !self.is_usable(cx) {
+            return bounce_wrapper(wrapper, Condition::Forbidden, out);
+        }
+        if stanza.is_request() {
+            if !self.still_passes_filters(&wrapper, cx) {
+                return bounce_wrapper(wrapper, Condition::ServiceUnavailable, out);
+            }
+            let Some(id) = cx.env.privileged_iq_key.request_id(&wrapper, &stanza) else {
+                return bounce_wrapper(wrapper, Condition::BadRequest, out);
+            };
+            stanza.id = Some(id.into());
+        }
+        self.ingress.current = ingress;
+        self.filter_sent(
+            &StanzaSender::Component(Arc::new(wrapper)),
+            stanza,
+            cx,
+            step,
+        );
+        self.ingress.current = None;
+    }
+
+    /// Forwards the answer to a privileged request to its component. Returns false if no component asked for it.
+    pub(super) fn return_privileged_answer(
         &self,
-        stanza: &Stanza,
+        answer: &Stanza,
         cx: &AccountInputContext<'_>,
         out: &mut AccountEffects,
-    ) -> Option<Result<(), Condition>> {
-        let wrapped = stanza.child("privilege", PRIVILEGE).ok()??;
-        // COMPAT: components put the wrapped message in `jabber:component:accept`, so convert it to `jabber:client`.
-        let wrapped = wrapped.with_namespace_replaced(COMPONENT_NS, ns::CLIENT);
-        let host = self.host(cx)?;
-        let privileges = stanza.from.as_ref().and_then(|from| host.privileges(from));
-        if !privileges.is_some_and(|it| it.sends_messages) {
-            return Some(Err(Condition::Forbidden));
-        }
-        let forwarded = wrapped.child(ForwardedStanza::NAME, ns::FORWARD);
-        let message = forwarded.and_then(|it| ForwardedStanza::parse(it).ok()?.stanza().ok());
-        let Some(message) = message.filter(|it| matches!(it.kind, StanzaType::Message(_))) else {
-            return Some(Err(Condition::BadRequest));
+    ) -> bool {
+        let key = &cx.env.privileged_iq_key;
+        let Some(wrapper) = self.host(cx).and_then(|host| key.wrap_answer(answer, host)) else {
+            return false;
         };
-        let is_ours = |from: &Jid| from.is_bare() && from.domain() == host.name();
-        if !message.from.as_ref().is_some_and(is_ours) || message.to.is_none() {
-            return Some(Err(Condition::Forbidden));
-        }
-        out.push(AccountEffect::Accepted);
-        out.route(message);
-        Some(Ok(()))
+        out.settled(answer.kind, RoutingOutcome::Local);
+        out.route(wrapper);
+        true
     }
 }

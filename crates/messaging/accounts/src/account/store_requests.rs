@@ -6,6 +6,8 @@ use rookery_extension::OfflineMessagesCallback;
 use rookery_stanza::{Jid, Stanza, StanzaDedupId};
 use rookery_storage::message_log::MessageStoragePurpose;
 
+use super::sender::StanzaSender;
+
 /// A message to append to the account's message log, with the action to take once it is durable.
 #[derive(Debug)]
 pub(crate) struct PendingMessageAppend {
@@ -28,8 +30,8 @@ pub(crate) struct PendingMessageAppend {
 /// The action to take once an appended message is durable.
 #[derive(Debug)]
 pub(super) enum ActionAfterLogAppend {
-    /// Forward the message, which this session sent, to its recipient.
-    Forward(SessionId),
+    /// Forward the message of this sender to its recipient.
+    Forward(StanzaSender),
     /// Only send carbons: the message was forwarded already.
     SendCarbons,
     /// Deliver the message to these sessions.

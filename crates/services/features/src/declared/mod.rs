@@ -27,6 +27,7 @@ pub const SPECS: &[FeatureSpec] = &[
     STREAM_MANAGEMENT,
     PASSING_THROUGH,
     COMPONENTS,
+    PRIVILEGED_ENTITY,
     ROOMS,
     RELAY,
     CPIM,
@@ -265,6 +266,19 @@ const COMPONENTS: FeatureSpec = FeatureSpec {
         version: "1.6",
         status: SupportStatus::Complete,
         note: "Components connect to the server (`jabber:component:accept`).",
+    }],
+    ..FeatureSpec::EMPTY
+};
+
+const PRIVILEGED_ENTITY: FeatureSpec = FeatureSpec {
+    name: "privileged_entity",
+    source: "crates/messaging/accounts/src/account/privileged.rs",
+    standards: &[SupportedStandard {
+        document: "XEP-0356",
+        title: "Privileged Entity",
+        version: "0.4.1",
+        status: SupportStatus::Partial,
+        note: "Components get no access to presence, and cannot query an account's archive.",
     }],
     ..FeatureSpec::EMPTY
 };

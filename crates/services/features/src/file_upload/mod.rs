@@ -17,9 +17,9 @@ use rookery_extension::{
 use rookery_files::{UploadManager, UploadSlotError, UploadSlotRequest, UploadSlotUrls};
 use rookery_lifecycle::DomainSet;
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
-use rookery_stanza::{BareJid, Condition, StanzaError, StanzaErrorType, date};
+use rookery_stanza::{BareJid, Condition, Jid, StanzaError, StanzaErrorType, date};
 use rookery_storage::records::to_stanza_error;
-use rookery_storage::{AccountAccess, AccountDataStore};
+use rookery_storage::{AccountAccess, AccountDataStore, StoredEntityKind};
 use rookery_xml::Element;
 
 pub use self::service::{UploadService, UploadServiceContext};
@@ -122,16 +122,21 @@ impl IqHandler for FileUploadFeature {
         let (Some(files), Some(uploads)) = (self.files.clone(), &context.host.uploads) else {
             return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         };
-        let (url, store, account) = (
-            uploads.url.clone(),
-            self.store.clone(),
-            context.account.jid.clone(),
-        );
-        let version = Some(context.account.access.version(None));
+        let (url, store) = (uploads.url.clone(), self.store.clone());
+        let owner = uploading_component(context.from, context.host)
+            .unwrap_or_else(|| context.account.jid.clone());
+        let version = owner.local().map(|_| context.account.access.version(None));
         IqAnswer::Later(
-            async move { slot(&files, &*store, &account, version, &url, wish).await }.boxed(),
+            async move { slot(&files, &*store, &owner, version, &url, wish).await }.boxed(),
         )
     }
+}
+
+/// The JID of the sender's component, if `host` lets that upload in its own name.
+fn uploading_component(from: &Jid, host: &VirtualHost) -> Option<BareJid> {
+    host.domain_privileges(from.domain())
+        .filter(|it| it.uploads)?;
+    BareJid::parse(from.domain()).ok()
 }
 
 /// Answers an upload slot request. The slot's URLs start with `url`.
@@ -149,7 +154,13 @@ async fn slot(
     );
     let (credentials, access) = stored.await.map_err(|error| to_stanza_error(&error))?;
     wish.credential_version = access.version(None);
-    if credentials.is_none() {
+    if files.is_component(account) {
+        // A backup has the files of stored entities only.
+        let created = store
+            .create_entities(vec![(account.clone(), StoredEntityKind::Host)])
+            .await;
+        created.map_err(|error| to_stanza_error(&error))?;
+    } else if credentials.is_none() {
         // Refuse anonymous users: they get a new JID at each login, so they could evade the upload
         // quota.
         let error = StanzaError::new(Condition::Forbidden);

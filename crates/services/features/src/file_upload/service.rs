@@ -17,7 +17,9 @@ use rookery_stanza::{Condition, IqType, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::AccountDataStore;
 use rookery_xml::Element;
 
-use super::{FEATURES, IDENTITY, NAMESPACE, UploadSlotIqRequest, form, slot, version};
+use super::{
+    FEATURES, IDENTITY, NAMESPACE, UploadSlotIqRequest, form, slot, uploading_component, version,
+};
 use crate::disco::info;
 
 /// The upload service. Cheap to clone.
@@ -123,11 +125,15 @@ impl UploadServiceContext {
             let method = if is_get { IqMethod::Get } else { IqMethod::Set };
             let UploadSlotIqRequest(wish) = UploadSlotIqRequest::parse(method, &payload)?;
             let hosts = self.hosts.snapshot();
-            let host = hosts.get(from.domain());
-            let uploads = host.and_then(|host| host.uploads.as_ref());
-            let url = &uploads.ok_or(Condition::Forbidden)?.url;
+            let component = || {
+                let host = hosts.get(request.to.as_ref()?.domain().split_once('.')?.1)?;
+                Some((host, uploading_component(from, host)?))
+            };
+            let account = hosts.get(from.domain()).map(|host| (host, from.bare()));
+            let (host, owner) = account.or_else(component).ok_or(Condition::Forbidden)?;
+            let url = &host.uploads.as_ref().ok_or(Condition::Forbidden)?.url;
             let version = version::stamped(&payload);
-            return slot(&self.files, &*self.store, &from.bare(), version, url, wish).await;
+            return slot(&self.files, &*self.store, &owner, version, url, wish).await;
         }
         let query = payload("query", ns::DISCO_INFO).or_else(|| payload("query", ns::DISCO_ITEMS));
         match query.filter(|_| is_get) {

@@ -22,7 +22,7 @@ use rookery_delivery::{
     ResponsibleClusterNode, SenderCredit, ServiceStanza, ServiceStanzaSink, StanzaAndByteCount,
     UnreachableReason,
 };
-use rookery_homes::{ServiceActorDeps, ServiceActors, is_service_of};
+use rookery_homes::{ServiceActorDeps, ServiceActors, is_service_of, is_service_of_component};
 use rookery_lifecycle::{Clock, DomainSet, ReloadableSettings, TaskScope};
 use rookery_stanza::Jid;
 use rookery_storage::{StoreAndMessageLog, StoreError};
@@ -51,6 +51,8 @@ pub struct MucDependencies {
     pub domains: DomainSet,
     /// The local hosts, whose users may create rooms.
     pub hosts: DomainSet,
+    /// The domains of the components that may create rooms.
+    pub creator_components: Vec<String>,
     /// The domains whose rooms' archives can be searched (XEP-0431).
     pub searchable: DomainSet,
     /// The clock for timestamps and timeouts.
@@ -71,6 +73,7 @@ struct MucSharedState {
     config: ReloadableSettings<MucConfig>,
     domains: DomainSet,
     hosts: DomainSet,
+    creator_components: Vec<String>,
     searchable: DomainSet,
     clock: Clock,
     metrics: MucMetrics,
@@ -119,6 +122,7 @@ impl MucService {
             config,
             domains,
             hosts,
+            creator_components,
             searchable,
             clock,
             registry,
@@ -128,6 +132,7 @@ impl MucService {
                 config: ReloadableSettings::new(config),
                 domains,
                 hosts,
+                creator_components,
                 searchable,
                 clock,
                 metrics: MucMetrics::register(&registry),
@@ -192,6 +197,14 @@ impl MucSharedState {
     /// Whether the user may create a room at the domain `service` by joining it.
     fn may_create(&self, jid: &Jid, service: &str) -> bool {
         let config = self.config.get();
+        if self.creator_components.iter().any(|it| it == jid.domain()) {
+            return is_service_of_component(
+                service,
+                jid.domain(),
+                &self.hosts,
+                config.domains.as_deref(),
+            );
+        }
         match config.create {
             RoomCreationPolicy::Host => is_service_of(
                 service,

@@ -190,6 +190,7 @@ impl TestShards {
         let parts = AccountRouterDeps {
             store_timeout: Duration::from_secs(15),
             hooks: rookery_delivery::Hooks::default(),
+            privileged_iq_key: crate::PrivilegedIqKey::default(),
             config,
             hosts: ReloadableSettings::new(
                 VirtualHosts::new([host, VirtualHost::new(unarchived)])
