@@ -12,7 +12,9 @@ use rookery_delivery::{
     ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 use rookery_homes::ServiceRouterCallbacks;
-use rookery_stanza::{Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaType};
+use rookery_stanza::{
+    Condition, Jid, MessageType, PresenceType, Stanza, StanzaDedupId, StanzaError, StanzaType,
+};
 use tokio::time::timeout;
 
 use crate::homes::AccountRouter;
@@ -109,6 +111,36 @@ impl AccountRouter {
             }
         }
         true
+    }
+
+    /// Whether a stranger's stanza could leave a record that version 0.1.0 cannot read, and the operator has not allowed
+    /// that. After a rollback, one such subscription request would lock its recipient out.
+    fn would_store_extended_jid(&self, stanza: &Stanza) -> bool {
+        let Some(from) = stanza
+            .from
+            .as_ref()
+            .filter(|it| it.has_extended_localpart())
+        else {
+            return false;
+        };
+        let hosts = self.shards.hosts.get();
+        let to = stanza
+            .to
+            .as_ref()
+            .filter(|to| hosts.get(to.domain()).is_some());
+        let is_transient = to.is_some_and(|to| match stanza.kind {
+            StanzaType::Message(kind) => {
+                matches!(kind, MessageType::Groupchat | MessageType::Error)
+            }
+            StanzaType::Presence(kind) => matches!(
+                kind,
+                PresenceType::Available | PresenceType::Unavailable | PresenceType::Error
+            ),
+            StanzaType::Iq(kind) => to.is_full() || !kind.is_request(),
+        });
+        !is_transient
+            && !hosts.is_local_domain(from.domain())
+            && !self.config.get().remote_emoji_jids
     }
 
     /// Routes a stanza from a service to a shard or another service, or bounces it.
@@ -275,7 +307,16 @@ impl ServiceStanzaSink for AccountRouter {
             if let StanzaType::Message(_) = stanza.kind {
                 self.metrics.count_accepted();
             }
-            self.route_inbound(stanza, ingress, Some(&permit), &mut hops);
+            if self.would_store_extended_jid(&stanza) {
+                self.bounce(
+                    &stanza,
+                    &Condition::JidMalformed.into(),
+                    Some(&permit),
+                    &mut hops,
+                );
+            } else {
+                self.route_inbound(stanza, ingress, Some(&permit), &mut hops);
+            }
         }
         self.send(hops);
     }

@@ -71,6 +71,9 @@ impl Account {
         if self.jid.local().is_none() {
             return self.received_at_host(stanza, cx, step);
         }
+        if !self.exists() && self.jid.as_jid().has_extended_localpart() {
+            return step.next_effects().bounce(stanza, Condition::JidMalformed);
+        }
         if let Some(contact) = removed_contact(&stanza, cx) {
             return self.contact_removed(&contact, stanza, cx, step);
         }

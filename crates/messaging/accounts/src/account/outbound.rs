@@ -70,6 +70,10 @@ impl Account {
             return self.sent_without_to(sender, stanza, cx, step);
         };
         match destination_of(&to, &cx.env.hosts) {
+            // RFC 6120 §8.3.3.8: a server enforces the rules for its own addresses.
+            StanzaDestination::Account if to.has_extended_localpart() => {
+                sender.refuse(stanza, Condition::JidMalformed, step.next_effects());
+            }
             StanzaDestination::Account => self.sent_to_account(sender, stanza, &to, cx, step),
             StanzaDestination::Host(host) => self.sent_to_host(sender, stanza, &host, cx, step),
             StanzaDestination::Component => self.sent_to_component(sender, stanza, &to, cx, step),

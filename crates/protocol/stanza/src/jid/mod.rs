@@ -232,6 +232,13 @@ impl Jid {
         self.text.get(..usize::from(self.bare)).unwrap_or_default()
     }
 
+    /// Whether the localpart has characters, such as emoji, that RFC 7622 forbids and that are too new for RFC 6122.
+    ///
+    /// Version 0.1.0 cannot read a stored record that has such an address.
+    pub fn has_extended_localpart(&self) -> bool {
+        self.local().is_some_and(prepare::is_extended_localpart)
+    }
+
     /// Checks the address against RFC 7622 only, without the RFC 6122 fallback of [`parse`](Self::parse).
     ///
     /// Use it for addresses at local hosts: the service that hosts an entity must enforce the rules (RFC 6120

@@ -162,15 +162,36 @@ fn reapply_precis<Profile: PrecisFastInvocation>(prepared: String) -> String {
     precis::<Profile>(&prepared).unwrap_or(prepared)
 }
 
-/// Applies Nodeprep (RFC 6122 Appendix A). Rejects code points that its Unicode 3.2 tables do not know: they could
-/// normalise to upper-case letters, which would then not be case-folded.
+/// Applies Nodeprep (RFC 6122 Appendix A). Like Prosody, it also accepts characters that were added to Unicode after
+/// version 3.2, such as emoji (RFC 3454 §7), but only if they need no mapping, because its tables have none for them.
 fn nodeprep(text: &str) -> Option<String> {
-    let known = !text.contains(tables::unassigned_code_point);
-    if known {
-        stringprep::nodeprep(text).ok().map(Cow::into_owned)
-    } else {
-        None
-    }
+    let is_usable = |c: char| !tables::unassigned_code_point(c) || needs_no_mapping(c);
+    let prepared: String = text
+        .chars()
+        .filter(|&c| !tables::commonly_mapped_to_nothing(c))
+        .flat_map(tables::case_fold_for_nfkc)
+        .nfkc()
+        .collect();
+    let allowed =
+        text.chars().all(is_usable) && prepared.chars().all(|c| c != ' ' && !is_prohibited(c));
+    (allowed && is_bidi_ordered(&prepared)).then_some(prepared)
+}
+
+/// Whether a character is assigned and visible, and is changed by neither case folding nor normalisation.
+fn needs_no_mapping(c: char) -> bool {
+    let is_variation_selector = matches!(c, '\u{180f}' | '\u{e0100}'..='\u{e01ef}');
+    !matches!(
+        c.general_category(),
+        GeneralCategory::Unassigned | GeneralCategory::Format
+    ) && !is_variation_selector
+        && c.to_lowercase().nfkc().eq([c])
+}
+
+/// Whether a prepared localpart is valid only because [`nodeprep`] accepts newer characters.
+pub(super) fn is_extended_localpart(local: &str) -> bool {
+    !local.is_ascii()
+        && local.contains(tables::unassigned_code_point)
+        && precis::<UsernameCaseMapped>(local).is_none()
 }
 
 /// Applies Resourceprep (RFC 6122 Appendix B), but also accepts characters that were added to

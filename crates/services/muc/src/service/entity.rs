@@ -74,6 +74,9 @@ impl RoomActorState {
         if !is_join(stanza) {
             return Err(Condition::ItemNotFound);
         }
+        if self.handle.entity().as_jid().has_extended_localpart() {
+            return Err(Condition::JidMalformed);
+        }
         let from = stanza.from.as_ref();
         let may_create = |from| {
             self.context

@@ -109,6 +109,30 @@ fn stanzas_to_a_component_reach_it_in_order_with_their_credit_by_rfc6120_s10_5()
 }
 
 #[test]
+fn a_remote_emoji_jid_sends_only_unstored_stanzas_unless_it_is_allowed() {
+    for (remote_emoji_jids, expected) in [(false, "type='groupchat'"), (true, "type='chat'")] {
+        run(async move {
+            let shards = TestShards::new(RouterConfig {
+                remote_emoji_jids,
+                ..RouterConfig::default()
+            })
+            .await;
+            let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
+            for kind in ["chat", "groupchat"] {
+                let to = &romeo.key.jid;
+                send(
+                    &shards,
+                    &[&format!(
+                        "<message from='☕@remote.example' to='{to}' type='{kind}'><body/></message>"
+                    )],
+                );
+            }
+            assert!(romeo.next().await.contains(expected));
+        });
+    }
+}
+
+#[test]
 fn subscription_to_a_component_and_its_presence_go_both_ways_by_rfc6121_s3_1() {
     run(async {
         let shards = TestShards::new(RouterConfig::default()).await;

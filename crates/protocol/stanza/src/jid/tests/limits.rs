@@ -147,6 +147,22 @@ fn localparts_are_compared_without_case_and_resourceparts_with_it() {
 }
 
 #[test]
+fn localparts_may_have_newer_characters_that_need_no_mapping() {
+    for (text, prepared) in [("#☕%IRC", "#☕%irc"), ("☕\u{fe0f}", "☕"), ("Ä🦀", "ä🦀")]
+    {
+        let address = jid(&format!("{text}@b"));
+        assert_eq!(address.local(), Some(prepared));
+        assert!(address.has_extended_localpart() && address.enforce().is_err());
+    }
+    for known in ["a@b", "♚@b", "\u{221}@b", "b/☕"] {
+        assert!(!jid(known).has_extended_localpart(), "{known}");
+    }
+    for c in "\u{1d2c}\u{1e9e}\u{1f130}\u{2066}\u{e0100}\u{378}\u{ff20}\u{5d0} ".chars() {
+        assert_eq!(fault(&format!("☕{c}@b")).0, JidPart::Local, "{c:?}");
+    }
+}
+
+#[test]
 fn resourceparts_may_match_opaque_string_or_resourceprep() {
     // Both PRECIS and stringprep compose characters and map non-ASCII spaces to U+0020 (RFC 8265 §4.2.2).
     assert_eq!(jid("b/e\u{301}").resource(), Some("\u{e9}"));

@@ -42,6 +42,14 @@ proptest! {
     }
 
     #[test]
+    fn localparts_that_only_nodeprep_allows_are_prepared_by_it(text in "♚\\PC{1,2}") {
+        if !text.contains(stringprep::tables::unassigned_code_point) {
+            let ours = prepare::localpart(&text).ok();
+            prop_assert_eq!(ours, stringprep::nodeprep(&text).ok());
+        }
+    }
+
+    #[test]
     fn ascii_fast_path_agrees_with_full_preparation(text in "[!-~]{1,12}") {
         let without_shortcut = enforce_localpart(&text);
         prop_assert_eq!(prepare::localpart(&text).map(Cow::into_owned), without_shortcut);
