@@ -9,6 +9,7 @@ mod bench;
 mod check;
 mod cluster;
 mod command;
+mod components;
 mod files;
 mod metrics;
 mod operators;
