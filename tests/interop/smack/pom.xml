@@ -5,11 +5,6 @@
   <groupId>rookery</groupId>
   <artifactId>smack-interop</artifactId>
   <version>0</version>
-  <properties>
-    <maven.compiler.source>17</maven.compiler.source>
-    <maven.compiler.target>17</maven.compiler.target>
-    <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-  </properties>
   <dependencies>
     <dependency>
       <groupId>org.igniterealtime.smack</groupId>
@@ -19,6 +14,5 @@
   </dependencies>
   <build>
     <directory>${basedir}/../../../target/smack</directory>
-    <sourceDirectory>src</sourceDirectory>
   </build>
 </project>
