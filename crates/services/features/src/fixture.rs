@@ -380,7 +380,7 @@ pub(crate) fn parts_on(store: Arc<MemoryStore>) -> FeatureDependencies {
         clock: Clock::system(),
         accounts: accounts(store.clone()),
         files: None,
-        upload_domains: DomainSet::default(),
+        upload_domains: DomainSet::from_iter(["upload.montague.lit"]),
         hosts: ReloadableSettings::default(),
         store,
         log: Arc::new(MemoryMessageLog::new()),

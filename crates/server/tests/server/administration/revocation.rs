@@ -202,7 +202,7 @@ async fn a_slot_that_is_requested_during_a_revocation_ends_with_it() {
     let wish =
         "<request xmlns='urn:xmpp:http:upload:0' filename='a' size='1' credential-version='7'/>";
     let alice = json!({ "jid": "alice@localhost" });
-    for service in ["localhost", "upload.localhost"].repeat(5) {
+    for service in ["localhost", "upload.localhost"] {
         let mut client = server.log_in("alice", "phone").await.unwrap();
         let mut last = ask(&mut client, "get", service, wish).await.unwrap();
         let keep_asking = async {

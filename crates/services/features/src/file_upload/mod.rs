@@ -153,7 +153,6 @@ async fn slot(
         AccountAccess::read(store, account),
     );
     let (credentials, access) = stored.await.map_err(|error| to_stanza_error(&error))?;
-    wish.credential_version = access.version(None);
     if files.is_component(account) {
         // A backup has the files of stored entities only.
         let created = store
@@ -166,9 +165,7 @@ async fn slot(
         let error = StanzaError::new(Condition::Forbidden);
         return Err(error.with_text("only registered accounts can upload files"));
     }
-    if !access.is_current(session_version, None) {
-        return Err(Condition::NotAuthorized.into());
-    }
+    wish.credential_version = version::for_slot(&access, session_version)?;
     let slot = files.slot(account, url, wish).await;
     slot.map(|slot| Some(element(&slot))).map_err(slot_error)
 }

@@ -5,7 +5,8 @@
 
 use rookery_extension::{AccountView, FilterVerdict, StanzaFilter};
 use rookery_lifecycle::DomainSet;
-use rookery_stanza::Stanza;
+use rookery_stanza::{Condition, Stanza};
+use rookery_storage::AccountAccess;
 use rookery_xml::Element;
 
 use super::NAMESPACE;
@@ -36,4 +37,37 @@ impl StanzaFilter for VersionStamp {
 /// The version in a request; `None` if it comes from no session.
 pub(super) fn stamped(request: &Element) -> Option<u64> {
     request.attribute(ATTRIBUTE)?.parse().ok()
+}
+
+/// The version of a new slot. Fails if the requesting session has been revoked.
+pub(super) fn for_slot(stored: &AccountAccess, session: Option<u64>) -> Result<u64, Condition> {
+    let version = stored
+        .is_current(session, None)
+        .then(|| stored.version(None));
+    version.ok_or(Condition::NotAuthorized)
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_storage::access::Revocation;
+
+    use super::*;
+    use crate::fixture::TestHost;
+
+    #[test]
+    fn a_session_gets_no_slot_after_a_revocation_that_its_home_has_not_loaded() {
+        let host = TestHost::new();
+        let version_sent_to = |to| {
+            let request = format!("<request xmlns='{NAMESPACE}' {ATTRIBUTE}='7'/>");
+            let (_, iq) = host.outbound(&format!("<iq type='get' id='1' to='{to}'>{request}</iq>"));
+            stamped(&iq.child("request", NAMESPACE).unwrap().unwrap())
+        };
+        let session = version_sent_to("upload.montague.lit");
+        let mut stored = AccountAccess::INITIAL.clone();
+        assert_eq!(for_slot(&stored, session), Ok(stored.version(None)));
+        stored.revoke(Revocation { version: 7, at: 0 });
+        assert_eq!(for_slot(&stored, session), Err(Condition::NotAuthorized));
+        // Another server never learns the version.
+        assert_eq!(version_sent_to("upload.capulet.lit"), Some(7));
+    }
 }
