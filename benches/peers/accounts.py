@@ -3,6 +3,7 @@
 They are written as Prosody keeps them, which ejabberd imports; Rookery gets the same ones by its own tools.
 """
 
+import base64
 import hashlib
 import hmac
 from pathlib import Path
@@ -32,16 +33,25 @@ class Group:
         return [(number + step) % self.count for step in steps]
 
 
-def credentials() -> str:
-    """Salted keys (RFC 5802 section 3). All accounts may share them: nothing here is secret."""
+def scram_secrets() -> tuple[bytes, bytes, bytes]:
+    """Salt, stored key and server key (RFC 5802 section 3). All accounts may share them: nothing here is secret."""
     salt = b"peers"
     salted = hashlib.pbkdf2_hmac("sha1", PASSWORD.encode(), salt, ITERATIONS)
     client_key = hmac.digest(salted, b"Client Key", "sha1")
-    stored_key = hashlib.sha1(client_key).hexdigest()
-    server_key = hmac.digest(salted, b"Server Key", "sha1").hex()
+    return salt, hashlib.sha1(client_key).digest(), hmac.digest(salted, b"Server Key", "sha1")
+
+
+def scram_keys() -> str:
+    """The password in a form that an import need not hash (RFC 5803)."""
+    return "SCRAM-SHA-1${}:{}${}:{}".format(ITERATIONS, *(base64.b64encode(it).decode() for it in scram_secrets()))
+
+
+def credentials() -> str:
+    """Prosody's file for an account."""
+    salt, stored_key, server_key = scram_secrets()
     return (
         f'return {{ ["salt"] = "{salt.decode()}"; ["iteration_count"] = {ITERATIONS}; '
-        f'["stored_key"] = "{stored_key}"; ["server_key"] = "{server_key}"; }};\n'
+        f'["stored_key"] = "{stored_key.hex()}"; ["server_key"] = "{server_key.hex()}"; }};\n'
     )
 
 

@@ -18,8 +18,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from postgres import Postgres, running
+from postgres import running
 from servers import ArchivingRookery, free_ports, listens
+from stores import Postgres
 
 IMPORT_BATCH = 512
 #: Copies the first account, because importing a million into PostgreSQL takes several minutes.

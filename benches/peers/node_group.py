@@ -1,43 +1,22 @@
 """A cluster of any size on Redis, with archives, whose nodes can be signalled and observed one by one."""
 
-import base64
-import hashlib
-import hmac
 import os
 import subprocess
 import tempfile
-import time
 import urllib.request
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from accounts import HOST, ITERATIONS, PASSWORD
+from accounts import Group
 from nodes import ArchivingCluster
-from servers import BINARY, EXAMPLE, free_ports, listens
-
-
-def until(what: str, is_done: Callable[[], bool], seconds: float = 60) -> None:
-    deadline = time.monotonic() + seconds
-    while not is_done():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"timed out waiting for {what}")
-        time.sleep(0.2)
-
-
-def scram_keys() -> str:
-    """The password in a form that an import need not hash (RFC 5803)."""
-    salt = b"peers"
-    salted = hashlib.pbkdf2_hmac("sha1", PASSWORD.encode(), salt, ITERATIONS)
-    stored = hashlib.sha1(hmac.digest(salted, b"Client Key", "sha1")).digest()
-    parts = [base64.b64encode(it).decode() for it in [salt, stored, hmac.digest(salted, b"Server Key", "sha1")]]
-    return "SCRAM-SHA-1${}:{}${}:{}".format(ITERATIONS, *parts)
+from servers import BINARY, EXAMPLE, free_ports, listens, until
 
 
 class NodeGroup(ArchivingCluster):
     def __init__(self, directory: Path, count: int, settings: dict[str, str]):
         super().__init__(directory, [])
-        self.store, *ports = free_ports(3 * count + 1)
+        ports = free_ports(3 * count)
         self.clients, self.peers, self.ops = ports[0::3], ports[1::3], ports[2::3]
         self.settings = settings
         self.nodes: list[subprocess.Popen[bytes]] = []
@@ -56,11 +35,7 @@ class NodeGroup(ArchivingCluster):
 
     def add_accounts(self, count: int) -> None:
         """Creates user0, user1 and so on."""
-        keys = scram_keys()
-        lines = "".join(f"user{number}@{HOST} {keys}\n" for number in range(count))
-        command = [str(BINARY), "--config", str(EXAMPLE), "user", "import", "-"]
-        environment = os.environ | self.variables(0)
-        subprocess.run(command, input=lines, text=True, env=environment, check=True, stdout=subprocess.DEVNULL)
+        self.import_accounts([Group("user", count, 0)])
 
     def spawn(self, *command: str) -> subprocess.Popen[bytes]:
         """Starts a process that ends with the cluster."""
@@ -88,8 +63,7 @@ def running_nodes(count: int, settings: dict[str, str], first_group_id: int | No
     with tempfile.TemporaryDirectory(prefix="nodes-") as folder:
         group = NodeGroup(Path(folder) / "nodes", count, settings)
         try:
-            group.spawn("redis-server", "--bind", "127.0.0.1", "--port", str(group.store), "--save", "")
-            until("Redis", lambda: listens(group.store))
+            group.start_store()
             for number in range(count):
                 group.add_node(first_group_id and first_group_id + number)
             until("voters", lambda: group.metric(0, 'rookery_raft_members{role="voter"}') == min(count, 5))
@@ -98,3 +72,4 @@ def running_nodes(count: int, settings: dict[str, str], first_group_id: int | No
             for process in [*reversed(group.children), *group.nodes]:
                 process.kill()
                 process.wait()
+            group.close()

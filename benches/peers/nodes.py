@@ -1,25 +1,25 @@
-"""Three nodes of Rookery that are one server, with the Redis that they share, as the other servers are started."""
+"""Three nodes of Rookery that are one server, with the store that they share, as the other servers are started."""
 
 import os
 import subprocess
 import time
 from pathlib import Path
 
-from servers import BINARY, EXAMPLE, Rookery, free_ports, listens
+from servers import Rookery, free_ports, listens, until
+from stores import Postgres, ReplicatedRedis
 
 NODES = 3
 
 
 class Cluster(Rookery):
-    """Three nodes under one process, which is measured together with their Redis."""
+    """Three nodes under one process, which is measured together with their Redis and its replica."""
 
     name = "rookery-nodes"
     counts_redis = True
 
     def __init__(self, directory, groups):
         super().__init__(directory, groups)
-        self.redis: subprocess.Popen | None = None
-        [self.store] = free_ports(1)
+        self.redis = ReplicatedRedis(directory)
         self.clients = free_ports(NODES)
         self.peers = free_ports(NODES)
 
@@ -36,9 +36,7 @@ class Cluster(Rookery):
             "data_dir": str(self.directory / f"node-{number}"),
             "listener.c2s.address": f"127.0.0.1:{self.clients[number]}",
             "listener.c2s_tls.address": "127.0.0.1:0",
-            "store.kind": "redis",
-            "store.redis.urls": f"redis://127.0.0.1:{self.store}",
-            "store.redis.durability": "reply",
+            **self.store_keys(),
             "cluster.listen": f"127.0.0.1:{self.peers[number]}",
             "cluster.peers": ",".join(f"127.0.0.1:{port}" for port in self.peers),
         }
@@ -51,13 +49,24 @@ class Cluster(Rookery):
         nodes = []
         for number in range(NODES):
             variables = [f"{name}={value}" for name, value in self.variables(number, plain).items()]
-            nodes.append(" ".join(["env", *variables, str(BINARY), "--config", str(EXAMPLE), "serve", "&"]))
+            nodes.append(" ".join(["env", *variables, str(self.binary), "--config", str(self.config), "serve", "&"]))
         return ["sh", "-c", " ".join([*nodes, "wait"])]
 
+    def store_keys(self) -> dict[str, str]:
+        return {"store.kind": "redis", "store.redis.urls": f"redis://127.0.0.1:{self.redis.port}",
+                "store.redis.durability": "wait"}
+
+    def start_store(self) -> None:
+        self.redis.start()
+
     def seed(self) -> None:
-        self.redis = subprocess.Popen(["redis-server", "--port", str(self.store), "--save", ""], cwd=self.directory,
-                                      stdout=subprocess.DEVNULL)
+        self.start_store()
         super().seed()
+
+    def start_seeded(self) -> None:
+        self.start_store()
+        super().start_seeded()
+        until("three voters", lambda: f"{NODES} of {NODES} answer;" in self.ask(0, "raft", "status"))
 
     def stop(self) -> None:
         super().stop()
@@ -67,7 +76,7 @@ class Cluster(Rookery):
 
     def ask(self, number: int, *command: str) -> str:
         """What a node answers to a command for operators."""
-        done = subprocess.run([BINARY, "--config", EXAMPLE, *command], env=os.environ | self.variables(number), check=True,
+        done = subprocess.run([self.binary, "--config", self.config, *command], env=os.environ | self.variables(number), check=True,
                               capture_output=True, text=True)
         return done.stdout
 
@@ -82,17 +91,15 @@ class Cluster(Rookery):
 
     def close(self) -> None:
         self.stop()
-        if self.redis is not None:
-            self.redis.terminate()
-            self.redis.wait()
-            self.redis = None
+        self.redis.close()
 
     def bench_arguments(self, mode: str) -> list[str]:
         """Neighbours are on different nodes."""
         first, *others = (f"127.0.0.1:{port}" for port in self.clients)
         arguments = super().bench_arguments(mode)
         arguments[1] = first
-        return [*arguments, "--nodes", ",".join(others), *(["--pid", str(self.redis.pid)] if self.counts_redis else [])]
+        store = [f"--pid={it.pid}" for it in self.redis.processes if self.counts_redis]
+        return [*arguments, "--nodes", ",".join(others), *store]
 
 
 class ArchivingCluster(Cluster):
@@ -107,3 +114,18 @@ class ArchivingNodes(ArchivingCluster):
 
     name = "rookery-nodes-only"
     counts_redis = False
+
+
+class ClusterOnPostgres(ArchivingCluster):
+    """The recommended set-up, in a database named after its directory. `postgres` needs a synchronous standby."""
+
+    def __init__(self, directory: Path, postgres: Postgres):
+        super().__init__(directory, [])
+        postgres.sql("postgres", f"CREATE DATABASE {directory.name}")
+        self.url = postgres.url(directory.name)
+
+    def store_keys(self) -> dict[str, str]:
+        return {"store.kind": "postgres", "store.postgres.url": self.url, "store.postgres.durability": "failover"}
+
+    def start_store(self) -> None:
+        """The caller runs PostgreSQL."""

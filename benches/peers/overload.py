@@ -6,7 +6,6 @@ Needs a release build, and Debian's PostgreSQL, Redis, ejabberd and Prosody. Tak
 
 import argparse
 import json
-import signal
 import subprocess
 import tempfile
 from collections.abc import Callable
@@ -14,9 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from accounts import Group
-from nodes import ArchivingCluster
-from postgres import EjabberdOnPostgres, Postgres, running
-from servers import BINARY, ArchivingProsody, ArchivingRookery, Rookery, Server
+from nodes import ArchivingCluster, ClusterOnPostgres
+from postgres import EjabberdOnPostgres, running
+from servers import BINARY, ArchivingProsody, ArchivingRookery, Server
+from stores import REDIS_DURABILITY, Postgres, announce, replicated_postgres
 
 CLOSED_LOOP = Group("closed", 200, 0)
 #: Ten pairs, each of which sends one message a second during the load.
@@ -24,22 +24,6 @@ QUIET = Group("quiet", 20, 0)
 USERS = 2000
 
 Report = dict[str, Any]
-
-
-class ClusterOnPostgres(ArchivingCluster):
-    counts_redis = False
-
-    def __init__(self, directory: Path, postgres: Postgres):
-        super().__init__(directory, [])
-        postgres.sql("postgres", f"CREATE DATABASE {directory.name}")
-        self.url = postgres.url(directory.name)
-
-    def node(self, number: int, plain: bool = False) -> dict[str, str]:
-        store = {"store.kind": "postgres", "store.postgres.url": self.url, "store.postgres.durability": "restart"}
-        return super().node(number, plain) | store
-
-    def seed(self) -> None:
-        Rookery.seed(self)
 
 
 SERVERS: dict[str, Callable[[Path, Postgres], Server]] = {
@@ -114,20 +98,17 @@ def main() -> None:
     parser.add_argument("--factors", nargs="+", type=float, default=[0.5, 2, 5], help="of the closed-loop rate")
     parser.add_argument("--seconds", type=int, default=60, help="duration of each overload")
     arguments = parser.parse_args()
-    print("| server | offered/s | delivered/s | bounced | repeated or reordered | quiet users, p99 | peak memory |")
-    print("|---|---:|---:|---:|---:|---:|---:|")
-    with tempfile.TemporaryDirectory(prefix="postgres-") as data, tempfile.TemporaryDirectory() as folder:
-        postgres = Postgres(Path(data))
-        try:
-            for name in arguments.servers:
-                server = SERVERS[name](Path(folder) / f"on_{name}", postgres)
-                try:
-                    measure(server, arguments.factors, arguments.seconds)
-                finally:
-                    server.close()
-        finally:
-            postgres.process.send_signal(signal.SIGQUIT)
-            postgres.process.wait()
+    if "redis" in arguments.servers:
+        announce(REDIS_DURABILITY)
+    with replicated_postgres() as postgres, tempfile.TemporaryDirectory() as folder:
+        print("| server | offered/s | delivered/s | bounced | repeated or reordered | quiet users, p99 | peak memory |")
+        print("|---|---:|---:|---:|---:|---:|---:|")
+        for name in arguments.servers:
+            server = SERVERS[name](Path(folder) / f"on_{name}", postgres)
+            try:
+                measure(server, arguments.factors, arguments.seconds)
+            finally:
+                server.close()
 
 
 if __name__ == "__main__":

@@ -6,11 +6,8 @@ Needs Debian's PostgreSQL, and takes about ten minutes and 8 GB of disk.
 
 import argparse
 import json
-import os
-import pwd
 import random
 import re
-import signal
 import statistics
 import subprocess
 import tempfile
@@ -22,7 +19,8 @@ from typing import Any
 
 from accounts import Group
 from archive import Client
-from servers import BINARY, ArchivingEjabberd, ArchivingRookery, Server, free_ports
+from servers import BINARY, ArchivingEjabberd, ArchivingRookery, Server, cpu_seconds
+from stores import Postgres
 
 #: With this body, a stored stanza has about 300 bytes.
 BODY_BYTES = 190
@@ -55,40 +53,6 @@ SELECT localpart, lpad(to_hex(sort_key), 16, '0') || lpad(to_hex(salt), 16, '0')
     SELECT sort_key, salt FROM rookery.archive WHERE log = id AND sort_key > first_key / 2 + newest_key / 2
     ORDER BY sort_key LIMIT 1) AS middle
 """
-
-
-class Postgres:
-    """A PostgreSQL with synchronous commit, 1 GB of buffers, and otherwise its default settings."""
-
-    def __init__(self, directory: Path):
-        programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
-        (self.port,) = free_ports(1)
-        # PostgreSQL refuses to run as root.
-        user = pwd.getpwnam("nobody").pw_uid if os.getuid() == 0 else os.getuid()
-        os.chown(directory, user, -1)
-        init: list[str | Path] = [
-            programs / "initdb",
-            "--username=bench",
-            "--auth=trust",
-            "--encoding=UTF8",
-            "--locale=C",
-            directory,
-        ]
-        subprocess.run(init, user=user, cwd="/", check=True, capture_output=True)
-        settings = ["-c", "shared_buffers=1GB", "-c", "max_wal_size=8GB", "-c", "log_min_messages=fatal"]
-        command = [str(programs / "postgres"), "-D", str(directory), "-p", str(self.port), "-k", "", *settings]
-        self.process = subprocess.Popen(command, user=user, cwd="/")
-        ready = [str(programs / "pg_isready"), "--quiet", "--dbname", self.url("postgres")]
-        while subprocess.run(ready, check=False).returncode != 0 and self.process.poll() is None:
-            time.sleep(0.1)
-
-    def url(self, database: str) -> str:
-        return f"postgresql://bench@127.0.0.1:{self.port}/{database}"
-
-    def sql(self, database: str, text: str) -> list[list[str]]:
-        command = ["psql", "-XAtq", "--set=ON_ERROR_STOP=1", self.url(database)]
-        done = subprocess.run(command, input=text, check=True, stdout=subprocess.PIPE, text=True)
-        return [line.split("|") for line in done.stdout.splitlines()]
 
 
 class RookeryOnPostgres(ArchivingRookery):
@@ -145,18 +109,6 @@ def running(server: Server) -> Iterator[int]:
         yield server.process.pid
     finally:
         server.stop()
-
-
-def cpu_seconds(pid: int) -> float:
-    """CPU time of a process and its descendants, including those that have ended."""
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        children = [
-            child for task in Path(f"/proc/{pid}/task").glob("*/children") for child in task.read_text().split()
-        ]
-    except OSError:
-        return 0
-    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK") + sum(cpu_seconds(int(it)) for it in children)
 
 
 def chat(server: Server, postgres: Postgres, table: str, stanza: str, seconds: int) -> None:
@@ -227,8 +179,7 @@ def main() -> None:
             for rows in arguments.rows:
                 pages(paged, postgres, rows)
         finally:
-            postgres.process.send_signal(signal.SIGQUIT)
-            postgres.process.wait()
+            postgres.close()
 
 
 if __name__ == "__main__":

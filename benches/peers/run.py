@@ -48,10 +48,15 @@ def main() -> int:
     reports: Reports = {}
     notes: list[str] = []
     try:
-        for name in options.servers:
-            server = SERVERS[name](folder / name, groups)
-            print(f"{name}: {server.version()}", flush=True)
-            reports[name] = measure(server, wanted, length, notes)
+        servers = [SERVERS[name](folder / name, groups) for name in options.servers]
+        if options.previous:
+            previous = Rookery(folder / "previous", groups)
+            previous.name = "rookery-previous"
+            previous.use(options.previous)
+            servers.append(previous)
+        for server in servers:
+            print(f"{server.name}: {server.version()}", flush=True)
+            reports[server.name] = measure(server, wanted, length, notes)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     text = "\n".join([table(wanted, reports), "", *notes, f"{time.monotonic() - begun:.0f} seconds in all"])
@@ -68,6 +73,7 @@ def parse() -> argparse.Namespace:
                         help=f"some of {','.join(SERVERS)}")
     parser.add_argument("--only", action="append", metavar="WORDS", help="only scenarios with these words in their names")
     parser.add_argument("--no-build", action="store_true", help="take what was built before, from target or CARGO_TARGET_DIR")
+    parser.add_argument("--previous", type=Path, metavar="BINARY", help="also measure one node of this earlier Rookery")
     parser.add_argument("--json", metavar="FILE", help="write all reports there")
     options = parser.parse_args()
     unknown = [name for name in options.servers if name not in SERVERS]
@@ -90,7 +96,7 @@ def measure(server: Server, wanted: list[Scenario], length: Length, notes: list[
     found: dict[str, dict] = {}
     try:
         server.seed()
-        if isinstance(server, Rookery):
+        if isinstance(server, Rookery) and server.config == EXAMPLE:
             keys = " ".join(f"{key}={Path(value).name if '/' in value else value}" for key, value in server.keys(False).items())
             print(f"  {EXAMPLE.relative_to(ROOT)} as shipped, but {keys}")
             print("  and listener.c2s.starttls=off for what is measured without TLS")

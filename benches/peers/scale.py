@@ -14,7 +14,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from node_group import NodeGroup, running_nodes, until
+from node_group import NodeGroup, running_nodes
+from servers import until
 
 #: Accounts per node that chat; the others stay almost idle.
 CHATTERS = 288

@@ -7,9 +7,10 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 
-from accounts import ITERATIONS, Group, write_prosody
+from accounts import HOST, ITERATIONS, Group, scram_keys, write_prosody
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
@@ -33,6 +34,26 @@ def free_ports(count: int) -> list[int]:
 def listens(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def until(what: str, is_done: Callable[[], bool], seconds: float = 60) -> None:
+    deadline = time.monotonic() + seconds
+    while not is_done():
+        if time.monotonic() > deadline:
+            raise CannotStart(f"timed out waiting for {what}")
+        time.sleep(0.2)
+
+
+def cpu_seconds(pid: int) -> float:
+    """CPU time of a process and its descendants, including those that have ended."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        children = [
+            child for task in Path(f"/proc/{pid}/task").glob("*/children") for child in task.read_text().split()
+        ]
+    except OSError:
+        return 0
+    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK") + sum(cpu_seconds(int(it)) for it in children)
 
 
 def certificate(directory: Path) -> None:
@@ -98,6 +119,17 @@ class Server:
                 raise CannotStart(f"{self.name} does not come up: {tail}")
             time.sleep(0.1)
 
+    def start_seeded(self) -> None:
+        """Starts it for the first time, with its accounts."""
+        self.seed()
+        self.start()
+
+    def kill(self) -> None:
+        """Skips the graceful stop, for a server whose data is no longer needed."""
+        if self.process is not None and self.process.poll() is None:
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.close()
+
     def stop(self) -> None:
         """Ends this process and its children, which share a session of their own."""
         if self.process is None:
@@ -138,9 +170,16 @@ class Rookery(Server):
     """`rookery.example.toml` as shipped; `environment` has every key that is changed."""
 
     name = "rookery"
+    binary = BINARY
+    config = EXAMPLE
+
+    def use(self, binary: Path) -> None:
+        """Selects a binary, with its own defaults: another version may refuse this one's example configuration."""
+        self.binary, self.config = binary.resolve(), self.directory / "rookery.toml"
+        self.config.write_text(f'[[host]]\nname = "{HOST}"\n')
 
     def version(self) -> str:
-        return output([str(BINARY), "version"])
+        return output([str(self.binary), "version"])
 
     def keys(self, plain: bool) -> dict[str, str]:
         """What is changed in the shipped configuration."""
@@ -149,6 +188,7 @@ class Rookery(Server):
             "listener.c2s.address": f"127.0.0.1:{self.starttls}",
             "listener.c2s_tls.address": f"127.0.0.1:{self.tls}",
             "listener.ops.address": "127.0.0.1:0",
+            "listener.http.address": "127.0.0.1:0",
             "archive.enabled": "true" if self.archives else "false",
             "tls.certificate": str(self.directory / "certificate.pem"),
             "tls.key": str(self.directory / "key.pem"),
@@ -160,23 +200,39 @@ class Rookery(Server):
         return {"ROOKERY_" + key.upper().replace(".", "_"): value for key, value in keys}
 
     def command(self, plain: bool) -> list[str]:
-        return [str(BINARY), "--config", str(EXAMPLE), "serve"]
+        return [str(self.binary), "--config", str(self.config), "serve"]
 
     def seed(self) -> None:
         # Accounts keep the count that they were made with; peers have the same.
         environment = os.environ | self.environment(False) | {"ROOKERY_AUTH_ITERATIONS": str(ITERATIONS)}
         for group in self.groups:
-            lines = subprocess.run([BINARY, "bench", "accounts", *group.arguments()], check=True, capture_output=True)
+            lines = subprocess.run([self.binary, "bench", "accounts", *group.arguments()], check=True, capture_output=True)
             subprocess.run(
-                [BINARY, "--config", EXAMPLE, "user", "import", "-"], check=True, capture_output=True,
+                [self.binary, "--config", self.config, "user", "import", "-"], check=True, capture_output=True,
                 input=lines.stdout, env=environment)
         self.start()
+        self.add_rosters()
+        self.stop()
+
+    def start_seeded(self) -> None:
+        self.start()
+        if self.groups:
+            self.import_accounts(self.groups)
+        self.add_rosters()
+
+    def import_accounts(self, groups: list[Group]) -> None:
+        """Creates accounts without hashing a password for each. They support only SCRAM-SHA-1 and PLAIN."""
+        keys = scram_keys()
+        lines = "".join(f"{group.prefix}{number}@{HOST} {keys}\n" for group in groups for number in range(group.count))
+        subprocess.run([self.binary, "--config", self.config, "user", "import", "-"], input=lines, text=True,
+                       env=os.environ | self.environment(False), check=True, stdout=subprocess.DEVNULL)
+
+    def add_rosters(self) -> None:
         for group in self.groups:
             if group.contacts:
-                rosters = [BINARY, "bench", "rosters", *group.arguments(), "--contacts", str(group.contacts),
+                rosters = [self.binary, "bench", "rosters", *group.arguments(), "--contacts", str(group.contacts),
                            *self.bench_arguments("starttls")]
-                subprocess.run(rosters, check=True, capture_output=True)
-        self.stop()
+                subprocess.run(rosters, check=True, stdout=subprocess.DEVNULL)
 
 
 class Ejabberd(Server):

@@ -1,0 +1,272 @@
+#!/usr/bin/env python3
+"""Measures everyday load and the recommended cluster beside Prosody, clustered ejabberd and an earlier Rookery.
+
+Prints the medians of repeated runs, and their ratios. Builds nothing. README.md describes the rows and the servers.
+"""
+
+import argparse
+import json
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+from accounts import CONTACTS, Group
+from cpu_shares import cpu_shares
+from delay import delayed_port
+from ejabberd_cluster import EjabberdCluster
+from nodes import ClusterOnPostgres
+from run import conditions, show
+from scenarios import Failed, faults
+from servers import BINARY, ArchivingProsody, ArchivingRookery, CannotStart, Rookery, Server
+from stores import POSTGRES_DURABILITY, Postgres, replicated_postgres
+
+#: In the order of measurement: the vacuuming after a saturated run must not count towards another row.
+ROWS = ["light", "logins", "saturated", "delayed"]
+ROWS_BY_SERVER = {
+    "node": ["light"],
+    "node-previous": ["light"],
+    "prosody": ["light"],
+    "cluster": ROWS,
+    "cluster-previous": ROWS,
+    "ejabberd": ["light", "saturated"],
+}
+RATIOS = [("node", "prosody"), ("node", "node-previous"), ("cluster", "ejabberd"), ("cluster", "cluster-previous")]
+#: Enough that the delay alone does not limit the rate, and below `limits.unauthenticated_per_address`.
+PARALLEL_LOGINS = 100
+WRITES_TIMEOUT_SECONDS = 120
+LOGIN_RATE = "logins/s"
+
+Figures = dict[str, float]
+#: The value of each repeat, by row, figure and server.
+Results = dict[str, dict[str, dict[str, list[float]]]]
+
+
+class Benchmark:
+    def __init__(self, options: argparse.Namespace, postgres: Postgres | None):
+        self.options = options
+        self.postgres = postgres
+        self.phone_accounts = Group("phone", options.users, min(CONTACTS, options.users - 2))
+        self.login_accounts = [Group(f"login{it}x", options.login_accounts, 0) for it in range(options.repeats)]
+        self.results: Results = {row: {} for row in ROWS}
+        #: A note that starts with "!" fails the run.
+        self.notes: list[str] = []
+
+    @contextmanager
+    def running(self, name: str, rows: list[str]) -> Iterator[Server]:
+        """Starts a server on an empty store, with the accounts that the rows need."""
+        with ExitStack() as stack:
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="everyday-"))) / "everyday"
+            server: Server
+            if self.postgres and is_cluster(name):
+                server = (EjabberdCluster if name == "ejabberd" else ClusterOnPostgres)(folder, self.postgres)
+                stack.callback(self.postgres.sql, "postgres", f"DROP DATABASE {folder.name} WITH (FORCE)")
+                if "delayed" in rows and isinstance(server, ClusterOnPostgres):
+                    port = stack.enter_context(delayed_port(self.postgres.port, self.options.delay_ms / 1000))
+                    server.url = self.postgres.url(folder.name, port)
+            else:
+                server = (ArchivingProsody if name == "prosody" else ArchivingRookery)(folder, [])
+            stack.callback(server.kill)
+            server.name = name
+            if isinstance(server, Rookery):
+                server.use(self.options.previous if name.endswith("-previous") else self.options.binary)
+            server.groups += [self.phone_accounts] if {"light", "saturated"} & {*rows} else []
+            server.groups += self.login_accounts if {"logins", "delayed"} & {*rows} else []
+            begun = time.monotonic()
+            server.start_seeded()
+            print(f"{name}: {server.version()}, ready after {time.monotonic() - begun:.0f} s", flush=True)
+            yield server
+
+    def measure(self, name: str, rows: list[str]) -> None:
+        try:
+            with self.running(name, rows) as server:
+                for row in rows:
+                    for repeat in range(self.options.repeats):
+                        self.measure_once(server, row, repeat)
+        except (CannotStart, subprocess.SubprocessError) as error:
+            self.notes.append(f"! {name} could not be measured: {error}")
+
+    def measure_once(self, server: Server, row: str, repeat: int) -> None:
+        begun = time.monotonic()
+        try:
+            if is_cluster(server.name):
+                self.wait_for_writes()
+            figures = self.logins(server, repeat) if row in ("logins", "delayed") else self.phones(server, row)
+        except Failed as error:
+            self.notes.append(f"! {server.name}, {row}: {error}")
+            return
+        for figure, value in figures.items():
+            self.results[row].setdefault(figure, {}).setdefault(server.name, []).append(value)
+        text = "; ".join(f"{figure} {show(value)}" for figure, value in figures.items())
+        print(f"  {row} ({time.monotonic() - begun:.0f} s): {text}", flush=True)
+
+    def wait_for_writes(self) -> float:
+        """Returns the time at which the database fell idle. Logouts are stored after the clients have left."""
+        assert self.postgres
+        snapshot, deadline = "SELECT pg_current_snapshot();", time.monotonic() + WRITES_TIMEOUT_SECONDS
+        while (now := time.monotonic()) < deadline:
+            before, _, after = self.postgres.sql("postgres", f"{snapshot} SELECT pg_sleep(0.2); {snapshot}")
+            if before == after:
+                return now
+        raise Failed("the database is still being written to")
+
+    @contextmanager
+    def generator(self, *arguments: object) -> Iterator[subprocess.Popen[str]]:
+        command = [str(it) for it in [self.options.binary.resolve(), "bench", *arguments, "--json", "-"]]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def phones(self, server: Server, row: str) -> Figures:
+        options, group = self.options, self.phone_accounts
+        pids = {}
+        if is_cluster(server.name):
+            assert server.process and self.postgres and self.postgres.standby
+            trees = {
+                "nodes": server.process,
+                "primary": self.postgres.process,
+                "standby": self.postgres.standby.process,
+            }
+            pids = {name: it.pid for name, it in trees.items()}
+        arguments = [*group.arguments(), "--contacts", group.contacts, *server.bench_arguments("starttls")]
+        arguments += ["--seconds", options.seconds, "--warm-up", options.warm_up, "--settle", options.settle]
+        arguments += ["--rate", options.rate] if row == "light" else []
+        with self.generator("phones", *arguments, *(f"--pid={it}" for it in pids.values())) as generator:
+            shares = cpu_shares(generator, pids, options.seconds)
+            report = report_of(generator)
+        if not report["done"]:
+            raise Failed("no action completed")
+        if found := faults(report):
+            # A peer's delivery faults are a result, not a failure of the benchmark.
+            self.notes.append(f"{'! ' if isinstance(server, Rookery) else ''}{server.name}, {row}: {found}")
+        cpu = report["server_cpu_ms_per_1000"] / 1000
+        return {
+            "actions/s": report["per_second"],
+            **{f"{it}, ms": report["latency_ms"][it] for it in ["p50", "p99"]},
+            "CPU per action, ms": cpu,
+            **{f"of that, {name}": cpu * share for name, share in shares.items()},
+        }
+
+    def logins(self, server: Server, repeat: int) -> Figures:
+        """Uses `churn`, because `login` measures each account's second login, which finds the account loaded."""
+        assert isinstance(server, ClusterOnPostgres)
+        group = self.login_accounts[repeat]
+        arguments = [*group.arguments(), "--insecure", f"--server=127.0.0.1:{server.clients[0]}", "--warm-up", 0]
+        arguments += ["--parallel", PARALLEL_LOGINS, "--seconds", self.options.login_seconds]
+        begun = time.monotonic()
+        with self.generator("churn", *arguments) as generator:
+            # The report leaves out each client's last login, which ends after the measurement.
+            logins = report_of(generator)["done"] + PARALLEL_LOGINS
+        # Each client has its share of the accounts, and some clients are faster than others.
+        if logins > 0.9 * group.count:
+            raise Failed(f"{logins} logins may have used an account twice; raise --login-accounts")
+        return {LOGIN_RATE: logins / (self.wait_for_writes() - begun)}
+
+
+def is_cluster(name: str) -> bool:
+    return name.startswith(("cluster", "ejabberd"))
+
+
+def report_of(generator: subprocess.Popen[str]) -> dict[str, Any]:
+    output, errors = generator.communicate()
+    if not output:
+        raise Failed(errors.strip() or "no report")
+    return dict(json.loads(output))
+
+
+def table(results: Results, options: argparse.Namespace) -> str:
+    titles = {
+        "light": f"phones, {options.rate}/s",
+        "saturated": "phones, saturated",
+        "logins": "first logins on one node",
+        "delayed": f"first logins, database {options.delay_ms} ms away",
+    }
+    medians = {
+        f"{title}: {figure}": {name: statistics.median(values) for name, values in servers.items()}
+        for row, title in titles.items()
+        for figure, servers in results[row].items()
+    }
+    near, far = (medians.get(f"{titles[row]}: {LOGIN_RATE}", {}) for row in ["logins", "delayed"])
+    if kept := {name: far[name] / near[name] for name in far if name in near}:
+        medians["first logins: with delay / without"] = kept
+    ratios = [pair for pair in RATIOS if {*pair} <= {*options.servers}]
+    head = [*options.servers, *(" / ".join(pair) for pair in ratios)]
+    lines = [[f"median of {options.repeats}", *head], ["---", *["---:"] * len(head)]]
+    for label, values in medians.items():
+        cells = [values.get(name) for name in options.servers]
+        cells += [values[own] / values[other] if own in values and values.get(other) else None for own, other in ratios]
+        lines.append([label, *map(show, cells)])
+    return "\n".join("| " + " | ".join(line) + " |" for line in lines)
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise ValueError(text)
+    return int(text)
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("--binary", type=Path, default=BINARY, help="Rookery; also generates the load for all servers")
+    parser.add_argument("--previous", type=Path, metavar="BINARY", help="an earlier Rookery to compare with")
+    parser.add_argument("--rows", nargs="+", choices=ROWS, default=ROWS)
+    parser.add_argument("--servers", nargs="+", choices=list(ROWS_BY_SERVER))
+    parser.add_argument("--repeats", type=positive, default=3, help="runs of each row on each server")
+    parser.add_argument("--seconds", type=positive, default=10, help="length of each measurement of phones")
+    parser.add_argument("--warm-up", type=positive, default=2, help="seconds of load before it")
+    parser.add_argument("--settle", type=positive, default=10, help="seconds after it until a stanza counts as lost")
+    parser.add_argument("--users", type=positive, default=200, help="accounts of phones; a multiple of 10")
+    parser.add_argument("--rate", type=positive, default=100, help="actions per second of the light row")
+    parser.add_argument("--login-seconds", type=positive, default=3, help="length of each run of first logins")
+    parser.add_argument("--login-accounts", type=positive, default=8000, help="new accounts for each such run")
+    parser.add_argument("--delay-ms", type=positive, default=10, help="added to each round trip in the delayed row")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="save the figures of every repeat")
+    options = parser.parse_args()
+    for binary in [options.binary, options.previous]:
+        if binary and not binary.is_file():
+            parser.error(f"{binary} does not exist")
+    available = [name for name in ROWS_BY_SERVER if options.previous or not name.endswith("-previous")]
+    options.servers = [name for name in options.servers or available if {*ROWS_BY_SERVER[name]} & {*options.rows}]
+    if not options.servers:
+        parser.error("none of these servers has one of these rows")
+    if missing := {*options.servers} - {*available}:
+        parser.error(f"{missing.pop()} needs --previous")
+    return options
+
+
+def main() -> int:
+    options, begun = parse(), time.monotonic()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    print(conditions(), flush=True)
+    with ExitStack() as stack:
+        postgres = stack.enter_context(replicated_postgres()) if any(map(is_cluster, options.servers)) else None
+        benchmark = Benchmark(options, postgres)
+        try:
+            for name in options.servers:
+                rows = [row for row in ROWS_BY_SERVER[name] if row in options.rows]
+                # The delayed row has a cluster of its own, so that the others do not pay for the proxy.
+                if direct := [row for row in rows if row != "delayed"]:
+                    benchmark.measure(name, direct)
+                if "delayed" in rows:
+                    benchmark.measure(name, ["delayed"])
+        except KeyboardInterrupt:
+            benchmark.notes.append("! interrupted: some runs are missing")
+    print(f"\n{table(benchmark.results, options)}\n")
+    if postgres:
+        print(f"cluster, ejabberd: three nodes on {POSTGRES_DURABILITY}. CPU includes the primary and the standby.")
+    print(*benchmark.notes, f"{time.monotonic() - begun:.0f} seconds in all", sep="\n")
+    if options.json:
+        options.json.write_text(json.dumps(benchmark.results, indent=1) + "\n")
+    return int(any(note.startswith("!") for note in benchmark.notes))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
