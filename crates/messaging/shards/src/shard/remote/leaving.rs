@@ -180,8 +180,11 @@ impl AccountToNodeRouter<'_> {
         if let Some(remote) = &mut self.local.remote {
             remote.mark_if_leaving(account, &mut self.local.slots);
             remote.known_location(account);
+            // Only this account: during a drain, trying all for each move would take quadratic time.
+            if let Some(account) = remote.leaving.take(account) {
+                self.leave_or_retry(account);
+            }
         }
-        self.advance_leaving();
     }
 
     /// Unloads the accounts that are moving to another node and have no work in progress.
@@ -192,11 +195,15 @@ impl AccountToNodeRouter<'_> {
             .as_mut()
             .map(|it| std::mem::take(&mut it.leaving));
         for account in leaving.unwrap_or_default() {
-            if !self.leave(&account)
-                && let Some(remote) = &mut self.local.remote
-            {
-                remote.leaving.insert(account);
-            }
+            self.leave_or_retry(account);
+        }
+    }
+
+    fn leave_or_retry(&mut self, account: BareJid) {
+        if !self.leave(&account)
+            && let Some(remote) = &mut self.local.remote
+        {
+            remote.leaving.insert(account);
         }
     }
 

@@ -34,42 +34,38 @@ impl AwaitedSessionRegistrations {
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
-    /// Finds the accounts that have moved here and whose sessions have all registered or ended by
-    /// now. Ends their wait for registrations, and returns them.
-    fn take_fully_registered(&mut self, slots: &mut LoadedAccountTable, now: u64) -> Vec<BareJid> {
+    /// Ends an account's wait for registrations if its sessions have all registered or ended. Returns whether it did.
+    fn end_wait(&mut self, account: &BareJid, slots: &mut LoadedAccountTable, now: u64) -> bool {
         let own = self.nodes.own_id();
-        let mut complete = Vec::new();
-        self.awaiting_registrations.retain(|account| {
-            let Some(slot) = slots.of(account) else {
-                return false;
-            };
-            let there = self.nodes.sessions(account);
-            // A session that is still moving between nodes is not included when its new node
-            // registers its sessions, so wait for it separately.
-            let mut moved = self.nodes.moved_sessions(account);
-            // An ended session stays listed until its rooms have answered its departure, and those answers may wait here.
-            moved.retain(|id| {
-                !self.unbound.contains_key(id) && slot.home.queue.find(|it| it.ends(*id)).is_none()
-            });
-            let Some(awaited) = &mut slot.shared().pending_registrations else {
-                return false;
-            };
-            awaited.nodes.retain(|node| {
-                if *node == own {
-                    return self.homes.contains_key(account);
-                }
-                let is_there = there.iter().any(|(_, it)| it == node);
-                is_there && !self.down_nodes.contains(node)
-            });
-            let Some(outcome) = awaited.outcome(&moved, now) else {
-                return true;
-            };
-            self.metrics.moves.of(outcome).increment();
-            slot.shared().pending_registrations = None;
-            complete.push(account.clone());
-            false
+        let Some(slot) = slots.of(account).filter(|it| it.awaits_registrations()) else {
+            self.awaiting_registrations.remove(account);
+            return false;
+        };
+        let there = self.nodes.sessions(account);
+        // A session that is still moving between nodes is not included when its new node
+        // registers its sessions, so wait for it separately.
+        let mut moved = self.nodes.moved_sessions(account);
+        // An ended session stays listed until its rooms have answered its departure, and those answers may wait here.
+        moved.retain(|id| {
+            !self.unbound.contains_key(id) && slot.home.queue.find(|it| it.ends(*id)).is_none()
         });
-        complete
+        let Some(awaited) = &mut slot.shared().pending_registrations else {
+            return false;
+        };
+        awaited.nodes.retain(|node| {
+            if *node == own {
+                return self.homes.contains_key(account);
+            }
+            let is_there = there.iter().any(|(_, it)| it == node);
+            is_there && !self.down_nodes.contains(node)
+        });
+        let Some(outcome) = awaited.outcome(&moved, now) else {
+            return false;
+        };
+        self.metrics.moves.of(outcome).increment();
+        slot.shared().pending_registrations = None;
+        self.awaiting_registrations.remove(account);
+        true
     }
 
     /// Asks the nodes that have sessions of an account to register them, after the account has
@@ -240,17 +236,22 @@ impl AccountToNodeRouter<'_> {
                 slot.home.queue.register(sessions);
             }
         }
-        self.advance_registrations();
+        // Only this account: during a drain, checking all for each registration would take quadratic time.
+        if let Some(remote) = &mut self.local.remote {
+            remote.end_wait(account, &mut self.local.slots, self.local.now);
+        }
         self.local.resume_account(account);
     }
 
     /// Starts the accounts that have moved to this node, once their sessions have all registered or
     /// ended.
     pub(super) fn advance_registrations(&mut self) {
-        let remote = self.local.remote.as_mut();
-        let complete =
-            remote.map(|it| it.take_fully_registered(&mut self.local.slots, self.local.now));
-        for account in complete.unwrap_or_default() {
+        let Some(remote) = &mut self.local.remote else {
+            return;
+        };
+        let mut complete: Vec<_> = remote.awaiting_registrations.iter().cloned().collect();
+        complete.retain(|account| remote.end_wait(account, &mut self.local.slots, self.local.now));
+        for account in complete {
             self.local.resume_account(&account);
         }
     }
