@@ -175,3 +175,6 @@ class Values(unittest.TestCase):
                 done = template(profile, f"--set-json={argument}")
                 self.assertNotEqual(done.returncode, 0)
                 self.assertIn(message, done.stderr)
+
+    def test_the_shutdown_timeout_fits_into_a_short_grace_period(self):
+        self.assertIn("timeout_seconds = 20\n", template("alone", "--set=terminationGracePeriodSeconds=35").stdout)

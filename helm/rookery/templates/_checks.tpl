@@ -34,6 +34,7 @@
 {{- include "rookery.checkBackup" . -}}
 {{- include "rookery.checkSip" . -}}
 {{- $grace := dig "shutdown" "grace_seconds" 5 .Values.config | int -}}
+{{- /* Unless it is set, "rookery.settings" shortens the timeout to fit, down to 20 seconds. */ -}}
 {{- $timeout := dig "shutdown" "timeout_seconds" 20 .Values.config | int -}}
 {{- $least := add $grace $timeout 10 -}}
 {{- if lt (int .Values.terminationGracePeriodSeconds) (int $least) -}}

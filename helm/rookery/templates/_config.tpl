@@ -45,6 +45,11 @@ true
 {{- define "rookery.settings" -}}
 {{- $address := .Values.listenAddress -}}
 log: {format: json}
+{{- $stop := sub (int .Values.terminationGracePeriodSeconds) (add (dig "shutdown" "grace_seconds" 5 .Values.config) 10) }}
+{{- if lt $stop 45 }}
+{{- /* The server's default does not fit into the pod's grace period. */}}
+shutdown: {timeout_seconds: {{ $stop }}}
+{{- end }}
 listener:
   c2s:
     address: {{ ternary (list (printf "%s:5222" $address)) list .Values.listeners.c2s | toJson }}

@@ -233,7 +233,8 @@ pub struct ShutdownConfig {
     /// keep sending clients until they notice that the server is not ready; set this to the time they need. Applies
     /// only if `/readyz` was requested within the last minute.
     pub grace_seconds: u64,
-    /// How many seconds shutdown may take after the grace period, to disconnect clients and save state.
+    /// How many seconds shutdown may take after the grace period, to disconnect clients and save state. A cluster node
+    /// has half of this time to move its sessions: allow 6 seconds per 1000 sessions.
     pub timeout_seconds: u64,
 }
 
@@ -291,7 +292,7 @@ impl Default for ShutdownConfig {
     fn default() -> Self {
         Self {
             grace_seconds: 5,
-            timeout_seconds: 20,
+            timeout_seconds: 45,
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Node;
 use crate::cluster::ClusterHandle;
 
-/// The default of `shutdown.timeout_seconds`.
+/// The value of `shutdown.timeout_seconds`.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time for the process to close its store and threads. Messages already written to other nodes arrive meanwhile.
