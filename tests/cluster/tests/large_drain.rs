@@ -61,7 +61,7 @@ async fn all_clients_resume_after_a_cancelled_drain_and_a_stop() {
             sender.tell(&account(user), "hello").await;
         }
     };
-    // Half of the clients choose the other node than their session, which then moves twice.
+    // A session that has moved without its client is on the other node half of the time, and then moves twice.
     let refuge = |user: usize| &cluster.nodes[1 + user / 2 % 2];
     let clients = stream::iter(clients.into_iter().enumerate());
     let resume = clients.for_each_concurrent(500, |(user, client)| follow(client, refuge(user)));

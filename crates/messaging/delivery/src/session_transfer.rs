@@ -28,8 +28,11 @@ use crate::session::{SessionDeliverySink, SessionKey};
 pub enum SessionMoveReason {
     /// The client resumes its stream on the other node, which replaces any remaining connection.
     Resumed,
-    /// The session's node is stopping or rebalancing, so the client must reconnect elsewhere.
+    /// The session's node is stopping, and sends the session away at once.
     HandedOver,
+    /// The session's node is draining or rebalancing. A connected client gets this long to resume, and so to choose
+    /// the node. That saves a second move. After that time, the session is handed over.
+    Offered(Duration),
 }
 
 /// Why a session did not move to another node.

@@ -417,6 +417,9 @@ impl Handler<EvictDetachedSession> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: EvictDetachedSession, ctx: &mut SessionActixContext) {
-        self.end_detached(DetachedSessionEndReason::Displaced, ctx);
+        // A drain may disconnect all sessions of an account at once. Their next node applies the limit.
+        if !self.is_moving() {
+            self.end_detached(DetachedSessionEndReason::Displaced, ctx);
+        }
     }
 }

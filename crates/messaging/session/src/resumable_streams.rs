@@ -224,9 +224,11 @@ impl ResumableStreams {
             return Err(DetachedSessionLimitError);
         }
         known.detached_count += 1;
+        // A session that arrives for a waiting client is resumed at once, so it displaces none.
+        let is_awaited = known.expected.contains_key(&id);
         let of_account = known.detached.entry(account.clone()).or_default();
         of_account.push_back(id.clone());
-        let oldest = (of_account.len() > config.max_detached_per_account)
+        let oldest = (!is_awaited && of_account.len() > config.max_detached_per_account)
             .then(|| of_account.front().cloned())
             .flatten();
         let displaced = oldest.and_then(|oldest| match &known.streams.get(&oldest)?.state {

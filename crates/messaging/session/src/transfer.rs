@@ -34,6 +34,8 @@ pub(crate) struct OutgoingSessionMove {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SessionMoveStage {
+    /// Waiting for the disconnected client to resume. The node that it reaches becomes the target.
+    Offered,
     /// Waiting for the connection to close, and for the client's stanzas to be delivered, stored or bounced.
     Settling,
     /// Waiting for `SessionTransfer::ready` to allow the move to the target node.
@@ -87,15 +89,22 @@ impl SessionActor {
         MoveSessionRequest { to, why, answer }: MoveSessionRequest,
         ctx: &mut SessionActixContext,
     ) {
+        let offer = match why {
+            SessionMoveReason::Offered(wait) => Some(wait),
+            SessionMoveReason::Resumed | SessionMoveReason::HandedOver => None,
+        };
         if let Some(leaving) = self.transfer_mut()
-            && leaving.to == to
+            && (offer.is_some() || leaving.to == to || leaving.stage == SessionMoveStage::Offered)
         {
-            return leaving.answers.push(answer);
+            leaving.answers.push(answer);
+            if offer.is_none() {
+                leaving.to = to;
+                self.end_offer(ctx);
+            }
+            return;
         }
-        let is_here = matches!(
-            self.attachment,
-            SessionConnectionState::Connected(_) | SessionConnectionState::Detached
-        );
+        let is_connected = matches!(self.attachment, SessionConnectionState::Connected(_));
+        let is_here = is_connected || matches!(self.attachment, SessionConnectionState::Detached);
         let is_bound = self.session.key().is_some();
         let refusal = match &self.managed {
             Some(managed) if is_here && is_bound && managed.core.id().is_some() => {
@@ -110,12 +119,12 @@ impl SessionActor {
             self.close_and_detach(
                 match why {
                     SessionMoveReason::Resumed => SessionCloseReason::Conflict,
-                    SessionMoveReason::HandedOver => SessionCloseReason::Moved,
+                    _ => SessionCloseReason::Moved,
                 },
                 ctx,
             );
         }
-        let leaving = OutgoingSessionMove {
+        let mut leaving = OutgoingSessionMove {
             to,
             stage: SessionMoveStage::Settling,
             end: None,
@@ -123,12 +132,26 @@ impl SessionActor {
         };
         match (refusal, &mut self.managed) {
             (None, Some(managed)) => {
+                if let Some(wait) = offer.filter(|_| is_connected) {
+                    leaving.stage = SessionMoveStage::Offered;
+                    ctx.run_later(wait, Self::end_offer);
+                }
                 managed.transfer = Some(leaving);
                 self.continue_transfer(ctx);
             }
             // Report that the move failed. Either it was refused, or closing the connection ended
             // the session, because there was no room for another detached session.
             (refusal, _) => leaving.answer(Err(refusal.unwrap_or(SessionMoveError::Unknown))),
+        }
+    }
+
+    /// Stops waiting for the client to choose the target node.
+    fn end_offer(&mut self, ctx: &mut SessionActixContext) {
+        if let Some(leaving) = self.transfer_mut()
+            && leaving.stage == SessionMoveStage::Offered
+        {
+            leaving.stage = SessionMoveStage::Settling;
+            self.continue_transfer(ctx);
         }
     }
 
@@ -265,8 +288,8 @@ impl SessionActor {
     /// as handled, although its client never gets the error.
     pub(crate) fn cancel_pointless_transfer(&mut self, ctx: &mut SessionActixContext) {
         let leaving = self.transfer_mut();
-        if leaving.is_some_and(|it| it.stage == SessionMoveStage::Settling && it.ends_on_arrival())
-        {
+        let early = [SessionMoveStage::Offered, SessionMoveStage::Settling];
+        if leaving.is_some_and(|it| early.contains(&it.stage) && it.ends_on_arrival()) {
             self.cancel_transfer(ctx);
         }
     }

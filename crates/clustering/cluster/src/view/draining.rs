@@ -2,24 +2,15 @@
 
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use rookery_delivery::{ClusterPeerRouting as _, LocalSessions, NodeId, SessionMoveReason};
+use rookery_delivery::{ClusterPeerRouting as _, LocalSessions, NodeId};
 use rookery_routing::MemberState;
-use rookery_stanza::BareJid;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
+use super::moving::{MovePace, move_sessions};
 use super::{ClusterRouter, ClusterSessionTransfer, node_id};
 
-/// Number of sessions that a draining node moves per [`TICK`] (500 a second). It moves more only if the drain
-/// would otherwise miss its deadline.
-///
-/// Moves are paced because each moved client logs in again, which takes milliseconds on its new node.
-const MOVES_PER_TICK: usize = 25;
-const TICK: Duration = Duration::from_millis(50);
-
-/// With this many moves unfinished, the cluster is busy, and the drain moves only as many sessions as its deadline needs.
-const MAX_CONCURRENT_MOVES: usize = 100;
+/// Limits a drain to 4000 sessions a second, unless its deadline needs more.
+const PAUSE: Duration = Duration::from_micros(250);
 
 /// How many times a draining node tries to move the sessions that remain on it.
 const MAX_ROUNDS: usize = 5;
@@ -45,55 +36,32 @@ impl ClusterSessionTransfer {
         moved: impl Fn() + Copy,
     ) -> SessionDrainOutcome {
         let mut outcome = SessionDrainOutcome::default();
-        let until = Instant::now() + within;
+        let pace = MovePace {
+            pause: PAUSE,
+            deadline: Some(Instant::now() + within),
+        };
+        let mut turn = 0_usize;
         for _ in 0..MAX_ROUNDS {
             let streams = local_sessions.streams(Duration::ZERO);
             if streams.is_empty() || self.is_only_serving_node() {
                 break;
             }
-            outcome.moved += self
-                .transfer_paced(local_sessions, streams, until, moved)
-                .await;
+            let next_target = || {
+                let others = self.view.others();
+                let target = others.get(turn.checked_rem(others.len())?).copied();
+                turn += 1;
+                target
+            };
+            let finished = |result| {
+                if result == Ok(()) {
+                    outcome.moved += 1;
+                    moved();
+                }
+            };
+            move_sessions(local_sessions, streams, pace, next_target, finished).await;
         }
         outcome.remaining = local_sessions.streams(Duration::ZERO).len();
         outcome
-    }
-
-    /// Tries once to move each of `streams`, to the serving nodes in turn. Returns how many have moved.
-    async fn transfer_paced(
-        &self,
-        local_sessions: &dyn LocalSessions,
-        streams: Vec<(BareJid, Box<str>)>,
-        until: Instant,
-        moved: impl Fn(),
-    ) -> usize {
-        let mut ticks = interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut streams = streams.into_iter();
-        let (mut under_way, mut started, mut count) = (FuturesUnordered::new(), 0, 0);
-        loop {
-            tokio::select! {
-                biased;
-                Some(result) = under_way.next() => {
-                    if result == Ok(()) {
-                        count += 1;
-                        moved();
-                    }
-                }
-                _ = ticks.tick(), if streams.len() > 0 && !self.is_only_serving_node() => {
-                    let time_left = until.saturating_duration_since(Instant::now());
-                    let batch = batch_size(streams.len(), under_way.len(), time_left);
-                    let others = self.view.others();
-                    let targets = others.iter().cycle().skip(started % others.len().max(1));
-                    for (to, (account, stream)) in targets.take(batch).zip(&mut streams) {
-                        let why = SessionMoveReason::HandedOver;
-                        under_way.push(local_sessions.hand_over(&account, &stream, *to, why));
-                        started += 1;
-                    }
-                }
-                else => return count,
-            }
-        }
     }
 
     /// Waits until the routing table lists this node as draining, or as not draining if
@@ -114,39 +82,5 @@ impl ClusterRouter {
         let others = members.iter().filter(|(id, _)| *id != self.own);
         let runs = others.filter_map(|(id, _)| members.run(id));
         runs.map(node_id).collect()
-    }
-}
-
-/// How many of the `waiting` sessions start to move in this tick.
-fn batch_size(waiting: usize, under_way: usize, time_left: Duration) -> usize {
-    let ticks = usize::try_from(time_left.as_millis() / TICK.as_millis()).unwrap_or(usize::MAX);
-    let for_deadline = waiting.div_ceil(ticks.max(1));
-    let room = MAX_CONCURRENT_MOVES.saturating_sub(under_way);
-    MOVES_PER_TICK.min(room).max(for_deadline)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn slow_moves_reduce_the_rate() {
-        let batch = |under_way| batch_size(1000, under_way, Duration::from_secs(240));
-        assert_eq!(batch(0), MOVES_PER_TICK);
-        assert_eq!(batch(MAX_CONCURRENT_MOVES - 10), 10);
-        assert_eq!(batch(MAX_CONCURRENT_MOVES + 10), 1);
-    }
-
-    #[test]
-    fn all_moves_start_by_the_deadline_even_if_none_finishes() {
-        for sessions in [1, 999, 10_000, 625_000] {
-            let mut waiting = sessions;
-            for ticks in (1..=200).rev() {
-                let batch = batch_size(waiting, sessions - waiting, TICK * ticks);
-                assert!(batch <= MOVES_PER_TICK.max(sessions.div_ceil(200)));
-                waiting = waiting.saturating_sub(batch);
-            }
-            assert_eq!(waiting, 0);
-        }
     }
 }

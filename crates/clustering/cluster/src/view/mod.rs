@@ -15,6 +15,7 @@ mod draining;
 mod events;
 mod homes;
 mod incoming;
+mod moving;
 mod peer_sessions;
 pub(crate) mod rebalancing;
 mod service;

@@ -10,19 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use rookery_delivery::{
-    ClusterPeerRouting as _, LocalSessions, NodeId, SessionMoveError, SessionMoveReason,
-};
+use rookery_delivery::{ClusterPeerRouting as _, LocalSessions, NodeId, SessionMoveError};
 use rookery_routing::{MemberId, NodeProcessId};
 use rookery_stanza::BareJid;
 use rookery_telemetry::{CounterFamily, Gauge, MetricRegistry, label};
 use rookery_wire::sessions::RebalanceRequest;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
 use tonic::{Code, Status};
 
+use super::moving::{MovePace, move_sessions};
 use super::{ClusterSessionTransfer, node_id};
 
 /// A node is rebalanced only if its session count exceeds the cluster's average by more than this percentage.
@@ -30,9 +26,6 @@ const THRESHOLD_PERCENT: u64 = 10;
 
 /// Maximum rate of rebalancing, in sessions moved per second.
 const MAX_RATE: u32 = 1000;
-
-/// Maximum number of concurrent moves.
-const MAX_CONCURRENT_MOVES: usize = 256;
 
 label! {
     /// The result of moving a session for rebalancing.
@@ -67,7 +60,7 @@ struct RebalanceParameters {
     age: Duration,
 }
 
-/// A session to move, as account and stream id, and its target node.
+/// A session to move, as account and stream id, and the node that gets it if its client does not resume.
 type PlannedSessionMove = ((BareJid, Box<str>), NodeId);
 
 // === impl RebalanceMetrics ===
@@ -215,7 +208,7 @@ impl ClusterSessionTransfer {
                     "rebalancing: moving sessions to nodes that have fewer"
                 );
                 let is_wanted = || !wanted.has_changed().unwrap_or(true);
-                self.move_sessions(local_sessions, moves, pace.pause, is_wanted, &metrics)
+                self.move_surplus(local_sessions, moves, pace.pause, is_wanted, &metrics)
                     .await;
             }
             if !wanted.has_changed().unwrap_or(true) {
@@ -251,7 +244,7 @@ impl ClusterSessionTransfer {
 
     /// Moves the planned sessions at the requested rate, until all are moved or rebalancing is
     /// cancelled.
-    async fn move_sessions(
+    async fn move_surplus(
         &self,
         local_sessions: &dyn LocalSessions,
         moves: Vec<PlannedSessionMove>,
@@ -261,29 +254,21 @@ impl ClusterSessionTransfer {
     ) {
         let rebalancing = &self.view.sessions_service.rebalancing;
         rebalancing.begin(moves.len() as u64, metrics);
-        let mut ticks = interval(pause);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut moves = moves.into_iter();
-        let mut under_way = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                _ = ticks.tick(), if moves.len() > 0 && under_way.len() < MAX_CONCURRENT_MOVES => {
-                    let next = moves.next().filter(|_| is_wanted());
-                    let Some(((account, stream), to)) = next else {
-                        moves = Vec::new().into_iter();
-                        continue;
-                    };
-                    if self.view.others().contains(&to) {
-                        let why = SessionMoveReason::HandedOver;
-                        under_way.push(local_sessions.hand_over(&account, &stream, to, why));
-                    } else {
-                        rebalancing.record_move(Err(SessionMoveError::NotMoved), metrics);
-                    }
-                }
-                Some(given) = under_way.next() => rebalancing.record_move(given, metrics),
-                else => return,
+        let (streams, targets): (Vec<_>, Vec<_>) = moves.into_iter().unzip();
+        let mut targets = targets.into_iter();
+        let finished = |result| rebalancing.record_move(result, metrics);
+        let next_target = || loop {
+            let to = targets.next().filter(|_| is_wanted())?;
+            if self.view.others().contains(&to) {
+                return Some(to);
             }
-        }
+            finished(Err(SessionMoveError::NotMoved));
+        };
+        let pace = MovePace {
+            pause,
+            deadline: None,
+        };
+        move_sessions(local_sessions, streams, pace, next_target, finished).await;
     }
 }
 

@@ -356,3 +356,59 @@ fn repeated_transfers_deliver_each_message_once_and_in_order() {
     sending.join().unwrap();
     assert_eq!(pair.cluster.home.lock().waiting.len(), 0);
 }
+
+/// Offers the node's sessions to their clients for `seconds`, after which they go to the node `to`.
+fn offer(node: &Fixture, to: u64, seconds: f64) {
+    let (local_sessions, _) = node.local_sessions();
+    let why = SessionMoveReason::Offered(Duration::from_secs_f64(seconds));
+    for (account, stream) in local_sessions.streams(Duration::ZERO) {
+        drop(local_sessions.hand_over(&account, &stream, NodeId(to), why));
+    }
+}
+
+#[test]
+fn offered_session_goes_only_to_the_node_on_which_its_client_resumes() {
+    for chosen in [0, 1] {
+        let pair = TwoNodes::start();
+        let (mut client, port, id) = managed_client(&pair.nodes[0]);
+        pair.set_port(port);
+        // These nodes do not exist, so a move to them would panic. The second offer is a stop during a drain.
+        offer(&pair.nodes[0], 2, 3600.0);
+        offer(&pair.nodes[0], 3, 3600.0);
+        client.read_until("<a xmlns='urn:xmpp:sm:3' h='0'/>");
+        assert!(client.is_closed(), "closed without a closing tag");
+        pair.deliver(owed("1", 1));
+        let (mut client, answer) = resume(&pair.nodes[chosen], &id, 0);
+        assert!(answer.contains("<resumed "), "{answer}");
+        assert!(client.read_until("</message>").contains("id='1'"));
+    }
+}
+
+#[test]
+fn offered_session_moves_without_a_client_that_stays_away() {
+    let pair = TwoNodes::start();
+    let [first, second] = &pair.nodes;
+    let (_client, port, _) = managed_client(first);
+    pair.set_port(port);
+    offer(first, 1, 0.01);
+    second.wait_for_metric("sm_detached_sessions", 1);
+    first.wait_for_metric("sm_detached_sessions", 0);
+    // A session that has no connection does not wait.
+    offer(second, 0, 3600.0);
+    first.wait_for_metric("sm_detached_sessions", 1);
+}
+
+#[test]
+fn offered_sessions_of_one_account_do_not_displace_each_other() {
+    let pair = TwoNodes::start();
+    let node = &pair.nodes[0];
+    let clients: Vec<_> = (0..12).map(|_| managed_client(node)).collect();
+    offer(node, 1, 3600.0);
+    node.wait_for_metric("sm_detached_sessions", 12);
+    for (_, _, id) in &clients {
+        let (mut client, answer) = resume(node, id, 0);
+        assert!(answer.contains("<resumed "), "{answer}");
+        client.send("</stream:stream>");
+        client.read_until("</stream:stream>");
+    }
+}
