@@ -1,85 +1,106 @@
 #!/usr/bin/env python3
-"""Says how long it takes to drain a node of Rookery, and what its clients notice: three nodes with a Redis, on this machine.
+"""Compares a node's stop or drain with fresh logins of its users, on three nodes and PostgreSQL.
 
-`drain.py SESSIONS` (10 000 if nothing is said): so many clients with stream management are on one node, are written to all the
-while, and go on elsewhere when it is drained. `drain.py SESSIONS stop` stops the node with SIGTERM instead.
+The users receive messages all the while, and resume on the other two nodes. ROOKERY names another binary to measure.
 """
 
+import argparse
 import json
+import math
+import os
 import signal
 import subprocess
-import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import Any
 
 from accounts import Group
-from nodes import Cluster
+from nodes import ClusterOnPostgres
 from servers import BINARY, listens
+from stores import replicated_postgres
 
-SECONDS = "60"
 #: A server takes only so many logins at once from one address.
 SOURCES = ",".join(f"127.0.0.{last}" for last in range(2, 82))
 
 
-def main() -> int:
-    sessions = int(sys.argv[1]) if len(sys.argv) > 1 else 10_000
-    # The first account writes to all others.
-    group = Group("traveller", sessions + 1, 0)
-    others = Group("other", 100, 0)
-    with tempfile.TemporaryDirectory(prefix="drain-") as folder:
-        server = Cluster(Path(folder) / "nodes", [group, others])
+@contextmanager
+def bench(cluster: ClusterOnPostgres, users: Group, *options: str) -> Iterator[subprocess.Popen[str]]:
+    command = [str(cluster.binary), "bench", *options, *users.arguments(), "--insecure", "--stream-management"]
+    command += ["--source", SOURCES, "--parallel", "600", "--json", "-"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
-            server.seed()
-            server.start()
-            print(f"delays of others before: {delays(chat(server, others, '6'))}", flush=True)
-            return drain(server, group, others, sessions)
+            yield process
         finally:
-            server.close()
+            process.kill()
 
 
-def chat(server: Cluster, others: Group, seconds: str) -> subprocess.Popen:
-    """People on the other nodes, who write to each other 500 times a second."""
-    first, _, last = (f"127.0.0.1:{port}" for port in server.clients)
-    return subprocess.Popen([BINARY, "bench", "chat", *others.arguments(), "--server", first, "--nodes", last, "--insecure",
-                             "--rate", "500", "--seconds", seconds, "--json", "-"], stdout=subprocess.PIPE, text=True)
-
-
-def delays(chat: subprocess.Popen) -> str:
-    output = chat.communicate()[0]
+def report_of(process: subprocess.Popen[str]) -> dict[str, Any]:
+    output = process.communicate()[0]
     if not output:
-        return "their benchmark failed"
-    report = json.loads(output)
-    latency = report["latency_ms"]
-    return f"p50 {latency['p50']:.1f} ms, p99 {latency['p99']:.1f} ms; {report['balance']}"
+        raise SystemExit("the clients failed")
+    return dict(json.loads(output))
 
 
-def drain(server: Cluster, group: Group, others: Group, sessions: int) -> int:
-    first, drained, last = (f"127.0.0.1:{port}" for port in server.clients)
-    clients = subprocess.Popen(
-        [BINARY, "bench", "travel", *group.arguments(), "--server", drained, "--elsewhere", f"{first},{last}", "--insecure",
-         "--stream-management", "--source", SOURCES, "--seconds", SECONDS, "--json", "-"], stdout=subprocess.PIPE, text=True)
-    while not server.has_sessions(sessions):
-        if clients.poll() is not None:
-            sys.exit("the clients have not all logged in")
-        time.sleep(1)
-    beside = chat(server, others, "15")
+def empty_node(cluster: ClusterOnPostgres, how: str) -> float:
+    """Stops or drains the second node, and returns how many seconds that took."""
     started = time.monotonic()
-    if sys.argv[2:] == ["stop"]:
-        server.signal(1, signal.SIGTERM)
-        while listens(server.peers[1]):
+    if how == "stop":
+        cluster.signal(1, signal.SIGTERM)
+        while listens(cluster.peers[1]):
             time.sleep(0.1)
     else:
-        server.ask(1, "node", "drain", f"127.0.0.1:{server.peers[1]}")
-    took = time.monotonic() - started
-    report = json.loads(clients.communicate()[0])
-    latency, balance = report["latency_ms"], report["balance"]
-    print(f"{sessions} sessions drained in {took:.1f} s; {report['done']} streams resumed, each after p50 {latency['p50']:.0f} ms, "
-          f"p99 {latency['p99']:.0f} ms; {balance['sent']} messages acknowledged, {balance['lost']} lost, {balance['repeated']} repeated, "
-          f"{balance['reordered']} reordered, {balance['refused']} bounced")
-    print(f"delays of others meanwhile: {delays(beside)}")
-    return int(clients.returncode != 0 or beside.returncode != 0 or report["done"] < sessions)
+        cluster.ask(1, "node", "drain")
+    return time.monotonic() - started
+
+
+def measure(cluster: ClusterOnPostgres, arguments: argparse.Namespace) -> None:
+    # The first account writes to all others.
+    users = Group("user", arguments.sessions + 1, 0)
+    cluster.import_accounts([users])
+    first, leaving, last = (f"127.0.0.1:{port}" for port in cluster.clients)
+    with bench(cluster, users, "login", "--server", leaving, "--nodes", f"{first},{last}") as clients:
+        logins = report_of(clients)["seconds"]
+    seconds = arguments.seconds or math.ceil(logins * 4 + 5)
+    load = ["--rate", str(arguments.rate), "--warm-up", "0", "--seconds", str(seconds), "--settle", "3"]
+    with bench(cluster, users, "travel", "--server", leaving, "--elsewhere", f"{first},{last}", *load) as clients:
+        while clients.poll() is None and not cluster.has_sessions(arguments.sessions):
+            time.sleep(0.5)
+        # Let the last logins and the initial presence finish.
+        time.sleep(1 + logins / 2)
+        total = empty_node(cluster, arguments.how)
+        report = report_of(clients)
+    away = report["latency_ms"] or {"p50": math.nan, "p99": math.nan}
+    print(
+        f"{arguments.how} of {arguments.sessions} sessions at {arguments.rate} messages/s: "
+        f"fresh logins {logins:.1f} s; away p50 {away['p50']:.0f} ms, p99 {away['p99']:.0f} ms; "
+        f"total {total:.1f} s ({total / logins:.2f} times the logins); {report['done']} resumed; {report['balance']}"
+    )
+    if clients.returncode != 0 or report["done"] < arguments.sessions:
+        raise SystemExit(f"sessions or messages are missing after {seconds} s of load; see --seconds")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("sessions", type=int, nargs="?", default=6000)
+    parser.add_argument("how", choices=["drain", "stop"], nargs="?", default="drain")
+    parser.add_argument("--rate", type=int, default=1000, help="messages per second")
+    parser.add_argument("--seconds", type=int, help="duration of the load; by default 5 plus 4 times the logins'")
+    arguments = parser.parse_args()
+    with (
+        replicated_postgres() as postgres,
+        tempfile.TemporaryDirectory(prefix="drain-") as folder,
+        closing(ClusterOnPostgres(Path(folder) / "nodes", postgres)) as cluster,
+    ):
+        cluster.use(Path(os.environ.get("ROOKERY", BINARY)))
+        cluster.start_seeded()
+        try:
+            measure(cluster, arguments)
+        finally:
+            cluster.kill()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()
