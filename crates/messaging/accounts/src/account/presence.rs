@@ -1,11 +1,12 @@
 //! Presence broadcast, initial presence and inbound presence (RFC 6121 §4).
 
 use rookery_delivery::SessionKey;
-use rookery_extension::{FeatureStateMap, PresenceEvent, SessionView};
+use rookery_extension::{FeatureStateMap, PresenceEvent, RosterView as _, SessionView};
 use rookery_stanza::payload::room_status;
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaType, ns};
 
 use super::effect::{AccountEffect, AccountEffects, AccountInputOutcome};
+use super::roster::has_to;
 use super::session::AccountSession;
 use super::{Account, AccountInputContext};
 use crate::labels::RoutingOutcome;
@@ -249,27 +250,46 @@ impl Account {
                 {
                     session.add_directed_recipient(from);
                 }
+                (StanzaType::Presence(PresenceType::Available), Some(from))
+                    if session.available_since.is_none() =>
+                {
+                    session.has_early_presence |= has_to(self.roster.subscription(from));
+                }
                 _ => {}
             }
             return session.deliver_and_count(stanza.clone(), out);
         }
+        self.bare_presence_received(stanza, cx, out);
+    }
+
+    /// Delivers presence that is addressed to the bare JID (§8.5.2.1.2).
+    fn bare_presence_received(
+        &mut self,
+        stanza: &Stanza,
+        cx: &AccountInputContext<'_>,
+        out: &mut AccountEffects,
+    ) {
+        let is_early = |it: &AccountSession| it.has_early_presence && it.available_since.is_none();
+        let mut is_any_early = false;
         if let (StanzaType::Presence(PresenceType::Unavailable), Some(from)) =
             (stanza.kind, &stanza.from)
         {
             for session in self.sessions.iter_mut() {
                 session.remove_directed_recipient(from); // §4.6.1
+                is_any_early |= is_early(session);
             }
         }
-        if self.sessions.available().next().is_none() {
+        if !is_any_early && self.sessions.available().next().is_none() {
             return out.ignore(stanza);
         }
         out.settled(stanza.kind, RoutingOutcome::Local);
         let hidden = self.hidden_from(stanza, cx);
-        if hidden.is_empty() {
+        if hidden.is_empty() && !is_any_early {
             return self.sessions.deliver_to_available(stanza, out);
         }
         let open = |session: &&mut AccountSession| {
-            session.presence.is_some() && !hidden.contains(&session.key.id)
+            (session.presence.is_some() || is_any_early && is_early(session))
+                && !hidden.contains(&session.key.id)
         };
         for session in self.sessions.iter_mut().filter(open) {
             session.deliver(stanza.clone(), out);

@@ -39,6 +39,9 @@ pub(crate) struct AccountSession {
     pub(crate) interested: bool,
     /// The session's last broadcast presence, while it is an available resource (RFC 6121 §4.1).
     pub(crate) presence: Option<AvailablePresence>,
+    /// Whether the session got a contact's presence before it was available, such as the answer to its predecessor's
+    /// probe. It then also needs the contacts' unavailable presence.
+    pub(super) has_early_presence: bool,
     /// The highest presence priority that the session has ever had.
     pub(super) highest_priority: i8,
     /// When the session first became available, as the value of a counter that increases with each
@@ -117,6 +120,7 @@ impl AccountSession {
             credential_version: None,
             interested: false,
             presence: None,
+            has_early_presence: false,
             highest_priority: i8::MIN,
             available_since: None,
             directed_recipients: BTreeSet::new(),

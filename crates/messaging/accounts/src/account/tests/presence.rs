@@ -1,6 +1,7 @@
 //! Presence (RFC 6121 §4).
 
-use super::server::TestServer;
+use super::server::{TestServer, jid, parse};
+use crate::AccountInput;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const BALCONY: &str = "juliet@example.com/balcony";
@@ -272,5 +273,20 @@ fn a_probe_after_a_subscription_request_does_not_reveal_whether_the_account_exis
         server.clear_received();
         server.send(ROMEO, &format!("<presence type='probe' to='{to}'/>"));
         assert!(server.received(ROMEO).is_empty(), "{contact}");
+    }
+}
+
+#[test]
+fn a_session_that_saw_a_contact_before_its_initial_presence_sees_it_leave() {
+    for has_seen in [false, true] {
+        let mut server = friends();
+        server.connect(CHAMBER);
+        if has_seen {
+            let answer = parse(&presence(ROMEO, CHAMBER, ""));
+            server.input(&jid(CHAMBER).bare(), AccountInput::Received(answer, None));
+            server.clear_received();
+        }
+        server.send(ROMEO, "<presence type='unavailable'/>");
+        assert_eq!(server.received(CHAMBER).len(), usize::from(has_seen));
     }
 }
