@@ -262,6 +262,7 @@ fn addresses(parts: &AccountRouterDeps, metrics: &RouterMetrics) -> Arc<AccountW
         services: parts.services.clone(),
         nodes: parts.nodes.clone(),
         restoring: Arc::default(),
+        has_outlived_peer: false.into(),
         timeouts,
         loads,
         registering: InFlightCounter::default(),

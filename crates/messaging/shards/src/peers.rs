@@ -1,6 +1,8 @@
 //! Distributes messages from other nodes, and cluster events, to the actors that run accounts and to the service
 //! router.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -168,6 +170,10 @@ impl ClusterEventHandler for AccountRouter {
     }
 
     fn sessions_lost(&self, sessions: Vec<Jid>) -> BoxFuture<'_, ()> {
+        let nodes = self.shards.nodes.as_ref();
+        if !sessions.is_empty() && nodes.is_some_and(|it| !it.is_any_serving()) {
+            self.shards.has_outlived_peer.store(true, Ordering::Relaxed);
+        }
         async move {
             for session in sessions {
                 let home = self.shards.index_of(&session);

@@ -25,6 +25,8 @@ pub struct SavedAccount {
     pub sessions: Vec<(SessionKey, Bytes)>,
     /// Sessions that ended in the shutdown, and whose unavailable presence may not have reached saved sessions.
     pub unannounced: Vec<Jid>,
+    /// Whether the sessions must send their presence and probes again, because other nodes saved theirs much earlier.
+    pub repeats_presence: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -39,6 +41,8 @@ struct SavedAccountRecord {
     /// Resourceparts. Version 0.1.0 ignores them.
     #[prost(string, repeated, tag = "4")]
     unannounced: Vec<String>,
+    #[prost(bool, tag = "5")]
+    repeats_presence: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -60,6 +64,7 @@ impl AccountRouter {
         let SavedAccount {
             account,
             legacy_state: known,
+            repeats_presence,
             sessions,
             ..
         } = saved_account;
@@ -79,6 +84,7 @@ impl AccountRouter {
                 session,
                 serialized: written,
                 legacy_state: known,
+                repeats_presence,
             };
             self.shards.send_to_shard(home, wake)
         });
@@ -95,6 +101,7 @@ impl SavedAccount {
             legacy_state: Bytes::new(),
             sessions: Vec::new(),
             unannounced: Vec::new(),
+            repeats_presence: false,
         }
     }
 }
@@ -120,6 +127,7 @@ impl VersionedRecord for SavedAccount {
             known: self.legacy_state.clone(),
             sessions: sessions.collect(),
             unannounced: resources.map(str::to_owned).collect(),
+            repeats_presence: self.repeats_presence,
         };
         prost::Message::encode_to_vec(&message)
     }
@@ -148,6 +156,7 @@ impl VersionedRecord for SavedAccount {
             sessions: sessions.collect::<Result<_, RecordDecodeError>>()?,
             account,
             legacy_state: message.known,
+            repeats_presence: message.repeats_presence,
         })
     }
 }
@@ -173,6 +182,7 @@ mod tests {
             legacy_state: Bytes::from_static(b"known"),
             sessions: vec![(key, Bytes::from_static(b"session"))],
             unannounced: Vec::new(),
+            repeats_presence: false,
         }
     }
 

@@ -331,6 +331,7 @@ impl SessionsToSave {
     /// unavailable presence for those that are not saved.
     pub async fn finish(
         self,
+        router: &AccountRouter,
         within: Duration,
         bound: Vec<Jid>,
         mut is_late: bool,
@@ -349,12 +350,17 @@ impl SessionsToSave {
         let written = mem::take(&mut *self.saved.state.serialized.lock());
         let count = written.len();
         let bound = if is_late { bound } else { Vec::new() };
-        (encode(written, bound), count)
+        let repeats_presence = router.shards.has_outlived_peer.load(Ordering::Relaxed);
+        (encode(written, bound, repeats_presence), count)
     }
 }
 
 /// Encodes the file of saved sessions. The next start sends unavailable presence for the rest of the `bound` sessions.
-pub(crate) fn encode(written: Vec<(SessionKey, Bytes)>, bound: Vec<Jid>) -> Vec<u8> {
+pub(crate) fn encode(
+    written: Vec<(SessionKey, Bytes)>,
+    bound: Vec<Jid>,
+    repeats_presence: bool,
+) -> Vec<u8> {
     let mut unannounced: BTreeSet<_> = bound.into_iter().collect();
     let mut accounts = BTreeMap::new();
     for session in written {
@@ -373,7 +379,8 @@ pub(crate) fn encode(written: Vec<(SessionKey, Bytes)>, bound: Vec<Jid>) -> Vec<
             .push(jid);
     }
     let mut contents = Vec::new();
-    for saved_account in accounts.into_values() {
+    for mut saved_account in accounts.into_values() {
+        saved_account.repeats_presence = repeats_presence;
         let record = saved_account.to_record();
         contents.extend_from_slice(&(record.len() as u64).to_be_bytes());
         contents.extend_from_slice(&record);

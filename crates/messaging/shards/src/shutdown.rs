@@ -87,11 +87,16 @@ impl Shutdown<'_> {
         self.finish_work(have_moved, &mut outcome).await;
         if let Some(to_save) = to_save {
             self.wait.begin("the sessions to be saved");
-            let saved = to_save.finish(self.step_timeout(), bound, outcome.late_step.is_some());
+            let saved = to_save.finish(
+                self.router,
+                self.step_timeout(),
+                bound,
+                outcome.late_step.is_some(),
+            );
             (outcome.saved, outcome.saved_sessions) = saved.await;
         } else if (self.router.shards.nodes.as_ref()).is_some_and(|it| !it.is_any_serving()) {
             // The other nodes have stopped meanwhile, and may have saved sessions before these had ended.
-            outcome.saved = saving::encode(Vec::new(), bound);
+            outcome.saved = saving::encode(Vec::new(), bound, false);
         }
         outcome
     }

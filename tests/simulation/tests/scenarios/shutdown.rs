@@ -268,3 +268,23 @@ fn a_saved_session_has_lost_its_resource() {
         sim.resume_on(romeo, 1);
     });
 }
+
+/// Regression: a node that waited for the store outlived the others, and announced their saved sessions as gone.
+#[test]
+fn one_node_saves_its_sessions_long_after_the_others() {
+    let setup = SimulationSetup {
+        has_contacts: true,
+        ..CHAT
+    };
+    run_scenario(setup, async |sim| {
+        sim.log_in("romeo/one", 0).await;
+        let juliet = sim.log_in("juliet/one", 1).await;
+        sim.run_for(2000).await;
+        sim.take_store_away(Duration::from_secs(7));
+        sim.send_to(juliet, &sim.jid(juliet), false);
+        sim.run_for(20).await;
+        sim.restart_all();
+        sim.until_nodes_serve().await;
+        sim.reconnect();
+    });
+}

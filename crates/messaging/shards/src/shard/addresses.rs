@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::hash::BuildHasher;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use actix::dev::ToEnvelope;
@@ -35,6 +36,8 @@ pub(crate) struct AccountWorkerAddresses {
     /// Write-locked during startup, until the sessions that were saved at shutdown are restored. A
     /// lookup of a JID's session checks this lock, because that session may not be restored yet.
     pub(crate) restoring: Arc<RwLock<()>>,
+    /// Whether this node has announced the end of another's sessions while all nodes stop. That node may have saved them.
+    pub(crate) has_outlived_peer: AtomicBool,
     /// Counts the sessions that have moved to this node, but are not yet registered with the nodes
     /// that own their accounts.
     pub(crate) registering: InFlightCounter,

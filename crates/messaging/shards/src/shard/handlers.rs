@@ -391,12 +391,12 @@ impl Handler<RestoreSession> for AccountWorkerActor {
 
     fn handle(&mut self, wake: RestoreSession, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
-            let RestoreSession {
-                session,
-                serialized: written,
-                legacy_state: known,
-            } = wake;
-            shard.protocol().restore_saved(session, &written, known);
+            let (account, id) = (wake.session.jid.bare(), wake.session.id);
+            let mut router = shard.protocol();
+            router.restore_saved(wake.session, &wake.serialized, wake.legacy_state);
+            if wake.repeats_presence {
+                router.input(&account, AccountInput::RepeatPresence(id), None);
+            }
         });
     }
 }

@@ -157,6 +157,7 @@ pub(crate) struct RestoreSession {
     pub(crate) serialized: Bytes,
     /// The session's state, if an earlier version saved it in the account's legacy record.
     pub(crate) legacy_state: Option<SessionRegistration>,
+    pub(crate) repeats_presence: bool,
 }
 
 /// An account has moved from this node to another.

@@ -11,8 +11,17 @@ use crate::shard::WorkerLocalAccounts;
 /// Maximum sessions of one shard whose presence is repeated.
 const MAX_SESSIONS: usize = 100_000;
 
-/// The full JIDs that have sent presence, each with its unavailable presence and the recipients, if that was the last.
-pub(super) type EarlyPresence = BTreeMap<Jid, Option<(Stanza, Vec<Jid>)>>;
+/// The full JIDs that have sent presence.
+pub(super) type EarlyPresence = BTreeMap<Jid, SentPresence>;
+
+/// The part of a session's presence that can be repeated without its account.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct SentPresence {
+    /// Its unavailable presence and the recipients, if that was the last.
+    departure: Option<(Stanza, Vec<Jid>)>,
+    /// The contacts that it has probed.
+    probed: Vec<Jid>,
+}
 
 impl WorkerLocalAccounts {
     /// Remembers the sender of a presence broadcast or of probes, if other nodes may still restore sessions.
@@ -36,10 +45,11 @@ impl WorkerLocalAccounts {
             _ => return,
         };
         let Some(from) = from else { return };
-        match (
-            remote.early_presence.entry(from.clone()).or_default(),
-            departure,
-        ) {
+        let sent = remote.early_presence.entry(from.clone()).or_default();
+        if let AccountEffect::Probe { to, .. } = effect {
+            sent.probed.clone_from(to);
+        }
+        match (&mut sent.departure, departure) {
             // Subscribers and the recipients of directed presence are told separately.
             (Some((_, to)), Some((_, more))) => {
                 to.extend(more);
@@ -59,7 +69,8 @@ impl WorkerLocalAccounts {
             return;
         }
         let nodes = remote.nodes.clone();
-        for (jid, departure) in std::mem::take(&mut remote.early_presence) {
+        for (jid, SentPresence { departure, probed }) in std::mem::take(&mut remote.early_presence)
+        {
             let account = jid.bare();
             let slot = self.slots.of(&account);
             let session = slot.and_then(|slot| slot.home.account.session_at(&jid));
@@ -71,6 +82,11 @@ impl WorkerLocalAccounts {
                         .iter()
                         .any(|(key, _)| key.jid == jid)
             };
+            if departure.is_none() && !probed.is_empty() && is_elsewhere() {
+                let (from, to) = (jid.clone(), probed);
+                self.dispatcher
+                    .send(AccountEffect::Probe { from, to }, None);
+            }
             if let Some((stanza, to)) = departure.filter(|_| !is_elsewhere()) {
                 self.dispatcher
                     .send(AccountEffect::FanOut { stanza, to }, None);
