@@ -5,8 +5,8 @@ use rookery_stanza::BareJid;
 use rookery_storage::access::{AccountAccess, AccountBan, BAN, KIND};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
-    AccountDataStore, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome, StoreError,
-    WriteFencingToken,
+    AccountDataStore, AccountRecord, AccountRecordUpdate, AccountRecordWrite, RecordUpdateOutcome,
+    StoreError, WriteFencingToken,
 };
 
 use crate::host_records::{HostMessageKind, put, removal};
@@ -66,9 +66,13 @@ impl AccountStatus {
         account: &BareJid,
         now: u64,
     ) -> Result<Self, StoreError> {
-        let records = store.read_data(account, KIND, None).await?;
+        Self::from_records(&store.read_data(account, KIND, None).await?, now)
+    }
+
+    /// Decodes the status at the time `now`.
+    pub(crate) fn from_records(records: &[AccountRecord], now: u64) -> Result<Self, StoreError> {
         let mut status = Self {
-            access: AccountAccess::from_records(&records)?,
+            access: AccountAccess::from_records(records)?,
             ..Self::default()
         };
         for record in records {

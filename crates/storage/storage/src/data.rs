@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use rookery_stanza::BareJid;
 
-use crate::WriteFencingToken;
 use crate::error::StoreError;
 use crate::roster::Roster;
+use crate::{AccountStore, ScramCredentials, WriteFencingToken};
 
 /// Number of domains that are searched at a time.
 const CONCURRENT_DOMAINS: usize = 16;
@@ -96,7 +96,7 @@ pub struct StoredAccountState {
 
 /// Reads, updates and searches the records that features store for accounts.
 #[async_trait]
-pub trait AccountRecordStore: Send + Sync {
+pub trait AccountRecordStore: AccountStore {
     /// Loads a consistent snapshot of the roster and the records of these kinds. `None` if the account does not
     /// exist.
     async fn load_account(
@@ -112,6 +112,16 @@ pub trait AccountRecordStore: Send + Sync {
         kind: &'static str,
         name: Option<&str>,
     ) -> Result<Vec<AccountRecord>, StoreError>;
+
+    /// Reads the records of a kind and the credentials, for a login. The credentials are never older than the records.
+    async fn read_data_and_credentials(
+        &self,
+        account: &BareJid,
+        kind: &'static str,
+    ) -> Result<(Vec<AccountRecord>, Option<ScramCredentials>), StoreError> {
+        let records = self.read_data(account, kind, None).await?;
+        Ok((records, self.credentials(account).await?))
+    }
 
     /// Applies an update to an account's records. The update is rejected if the fencing token `fence` shows that a
     /// newer actor has taken over the account. A single-node store ignores `fence`.

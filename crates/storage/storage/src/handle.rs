@@ -96,6 +96,9 @@ impl StoreAndMessageLog {
         fence: WriteFencingToken,
         kinds: &[&'static str],
     ) -> Result<OpenForWritingResult, StoreError> {
+        if let Some(open) = self.log.open_with_state(entity, fence, kinds) {
+            return open.await;
+        }
         // Opening a message log creates it, so check first that the address exists. Otherwise a stanza to any made-up
         // address would leave a message log behind.
         if fence != WriteFencingToken::NONE && !self.store.account_exists(entity).await? {
@@ -110,6 +113,9 @@ impl StoreAndMessageLog {
         fence: WriteFencingToken,
         kinds: &[&'static str],
     ) -> Result<OpenForWritingResult, StoreError> {
+        if let Some(open) = self.log.open_with_state(entity, fence, kinds) {
+            return open.await;
+        }
         // Read the message log before knowing whether the account exists, so that existing and
         // missing accounts cause the same store calls.
         let tail = match fence.epoch() {

@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, IpRateLimiter, ReloadableSettings, TaskScope};
-use rookery_storage::{AccountDataStore, ScramHash, StoreBurstKind, StoreBurstLimit, StoreError};
+use rookery_storage::{
+    AccountDataStore, ScramCredentials, ScramHash, StoreBurstKind, StoreBurstLimit,
+};
 use rookery_stream::SaslCondition;
 use rookery_telemetry::{MetricLabel as _, MetricRegistry};
 use zeroize::Zeroizing;
@@ -315,14 +317,11 @@ impl Authenticator {
     ) -> Result<SaslStepOutcome, LoginFailure> {
         let account = wanted.claim.account();
         login.set_claimed(ClaimedAccount::named(account));
-        // In this order, old keys never come with a new credential version.
-        let read = async {
-            let status = self.read_status(account).await?;
-            Ok((self.look_up(login.host(), &wanted).await?, status))
-        };
+        let read = self.read_status_and_keys(account);
         let read = self.inner.lookups.run(read).await.flatten();
-        let ((found, known), status) =
+        let (status, credentials) =
             read.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
+        let (found, known) = self.select_keys(login.host(), &wanted, credentials);
         login.set_claimed(ClaimedAccount {
             status,
             is_looked_up: true,
@@ -340,19 +339,16 @@ impl Authenticator {
         }
     }
 
-    /// Loads an account's SCRAM keys, or returns fake (decoy) keys if it has none. The fake keys are always computed,
+    /// Picks an account's SCRAM keys, or returns fake (decoy) keys if it has none. The fake keys are always computed,
     /// so that timing does not reveal whether the account exists.
-    async fn look_up(
+    fn select_keys(
         &self,
         host: &str,
         wanted: &ScramKeyRequest,
-    ) -> Result<(ScramKeyLookupResult, StoredScramKeyInfo), StoreError> {
+        credentials: Option<ScramCredentials>,
+    ) -> (ScramKeyLookupResult, StoredScramKeyInfo) {
         let usual = wanted.hash.unwrap_or(PLAIN_HASHES[0]);
         let decoy = self.inner.decoys.keys(usual, host, &wanted.claim);
-        let credentials = match wanted.claim.account() {
-            Some(account) => self.inner.store.credentials(account).await?,
-            None => None,
-        };
         // An imported account may lack keys for this hash. The login then fails as it would for an unknown account.
         let there = |hash: &ScramHash| {
             let keys = credentials.as_ref()?.keys(*hash);
@@ -370,14 +366,14 @@ impl Authenticator {
             outdated: upgrade::outdated(&credentials, self.inner.iterations),
             salt: Some(credentials.salt().to_vec()),
         });
-        Ok((
+        (
             ScramKeyLookupResult {
                 keys,
                 hash,
                 account_exists: known,
             },
             of_account.unwrap_or_default(),
-        ))
+        )
     }
 
     /// Converts the outcome of a SASL step into the reply for the client. Failures are counted in the metrics.

@@ -1,7 +1,7 @@
 //! Enforces bans at login, and records successful and failed logins.
 
 use rookery_stanza::{BareJid, date};
-use rookery_storage::StoreError;
+use rookery_storage::{ScramCredentials, StoreError, access};
 use rookery_stream::SaslCondition;
 
 use super::{Authenticator, LoginFailure};
@@ -44,6 +44,22 @@ impl Authenticator {
             Some(account) => AccountStatus::read(&*self.inner.store, account, now).await,
             None => Ok(AccountStatus::default()),
         }
+    }
+
+    /// Reads the status and the keys of the account that a client claims. Old keys never come with a new credential
+    /// version.
+    pub(super) async fn read_status_and_keys(
+        &self,
+        account: Option<&BareJid>,
+    ) -> Result<(AccountStatus, Option<ScramCredentials>), StoreError> {
+        let Some(account) = account else {
+            return Ok((AccountStatus::default(), None));
+        };
+        let (store, now) = (&self.inner.store, self.inner.clock.unix_millis());
+        let (records, keys) = store
+            .read_data_and_credentials(account, access::KIND)
+            .await?;
+        Ok((AccountStatus::from_records(&records, now)?, keys))
     }
 
     /// Stores the time of a successful login in the background.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use rookery_stanza::BareJid;
 use rookery_telemetry::MetricLabel;
 
@@ -15,6 +16,7 @@ use crate::message_log::{
     RetentionOutcome, StoredMessageId, StoredMessageSet, WordFilter,
 };
 use crate::metrics::StoreOperationLabel;
+use crate::{OpenForWritingResult, WriteFencingToken};
 
 #[async_trait]
 impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
@@ -24,6 +26,18 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
             self.inner.open(account, epoch),
         )
         .await
+    }
+
+    fn open_with_state<'a>(
+        &'a self,
+        entity: &'a BareJid,
+        fence: WriteFencingToken,
+        kinds: &'a [&'static str],
+    ) -> Option<BoxFuture<'a, Result<OpenForWritingResult>>> {
+        let open = self.inner.open_with_state(entity, fence, kinds)?;
+        Some(Box::pin(
+            self.measure(StoreOperationLabel::LoadAccount, open),
+        ))
     }
 
     async fn tail(&self, account: &BareJid) -> Result<LastIdAndUndeliveredCount> {

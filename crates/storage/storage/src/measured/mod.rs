@@ -219,6 +219,15 @@ impl<S: AccountRecordStore + ?Sized, B: MetricLabel> AccountRecordStore for Mete
         .await
     }
 
+    async fn read_data_and_credentials(
+        &self,
+        account: &BareJid,
+        kind: &'static str,
+    ) -> Result<(Vec<AccountRecord>, Option<ScramCredentials>)> {
+        let read = self.inner.read_data_and_credentials(account, kind);
+        self.measure(StoreOperationLabel::Credentials, read).await
+    }
+
     async fn update_data(
         &self,
         update: AccountRecordUpdate,

@@ -34,9 +34,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use rookery_stanza::BareJid;
 
 use crate::error::StoreError;
+use crate::{OpenForWritingResult, WriteFencingToken};
 
 /// How long a message's deduplication id is remembered after the append, in milliseconds.
 pub const DEDUP_WINDOW_MS: u64 = 60 * 60 * 1000;
@@ -93,6 +95,17 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         account: &BareJid,
         epoch: u64,
     ) -> Result<MessageLogOpenOutcome, StoreError>;
+
+    /// Does all of [`StoreAndMessageLog::open`](crate::StoreAndMessageLog::open) in one request; `None` if the backend
+    /// cannot.
+    fn open_with_state<'a>(
+        &'a self,
+        _entity: &'a BareJid,
+        _fence: WriteFencingToken,
+        _kinds: &'a [&'static str],
+    ) -> Option<BoxFuture<'a, Result<OpenForWritingResult, StoreError>>> {
+        None
+    }
 
     /// Reads the last message id and the number of undelivered messages of an account. Called at every login, so it
     /// writes nothing and must be cheap for an account without a message log.
