@@ -18,18 +18,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from nodes import COPY_ACCOUNT
 from postgres import running
 from servers import ArchivingRookery, free_ports, listens
 from stores import Postgres
 
 IMPORT_BATCH = 512
-#: Copies the first account, because importing a million into PostgreSQL takes several minutes.
-COPY_ACCOUNT = """
-INSERT INTO rookery.entities (host, localpart, credentials)
-SELECT host, 'u' || number, credentials FROM rookery.entities, generate_series(1, {last}) AS number
-WHERE localpart = 'u0' ON CONFLICT DO NOTHING;
-ANALYZE rookery.entities
-"""
 #: Imported SCRAM keys, which need no hashing.
 KEYS = "SCRAM-SHA-1$4096:c2FsdA==${0}:{0}".format(base64.b64encode(bytes(20)).decode())
 
@@ -100,7 +94,9 @@ def many_accounts(server: AdministeredRookery, count: int) -> None:
     with running(server), ThreadPoolExecutor(2) as pool:
         if url := server.store.get("store.postgres.url"):
             import_batch(0)
-            subprocess.run(["psql", "-Xq", url, "--command", COPY_ACCOUNT.format(last=count - 1)], check=True)
+            # Importing a million accounts into PostgreSQL would take several minutes.
+            copy = COPY_ACCOUNT.format(prefix="u", last=count - 1)
+            subprocess.run(["psql", "-Xq", url, "--command", copy], check=True)
         else:
             list(pool.map(import_batch, range(0, count, IMPORT_BATCH)))
         numbers = random.Random(1).choices(range(1, 1000), k=200)

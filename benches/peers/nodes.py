@@ -5,10 +5,29 @@ import subprocess
 import time
 from pathlib import Path
 
+from accounts import HOST, Group
 from servers import Rookery, free_ports, listens, until
 from stores import Postgres, ReplicatedRedis
 
 NODES = 3
+COPY_ACCOUNT = """
+INSERT INTO rookery.entities (host, localpart, credentials)
+SELECT host, '{prefix}' || number, credentials FROM rookery.entities, generate_series(1, {last}) AS number
+WHERE localpart = '{prefix}0' ON CONFLICT DO NOTHING;
+ANALYZE rookery.entities
+"""
+INSERT_ROSTER_ITEMS = """
+INSERT INTO rookery.roster_items (entity, contact, item)
+SELECT id, contact, decode(item, 'hex') FROM (VALUES {items}) AS _ (localpart, contact, item)
+JOIN rookery.entities USING (localpart);
+ANALYZE rookery.roster_items
+"""
+
+
+def roster_record(contact: str) -> bytes:
+    """A listed contact with a mutual subscription: `RosterItemProto` in a `RecordEnvelope` of version 1."""
+    body = b"\x0a%c%s\x20\x03\x40\x01" % (len(contact), contact.encode())
+    return b"\x08\x01\x12%c%s" % (len(body), body)
 
 
 class Cluster(Rookery):
@@ -122,6 +141,7 @@ class ClusterOnPostgres(ArchivingCluster):
     def __init__(self, directory: Path, postgres: Postgres):
         super().__init__(directory, [])
         postgres.sql("postgres", f"CREATE DATABASE {directory.name}")
+        self.postgres = postgres
         self.url = postgres.url(directory.name)
 
     def store_keys(self) -> dict[str, str]:
@@ -129,3 +149,16 @@ class ClusterOnPostgres(ArchivingCluster):
 
     def start_store(self) -> None:
         """The caller runs PostgreSQL."""
+
+    def import_accounts(self, groups: list[Group]) -> None:
+        """Copies the first account of each group in SQL, which is much faster than an import."""
+        super().import_accounts([Group(group.prefix, 1, 0) for group in groups])
+        for group in groups:
+            self.postgres.sql(self.directory.name, COPY_ACCOUNT.format(prefix=group.prefix, last=group.count - 1))
+
+    def add_rosters(self) -> None:
+        """Inserts the items in SQL, which saves four commits for each. No node may have loaded the accounts yet."""
+        pairs = [(f"{group.prefix}{number}", f"{group.prefix}{other}@{HOST}")
+                 for group in self.groups for number in range(group.count) for other in group.neighbours(number)]
+        if items := ",".join(f"('{user}', '{contact}', '{roster_record(contact).hex()}')" for user, contact in pairs):
+            self.postgres.sql(self.directory.name, INSERT_ROSTER_ITEMS.format(items=items))
