@@ -79,9 +79,10 @@ audit: ## look the dependencies up in the advisory database
 	.ci/setup audit
 	.ci/advisories
 
-bench: ## the same load on the server, its peers and a relay, and one table: 15 minutes
-	.ci/setup bench
-	benches/peers/run.py
+bench: ## compare one node and a cluster with other servers, in 25 minutes; PREVIOUS_ROOKERY adds an earlier binary
+	.ci/setup bench redis
+	status=0; for each in run everyday; do \
+		benches/peers/$$each.py $(if $(PREVIOUS_ROOKERY),--previous "$(PREVIOUS_ROOKERY)") || status=1; done; exit $$status
 
 bench-latency: ## run the tests that have latency limits on a release build, one at a time, and enforce those limits
 	binary=$$(.ci/build release) && ROOKERY=$$binary BENCH_LATENCY=1 cargo test --workspace --test faults --test hostile --test soak -- \
