@@ -41,8 +41,8 @@ pub(crate) struct StreamManagementDriver {
     settling: SpawnHandle,
     /// The timer for stream management's next deadline, if there is one.
     timer: Option<(Instant, SpawnHandle)>,
-    /// Whether the timer for a delayed reply to `<r/>` is running.
-    is_ack_timer_running: bool,
+    /// The timer for a delayed reply to `<r/>`.
+    ack_timer: Option<SpawnHandle>,
     /// Set while the session has no connection and waits for the client to resume.
     pub(crate) detached: Option<DetachedSessionState>,
     /// Set while the session moves to another node.
@@ -87,9 +87,8 @@ impl SessionActor {
             }
             (SmClientElement::AckRequest, Some(managed)) => {
                 let reply = managed.core.on_ack_request();
-                if reply.is_none() && !managed.is_ack_timer_running {
-                    managed.is_ack_timer_running = true;
-                    ctx.run_later(ACK_DELAY, Self::send_overdue_ack);
+                if reply.is_none() && managed.ack_timer.is_none() {
+                    managed.ack_timer = Some(ctx.run_later(ACK_DELAY, Self::send_overdue_ack));
                 }
                 reply
                     .into_iter()
@@ -119,7 +118,7 @@ impl SessionActor {
         let Some(managed) = &mut self.managed else {
             return;
         };
-        managed.is_ack_timer_running = false;
+        managed.ack_timer = None;
         if matches!(self.attachment, SessionConnectionState::Connected(_))
             && let Some(reply) = managed.core.overdue()
         {
@@ -197,7 +196,7 @@ impl SessionActor {
             settlements,
             settling: ctx.add_stream(settled),
             timer: None,
-            is_ack_timer_running: false,
+            ack_timer: None,
             detached: None,
             transfer: None,
             takeover: None,
@@ -390,6 +389,10 @@ impl StreamHandler<HandledSequenceRanges> for SessionActor {
         let mut reply = None;
         for number in numbers.into_iter().flatten() {
             reply = managed.core.settled(number).or(reply);
+        }
+        // The reply answers every `<r/>` so far, so the timer would wake the thread for nothing.
+        if let Some(timer) = managed.ack_timer.take_if(|_| reply.is_some()) {
+            ctx.cancel_future(timer);
         }
         let takeover = managed.takeover.take();
         if let Some(reply) = reply {
