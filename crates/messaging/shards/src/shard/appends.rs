@@ -12,6 +12,7 @@ use rookery_storage::message_log::{AppendOutcome, NewMessageRow};
 use rookery_telemetry::TraceSpan;
 use tokio::time::timeout;
 
+use super::confirmations::MIN_BATCH_AGE;
 use super::message::{AccountStoreJobResult, StoreJobsFinished};
 use super::slots::AccountSlotIndex;
 use super::store_jobs::StoreJobBatcher;
@@ -78,6 +79,9 @@ impl StoreJobBatcher {
                 .await;
         };
         if self.tasks.spawn_here("account-append", task) {
+            if may_join {
+                self.confirmations.hurry_if_older(MIN_BATCH_AGE);
+            }
             return None;
         }
         let parts = self.appends.last().map(|batch| batch.parts);

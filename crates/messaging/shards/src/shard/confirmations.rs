@@ -1,8 +1,8 @@
 //! Persists clients' delivery confirmations in the message log, in the background. Nothing waits for these writes,
-//! except a read of the unconfirmed messages.
+//! except a read of the unconfirmed messages and a move of the home, which end the batching delay.
 //!
-//! A single node batches confirmations briefly, so that one write covers many messages. In a cluster they are written
-//! at once, because the home may have to move at any moment.
+//! A crash loses the batch. Confirmations are therefore written at once if a session could survive that crash without
+//! knowing of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::message_log::MessageLog;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use super::WorkerLocalAccounts;
 use super::deferred_work::{DeferredShardWork, DeferredShardWorkQueue};
@@ -21,13 +22,22 @@ use super::slot::LoadedAccount;
 use super::store_jobs::StoreJobBatcher;
 
 /// How long clients' delivery confirmations are collected for one write. A crash loses the collected ones, so clients
-/// get those messages again.
-const BATCH_DELAY: Duration = Duration::from_millis(20);
+/// get those messages again in their next session.
+pub(super) const BATCH_DELAY: Duration = Duration::from_millis(250);
+
+/// The age from which a batch shares the write of the next message. Without it, batches would stay small under load.
+pub(super) const MIN_BATCH_AGE: Duration = Duration::from_millis(20);
+
+/// Maximum batched confirmations of one account in a cluster. Far fewer than a session's node remembers for the next
+/// home.
+const MAX_BATCHED_ROWS: usize = 32;
 
 /// Clients' delivery confirmations that wait to be written to the message log together, by account.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryConfirmationBatch {
     accounts: Mutex<BTreeMap<BareJid, UnsavedDeliveryConfirmations>>,
+    /// When the batch began; `None` if it is empty or about to be written.
+    since: Mutex<Option<Instant>>,
     hurry: Notify,
 }
 
@@ -44,9 +54,15 @@ struct UnsavedDeliveryConfirmations {
 // === impl DeliveryConfirmationBatch ===
 
 impl DeliveryConfirmationBatch {
-    /// Writes the collected delivery confirmations without further delay, because a read waits for them.
+    /// Writes the collected delivery confirmations without further delay, because a read or a move waits for them.
     pub(super) fn hurry(&self) {
-        if !self.accounts.lock().is_empty() {
+        self.hurry_if_older(Duration::ZERO);
+    }
+
+    /// Writes the collected delivery confirmations now if the first has waited for `age`.
+    pub(super) fn hurry_if_older(&self, age: Duration) {
+        let since = self.since.lock().take_if(|it| it.elapsed() >= age);
+        if since.is_some() {
             self.hurry.notify_one();
         }
     }
@@ -55,6 +71,7 @@ impl DeliveryConfirmationBatch {
     async fn next(&self) -> BTreeMap<BareJid, UnsavedDeliveryConfirmations> {
         // The timeout and an early flush both end the wait.
         drop(tokio::time::timeout(BATCH_DELAY, self.hurry.notified()).await);
+        *self.since.lock() = None;
         std::mem::take(&mut *self.accounts.lock())
     }
 }
@@ -62,18 +79,21 @@ impl DeliveryConfirmationBatch {
 // === impl StoreJobBatcher ===
 
 impl StoreJobBatcher {
-    /// Persists delivery confirmations: batched on a single node, and immediately in a cluster.
-    pub(super) fn confirm(
+    /// Adds delivery confirmations to the batch.
+    fn confirm(
         &self,
         slot: &mut LoadedAccount,
         rows: Vec<StoredMessageId>,
         todo: &mut DeferredShardWorkQueue,
     ) {
-        if self.is_clustered {
+        let mut accounts = self.confirmations.accounts.lock();
+        let pending = accounts.get_mut(slot.home.account.jid());
+        let count = rows.len() + pending.as_ref().map_or(0, |it| it.rows.len());
+        if self.is_clustered && count > MAX_BATCHED_ROWS {
+            self.confirmations.hurry();
             return self.persist_now(slot, rows, false);
         }
-        let mut accounts = self.confirmations.accounts.lock();
-        if let Some(pending) = accounts.get_mut(slot.home.account.jid()) {
+        if let Some(pending) = pending {
             return pending.rows.extend(rows);
         }
         let is_first = accounts.is_empty();
@@ -83,6 +103,7 @@ impl StoreJobBatcher {
         if !is_first {
             return;
         }
+        *self.confirmations.since.lock() = Some(Instant::now());
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
         let gathered = Arc::clone(&self.confirmations);
         let task = async move {
@@ -103,6 +124,7 @@ impl StoreJobBatcher {
     /// Resumes processing an account's input queue once its pending delivery confirmations are
     /// written to the message log.
     pub(super) fn resume_after_confirmations(&self, slot: &mut LoadedAccount) {
+        self.confirmations.hurry();
         if slot.awaits_confirmations {
             return;
         }
@@ -135,10 +157,35 @@ impl StoreJobBatcher {
 // === impl WorkerLocalAccounts ===
 
 impl WorkerLocalAccounts {
+    /// Persists delivery confirmations that only this node knows of.
     pub(super) fn confirm(&mut self, account: &BareJid, rows: Vec<StoredMessageId>) {
+        let may_survive_crash = |id| {
+            let port = self.sessions.ports.get(&id);
+            port.is_none_or(|it| !it.is_local() || it.is_suspended)
+        };
+        if self.store.is_clustered
+            && let Some(slot) = self.slots.of(account)
+            && let (bound, _) = slot.home.account.session_ids()
+            && (bound.is_empty() || bound.into_iter().any(may_survive_crash))
+        {
+            return self.store.persist_now(slot, rows, false);
+        }
+        self.confirm_later(account, rows);
+    }
+
+    /// Persists delivery confirmations with the next batch.
+    pub(super) fn confirm_later(&mut self, account: &BareJid, rows: Vec<StoredMessageId>) {
         if let Some(slot) = self.slots.of(account) {
             self.store
                 .confirm(slot, rows, &mut self.dispatcher.follow_ups);
+        }
+    }
+
+    /// Ends the batching delay if the account has delivery confirmations to write.
+    pub(super) fn hurry_confirmations(&mut self, account: &BareJid) {
+        let slot = self.slots.of(account);
+        if slot.is_some_and(|it| it.is_persisting_confirmations()) {
+            self.store.confirmations.hurry();
         }
     }
 
@@ -226,6 +273,31 @@ impl DeliveryConfirmationsWritten {
             account,
             rows,
             is_persisted: false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_old_enough_batch_is_hurried_and_only_once() {
+        let batch = DeliveryConfirmationBatch::default();
+        for (age, wait) in [
+            (MIN_BATCH_AGE, Duration::ZERO),
+            (Duration::ZERO, BATCH_DELAY),
+        ] {
+            batch.hurry();
+            *batch.since.lock() = Some(Instant::now());
+            tokio::time::advance(age).await;
+            let start = Instant::now();
+            let append_twice = async {
+                batch.hurry_if_older(MIN_BATCH_AGE);
+                batch.hurry_if_older(MIN_BATCH_AGE);
+            };
+            tokio::join!(batch.next(), append_twice);
+            assert_eq!(start.elapsed(), wait);
         }
     }
 }

@@ -141,6 +141,7 @@ impl WorkerLocalAccounts {
 
     /// Removes a session that has unbound.
     fn forget(&mut self, account: &BareJid, id: SessionId, permit: Option<&FlowControlPermit>) {
+        self.hurry_confirmations(account);
         let known = self.sessions.remove(id).map(|port| {
             if !port.outgoing.is_empty() {
                 self.dispatcher.follow_ups.undelivered(

@@ -260,7 +260,13 @@ impl WorkerLocalAccounts {
         cause: &InputSourceAndPermit,
     ) {
         for effect in step.effects.0.drain(..) {
-            self.perform(account, effect, cause.permit.as_ref());
+            match effect {
+                // The session's node remembers them, and registers them with the next home.
+                AccountEffect::Confirm(rows) if cause.source.node().is_some() => {
+                    self.confirm_later(account, rows);
+                }
+                effect => self.perform(account, effect, cause.permit.as_ref()),
+            }
         }
     }
 

@@ -343,7 +343,10 @@ impl AccountToNodeRouter<'_> {
 
     /// Advances all work that waits for other nodes.
     pub(super) fn advance_remote(&mut self) {
-        if self.local.remote.is_some() {
+        if let Some(remote) = &self.local.remote {
+            if !remote.leaving.is_empty() || !remote.released.is_empty() {
+                self.local.store.confirmations.hurry();
+            }
             self.advance_leaving();
             self.advance_registrations();
             self.release_held_inputs();

@@ -273,7 +273,7 @@ fn a_confirmation_is_persisted_when_the_log_recovers() {
         let row = owed[0].id;
         shards.router.confirmed(&juliet.key, vec![row]).unwrap();
         // Wait for the attempt to write the client's delivery confirmation, which is delayed briefly for batching.
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(super::confirmations::BATCH_DELAY + Duration::from_millis(80)).await;
         shards.router.sessions().await;
         shards.log.inject_failure(None);
         assert_eq!(shards.owed(&account).await, 1);
