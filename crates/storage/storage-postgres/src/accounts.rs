@@ -11,7 +11,7 @@ use rookery_storage::{
 
 use crate::records::{RecordColumns, read_records_with_terms};
 use crate::rosters::{read_roster, with_roster};
-use crate::statement::{Statement, address, bound, column, localpart, optional, value};
+use crate::statement::{Statement, address, bound, column, localpart, value};
 use crate::store::PostgresStore;
 
 #[async_trait]
@@ -187,13 +187,7 @@ impl PostgresStore {
     }
 
     async fn credentials_record(&self, address: &BareJid) -> Result<Option<Vec<u8>>, StoreError> {
-        let read = "SELECT credentials FROM rookery.entities WHERE host = $1 AND localpart = $2";
-        optional(
-            &self
-                .database
-                .run(Statement::lookup(read).with_address(address))
-                .await?,
-        )
+        Ok(self.look_up(address, None, None).await?.credentials)
     }
 
     /// Stores credentials, if the stored record is `expected` or that is `None`.

@@ -23,7 +23,7 @@ impl ClusterBootstrapStore for PostgresStore {
     }
 
     async fn claimed(&self, name: &str) -> Result<Option<String>, StoreError> {
-        let read = Statement::read("SELECT value FROM rookery.claims WHERE name = $1");
+        let read = Statement::lookup("SELECT value FROM rookery.claims WHERE name = $1");
         optional(&self.database.run(read.with(name.to_owned())).await?)
     }
 

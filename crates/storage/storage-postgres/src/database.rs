@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rookery_lifecycle::TaskScope;
 use rookery_storage::StoreError;
 use rookery_storage::metrics::StoreQueueKind;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout_at;
 use tokio_postgres::Row;
 
@@ -59,9 +59,7 @@ impl Database {
         pool: &ConnectionPool,
         work: impl Future<Output = Result<T, Failure>> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let place = timeout_at(pool.deadline(), Arc::clone(&self.places).acquire_owned()).await;
-        let full = |_| StoreError::Rejected("too many statements are in progress".to_owned());
-        let (place, (reply, result)) = (place.map_err(full)?, oneshot::channel());
+        let (place, (reply, result)) = (self.take_place().await?, oneshot::channel());
         let task = async move {
             drop(reply.send(work.await));
             drop(place);
@@ -69,6 +67,14 @@ impl Database {
         let started = self.statements.spawn("postgres-statement", task);
         started.map_err(|error| StoreError::Rejected(error.to_string()))?;
         pool.wait(result).await
+    }
+
+    /// Waits until fewer operations are in progress than the setting `queue` allows.
+    pub(crate) async fn take_place(&self) -> Result<OwnedSemaphorePermit, StoreError> {
+        let place = Arc::clone(&self.places).acquire_owned();
+        let place = timeout_at(self.readers.deadline(), place).await;
+        let full = || StoreError::Rejected("too many statements are in progress".to_owned());
+        place.ok().and_then(Result::ok).ok_or_else(full)
     }
 
     pub(crate) fn config(&self) -> &PostgresConfig {

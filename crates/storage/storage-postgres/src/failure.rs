@@ -31,6 +31,11 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Whether a write that failed in this way may have taken effect.
+    pub(crate) fn may_have_committed(&self) -> bool {
+        matches!(self, Self::ConnectionLost(_) | Self::Unreplicated)
+    }
+
     /// Whether the server or PgBouncer has refused a connection because it has too many.
     pub(crate) fn is_connection_limit(&self) -> bool {
         let text = self.to_string();

@@ -3,11 +3,13 @@
 //! * `config.rs`, `url.rs`, `keywords.rs`: settings and the connection URL. `connection.rs`: one connection.
 //! * `monitor.rs`: finds the primary, checks it (`checks.rs`) and migrates its schema (`schema.rs`).
 //! * `database.rs`: runs a `statement.rs` on a connection of `pool.rs`, which retries by the kind of `failure.rs`.
+//! * `batcher.rs`: sends many of `lookup.rs`, `opening.rs` or the updates of records as one statement.
 //! * `status.rs`: the store's health. `receipts.rs`: detects a database that has lost acknowledged writes.
 //! * `accounts.rs`, `rosters.rs`, `records.rs`, `claims.rs`, `log`: the storage traits.
 //! * `maintenance.rs`: creates, drops and rewrites partitions, and deletes what has expired.
 
 mod accounts;
+mod batcher;
 mod checks;
 mod claims;
 mod config;
@@ -16,9 +18,11 @@ mod database;
 mod failure;
 mod keywords;
 mod log;
+mod lookup;
 mod maintenance;
 mod metrics;
 mod monitor;
+mod opening;
 mod pool;
 mod receipts;
 mod records;

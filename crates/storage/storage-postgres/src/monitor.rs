@@ -251,12 +251,8 @@ impl PrimaryMonitor {
     async fn recheck(&self, connection: &Connection) -> Result<Option<String>, Failure> {
         let state = self.read_state(connection).await?;
         let receipts = self.require_receipts(connection).await;
-        if self
-            .in_time(schema::state(&connection.client))
-            .await?
-            .version
-            < self.needed_version()
-        {
+        let has_schema = schema::has_version(&connection.client, self.needed_version());
+        if !self.in_time(has_schema).await? {
             return Err(Failure::Temporary("its schema is gone".to_owned()));
         }
         receipts?;

@@ -83,6 +83,11 @@ impl ConnectionPool {
         &self.connections.manager().connector.config
     }
 
+    /// Whether the store only reads. Its schema may then be as old as that of release 0.1.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.connections.manager().connector.is_read_only
+    }
+
     pub(crate) fn metrics(&self) -> &PostgresMetrics {
         &self.connections.manager().metrics
     }
@@ -132,28 +137,23 @@ impl ConnectionPool {
         statement: &Statement,
         deadline: Instant,
     ) -> Result<Vec<Row>, Failure> {
-        if statement.is_write() && self.connections.manager().connector.is_read_only {
-            return Err(Failure::Permanent(
-                "the store is open for reading only".to_owned(),
-            ));
-        }
-        let ([mut pause, max_pause], metrics) = (RETRY_PAUSES, self.metrics());
-        let mut is_retry = false;
+        self.retry(statement, false, deadline).await
+    }
+
+    /// Like [`Self::run`]. `is_retry` is whether an earlier attempt may have been committed.
+    pub(crate) async fn retry(
+        &self,
+        statement: &Statement,
+        mut is_retry: bool,
+        deadline: Instant,
+    ) -> Result<Vec<Row>, Failure> {
+        let [mut pause, max_pause] = RETRY_PAUSES;
         loop {
-            let result = self.attempt(statement, is_retry, deadline).await;
-            *self.last_failure.lock() = result.as_ref().err().cloned();
-            let Err(failure) = result else { return result };
-            if matches!(failure, Failure::NoStandby | Failure::Unreplicated) {
-                metrics.remote.degraded.of(Postgres).increment();
-            }
-            match &failure {
-                Failure::NoPartition => return Err(failure),
-                Failure::ConnectionLost(_) | Failure::Unreplicated if statement.is_write() => {
-                    metrics.unknown_commits.increment();
-                    is_retry = true;
-                }
-                _ => {}
-            }
+            let failure = match self.run_once(statement, is_retry, deadline).await {
+                result @ (Ok(_) | Err(Failure::NoPartition)) => return result,
+                Err(failure) => failure,
+            };
+            is_retry |= failure.may_have_committed();
             if matches!(failure, Failure::Permanent(_)) || Instant::now() + pause >= deadline {
                 self.status().log_failure(&failure);
                 return Err(failure);
@@ -161,6 +161,30 @@ impl ConnectionPool {
             sleep(pause).await;
             pause = max_pause.min(2 * pause);
         }
+    }
+
+    /// Like [`Self::retry`], but makes only one attempt.
+    pub(crate) async fn run_once(
+        &self,
+        statement: &Statement,
+        is_retry: bool,
+        deadline: Instant,
+    ) -> Result<Vec<Row>, Failure> {
+        if statement.is_write() && self.is_read_only() {
+            return Err(Failure::Permanent(
+                "the store is open for reading only".to_owned(),
+            ));
+        }
+        let result = self.attempt(statement, is_retry, deadline).await;
+        *self.last_failure.lock() = result.as_ref().err().cloned();
+        result.inspect_err(|failure| {
+            if matches!(failure, Failure::NoStandby | Failure::Unreplicated) {
+                self.metrics().remote.degraded.of(Postgres).increment();
+            }
+            if statement.is_write() && failure.may_have_committed() {
+                self.metrics().unknown_commits.increment();
+            }
+        })
     }
 
     async fn attempt(
@@ -222,7 +246,7 @@ impl ConnectionPool {
     }
 
     /// Adds the last failure to the description of a timeout.
-    fn explain(&self, timeout: &str) -> String {
+    pub(crate) fn explain(&self, timeout: &str) -> String {
         match self.last_failure.lock().as_ref().map(Failure::to_string) {
             Some(last) if last.starts_with(timeout) => last,
             Some(last) => format!("{timeout}; the last error was: {last}"),

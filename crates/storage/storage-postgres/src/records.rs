@@ -7,12 +7,14 @@ use rookery_stanza::BareJid;
 use rookery_storage::backup::RecordBackup;
 use rookery_storage::{
     AccountRecord, AccountRecordStore, AccountRecordUpdate, AccountRecordWrite,
-    RecordUpdateOutcome, SearchTerm, StoreError, StoredAccountState, WriteFencingToken,
+    RecordUpdateOutcome, ScramCredentials, SearchTerm, StoreError, StoredAccountState,
+    StoredEntityKind, WriteFencingToken,
 };
 use tokio_postgres::Row;
 
+use crate::batcher::{BatchRequest, offsets, with_entities};
 use crate::rosters::read_roster;
-use crate::statement::{Statement, address, array, bound, column, value};
+use crate::statement::{Statement, address, array, bound, column};
 use crate::store::PostgresStore;
 
 /// Changes to records, as the six arrays that `rookery.update_records` takes.
@@ -26,6 +28,14 @@ pub(crate) struct RecordColumns {
     terms: Vec<Vec<u8>>,
 }
 
+/// A request to `rookery.update_many_records`.
+pub(crate) struct UpdateRequest {
+    entity: BareJid,
+    epoch: i64,
+    quota: i64,
+    changes: RecordColumns,
+}
+
 #[async_trait]
 impl AccountRecordStore for PostgresStore {
     async fn load_account(
@@ -33,20 +43,8 @@ impl AccountRecordStore for PostgresStore {
         account: &BareJid,
         kinds: &[&'static str],
     ) -> Result<Option<StoredAccountState>, StoreError> {
-        let kinds: Vec<String> = kinds.iter().map(ToString::to_string).collect();
-        let read = Statement::lookup("SELECT * FROM rookery.read_entity($1, $2, $3)");
-        let rows = self
-            .database
-            .run(read.with_address(account).with(kinds))
-            .await?;
-        let state = |row: &Row| {
-            let records = read_records(row)?.into_iter();
-            Ok(StoredAccountState {
-                roster: read_roster(row)?,
-                data: records.map(|(_, record)| record).collect(),
-            })
-        };
-        rows.first().map(state).transpose()
+        let row = self.read_entity(account, kinds).await?;
+        row.as_ref().map(read_state).transpose()
     }
 
     async fn read_data(
@@ -55,18 +53,20 @@ impl AccountRecordStore for PostgresStore {
         kind: &'static str,
         name: Option<&str>,
     ) -> Result<Vec<AccountRecord>, StoreError> {
-        let read = Statement::read(
-            "SELECT name, value FROM rookery.records
-            WHERE entity = (SELECT id FROM rookery.entities WHERE host = $1 AND localpart = $2)
-                AND kind = $3 AND ($4 IS NULL OR sha256(name) = sha256($4))
-            ORDER BY name",
-        )
-        .with_address(account)
-        .with(kind.to_owned())
-        .with(name.map(|name| name.as_bytes().to_vec()));
-        let rows = self.database.run(read).await?;
-        let read = |row| record(kind, column(row, 0)?, column(row, 1)?);
-        rows.iter().map(read).collect()
+        Ok(self.look_up(account, Some(kind), name).await?.records)
+    }
+
+    async fn read_data_and_credentials(
+        &self,
+        account: &BareJid,
+        kind: &'static str,
+    ) -> Result<(Vec<AccountRecord>, Option<ScramCredentials>), StoreError> {
+        let found = self.look_up(account, Some(kind), None).await?;
+        let entity = found
+            .credentials
+            .map(|it| StoredEntityKind::from_record(account, &it));
+        let credentials = entity.transpose()?.and_then(|it| it.credentials().cloned());
+        Ok((found.records, credentials))
     }
 
     async fn update_data(
@@ -74,15 +74,13 @@ impl AccountRecordStore for PostgresStore {
         update: AccountRecordUpdate,
         fence: WriteFencingToken,
     ) -> Result<RecordUpdateOutcome, StoreError> {
-        let statement = Statement::write(
-            "SELECT rookery.update_records($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)
-            FROM rookery.begin_write($1)",
-        )
-        .with_address(&update.account)
-        .with(bound(fence.epoch().unwrap_or_default()))
-        .with(bound(update.limit));
-        let statement = RecordColumns::of_writes(update.writes).add_to(statement);
-        match value(&self.database.run(statement).await?)? {
+        let request = UpdateRequest {
+            entity: update.account,
+            epoch: bound(fence.epoch().unwrap_or_default()),
+            quota: bound(update.limit),
+            changes: RecordColumns::of_writes(update.writes),
+        };
+        match column(&self.updates.run(request).await?, 0)? {
             "done" => Ok(RecordUpdateOutcome::Done),
             "over_quota" => Ok(RecordUpdateOutcome::QuotaExceeded),
             "fenced" => Err(StoreError::Fenced),
@@ -111,6 +109,18 @@ impl AccountRecordStore for PostgresStore {
 }
 
 impl PostgresStore {
+    pub(crate) async fn read_entity(
+        &self,
+        entity: &BareJid,
+        kinds: &[&'static str],
+    ) -> Result<Option<Row>, StoreError> {
+        let read = Statement::lookup("SELECT * FROM rookery.read_entity($1, $2, $3)");
+        let read = read
+            .with_address(entity)
+            .with_each(kinds, ToString::to_string);
+        Ok(self.database.run(read).await?.pop())
+    }
+
     async fn find(
         &self,
         hosts: Vec<String>,
@@ -149,6 +159,40 @@ impl PostgresStore {
             Ok((address(column(row, 3)?, column(row, 2)?)?, record))
         };
         rows.iter().map(found).collect()
+    }
+}
+
+// === impl UpdateRequest ===
+
+impl BatchRequest for UpdateRequest {
+    fn entity(&self) -> &BareJid {
+        &self.entity
+    }
+
+    fn bytes(&self) -> usize {
+        self.changes.values.iter().flatten().map(Vec::len).sum()
+    }
+
+    fn statement(batch: &[&Self]) -> Statement {
+        let statement = Statement::write(
+            "SELECT rookery.update_many_records($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)
+            FROM rookery.begin_write($1)",
+        );
+        let statement = with_entities(statement, batch)
+            .with_each(batch, |it| it.epoch)
+            .with_each(batch, |it| it.quota)
+            .with(offsets(batch.iter().map(|it| it.changes.kinds.len())))
+            .with(offsets(batch.iter().map(|it| it.changes.terms.len())));
+        let mut all = RecordColumns::default();
+        for Self { changes, .. } in batch {
+            all.kinds.extend_from_slice(&changes.kinds);
+            all.names.extend_from_slice(&changes.names);
+            all.values.extend_from_slice(&changes.values);
+            all.term_changes.extend_from_slice(&changes.term_changes);
+            all.term_fields.extend_from_slice(&changes.term_fields);
+            all.terms.extend_from_slice(&changes.terms);
+        }
+        all.add_to(statement)
     }
 }
 
@@ -214,6 +258,15 @@ impl RecordColumns {
     }
 }
 
+/// Reads the roster and the records from a result of `rookery.read_entity`.
+pub(crate) fn read_state(row: &Row) -> Result<StoredAccountState, StoreError> {
+    let records = read_records(row)?.into_iter();
+    Ok(StoredAccountState {
+        roster: read_roster(row)?,
+        data: records.map(|(_, record)| record).collect(),
+    })
+}
+
 /// Reads the records, with their ids, from a result of `rookery.read_entity`. Sorts them by kind and name.
 fn read_records(row: &Row) -> Result<Vec<(i64, AccountRecord)>, StoreError> {
     let keys = array(row, 7)?.into_iter().zip(array(row, 8)?);
@@ -242,7 +295,11 @@ pub(crate) fn read_records_with_terms(row: &Row) -> Result<Vec<RecordBackup>, St
     Ok(read_records(row)?.into_iter().map(backup).collect())
 }
 
-fn record(kind: &str, name: Vec<u8>, value: Vec<u8>) -> Result<AccountRecord, StoreError> {
+pub(crate) fn record(
+    kind: &str,
+    name: Vec<u8>,
+    value: Vec<u8>,
+) -> Result<AccountRecord, StoreError> {
     let (kind, name) = (kind.to_owned(), text(name)?);
     Ok(AccountRecord { kind, name, value })
 }

@@ -8,7 +8,7 @@ use crate::failure::Failure;
 ///
 /// A node refuses to start if `rookery.schema_versions` has a version that it does not know. So a migration after which
 /// older nodes still work records its version in `rookery.schema_revisions` instead.
-const MIGRATIONS: [&str; 9] = [
+const MIGRATIONS: [&str; 10] = [
     include_str!("../migrations/0001_writes.sql"),
     include_str!("../migrations/0002_message_logs.sql"),
     include_str!("../migrations/0003_message_reads.sql"),
@@ -18,6 +18,7 @@ const MIGRATIONS: [&str; 9] = [
     include_str!("../migrations/0007_plans.sql"),
     include_str!("../migrations/0008_retention_marks.sql"),
     include_str!("../migrations/0009_disk_space.sql"),
+    include_str!("../migrations/0010_batches.sql"),
 ];
 
 /// The schema version that this server needs.
@@ -56,6 +57,19 @@ pub(crate) async fn state(client: &Client) -> Result<SchemaState, Failure> {
     let required = last_version(client, "schema_versions").await?;
     let version = required.max(last_version(client, "schema_revisions").await?);
     Ok(SchemaState { version, required })
+}
+
+/// Whether the schema has at least this version. For the current one, that takes one cheap query.
+pub(crate) async fn has_version(client: &Client, version: usize) -> Result<bool, Failure> {
+    let last = "SELECT max(version) FROM rookery.schema_revisions";
+    if version == SCHEMA_VERSION
+        && number(client, last)
+            .await
+            .is_ok_and(|it| it >= Some(version))
+    {
+        return Ok(true);
+    }
+    Ok(state(client).await?.version >= version)
 }
 
 async fn last_version(client: &Client, table: &str) -> Result<usize, Failure> {

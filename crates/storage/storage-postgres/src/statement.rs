@@ -118,6 +118,14 @@ impl Statement {
         self
     }
 
+    /// Adds an array parameter with one element for each item.
+    pub(crate) fn with_each<I, T>(self, items: &[I], element: impl Fn(&I) -> T) -> Self
+    where
+        Vec<T>: Parameter,
+    {
+        self.with(items.iter().map(element).collect::<Vec<_>>())
+    }
+
     /// Adds two parameters: the host and the localpart.
     pub(crate) fn with_address(self, address: &BareJid) -> Self {
         self.with(address.domain().to_owned())

@@ -4,20 +4,25 @@ use std::sync::Arc;
 
 use rookery_lifecycle::{DomainSet, TaskScope, TaskSpawnError};
 use rookery_storage::StoreError;
+use rookery_storage::metrics::StoreQueueKind;
 use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::sync::Semaphore;
 
+use crate::batcher::Batcher;
 use crate::config::{PostgresConfig, PostgresConfigError};
 use crate::connection::Connector;
 use crate::database::Database;
 use crate::log::{Appender, SearchableDomains};
+use crate::lookup::LookupRequest;
 use crate::maintenance;
 use crate::metrics::PostgresMetrics;
 use crate::monitor::PrimaryMonitor;
+use crate::opening::OpenRequest;
 use crate::pool::{ConnectionManager, ConnectionPool};
 use crate::receipts::Receipts;
+use crate::records::UpdateRequest;
 use crate::statement::{Statement, value};
 use crate::status::PrimaryStatus;
 
@@ -34,6 +39,10 @@ const SPARE_TASKS: usize = 64;
 #[derive(Debug)]
 pub struct PostgresStore {
     pub(crate) database: Database,
+    pub(crate) lookups: Arc<Batcher<LookupRequest>>,
+    pub(crate) unfenced_opens: Arc<Batcher<OpenRequest>>,
+    pub(crate) fenced_opens: Arc<Batcher<OpenRequest>>,
+    pub(crate) updates: Arc<Batcher<UpdateRequest>>,
     pub(crate) appender: Appender,
     pub(crate) searchable: SearchableDomains,
     /// Brings this node's next maintenance poll forward.
@@ -138,15 +147,19 @@ impl PostgresStore {
             monitor.run().await;
         })?;
         drop(first_check.await);
+        let queue = config.queue.get().min(Semaphore::MAX_PERMITS);
+        let database = Database {
+            readers,
+            writers,
+            statements,
+            places: Arc::new(Semaphore::new(queue)),
+        };
         Ok(Arc::new(Self {
-            database: Database {
-                readers,
-                writers,
-                statements,
-                places: Arc::new(Semaphore::new(
-                    config.queue.get().min(Semaphore::MAX_PERMITS),
-                )),
-            },
+            lookups: Batcher::new(&database, StoreQueueKind::Readers),
+            unfenced_opens: Batcher::new(&database, StoreQueueKind::Readers),
+            fenced_opens: Batcher::new(&database, StoreQueueKind::Writer),
+            updates: Batcher::new(&database, StoreQueueKind::Writer),
+            database,
             appender,
             searchable,
             maintenance_due: Arc::default(),

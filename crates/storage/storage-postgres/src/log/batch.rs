@@ -131,17 +131,31 @@ fn statement(
             searchable.words(&row.account, &row.message.payload),
         );
     }
-    let statement = Statement::write(
+    let sql = if rows.len() == 1 && confirmed_keys.is_empty() {
+        "SELECT refused.* FROM rookery.begin_write($1) LEFT JOIN rookery.append_one(
+            $3, $4, $5, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22
+        ) AS refused ON true"
+    } else {
         "SELECT refused.* FROM rookery.begin_write($1) LEFT JOIN rookery.append_unless_locked(
             $3, $4, $5, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $6, $7, $8
-        ) AS refused ON true",
-    )
-    .with(epochs.keys().map(|it| it.domain().to_owned()).collect::<Vec<_>>())
-    .with(epochs.keys().copied().map(localpart).collect::<Vec<_>>())
-    .with(epochs.values().copied().collect::<Vec<_>>())
-    .with(confirmed_logs)
-    .with(confirmed_keys)
-    .with(confirmed_salts)
-    .with(rows.iter().map(|row| number(&row.account)).collect::<Vec<_>>());
+        ) AS refused ON true"
+    };
+    let statement = Statement::write(sql)
+        .with(
+            epochs
+                .keys()
+                .map(|it| it.domain().to_owned())
+                .collect::<Vec<_>>(),
+        )
+        .with(epochs.keys().copied().map(localpart).collect::<Vec<_>>())
+        .with(epochs.values().copied().collect::<Vec<_>>())
+        .with(confirmed_logs)
+        .with(confirmed_keys)
+        .with(confirmed_salts)
+        .with(
+            rows.iter()
+                .map(|row| number(&row.account))
+                .collect::<Vec<_>>(),
+        );
     messages.add_to(statement)
 }

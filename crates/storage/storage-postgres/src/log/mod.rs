@@ -16,3 +16,4 @@ mod writer;
 
 pub(crate) use appender::Appender;
 pub(crate) use columns::SearchableDomains;
+pub(crate) use port::read_tail;

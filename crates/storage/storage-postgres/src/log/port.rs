@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use rookery_stanza::BareJid;
-use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     AppendOutcome, ArchiveFilter, ArchiveIdRange, DueLogsPage, ForeignArchiveId,
     LastIdAndUndeliveredCount, MessageLog, MessageLogOpenOutcome, MessageLogScan,
     MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, RetentionLease,
     RetentionOutcome, StoredMessageId, StoredMessageSet, WordFilter,
 };
+use rookery_storage::{OpenForWritingResult, StoreError, WriteFencingToken};
 use tokio_postgres::Row;
 
 use super::columns::{self, optional_id};
@@ -58,9 +59,21 @@ impl MessageLog for PostgresStore {
         let rows = self.database.run(open).await?;
         let row = only(&rows)?;
         Ok(match unsigned(row, 3)? {
-            stored if stored == epoch => MessageLogOpenOutcome::Home(tail(row)?),
+            stored if stored == epoch => MessageLogOpenOutcome::Home(read_tail(row, 0)?),
             epoch => MessageLogOpenOutcome::Fenced { epoch },
         })
+    }
+
+    fn open_with_state<'a>(
+        &'a self,
+        entity: &'a BareJid,
+        fence: WriteFencingToken,
+        kinds: &'a [&'static str],
+    ) -> Option<BoxFuture<'a, Result<OpenForWritingResult, StoreError>>> {
+        if self.database.readers.is_read_only() {
+            return None;
+        }
+        Some(Box::pin(self.open_entity(entity, fence, kinds)))
     }
 
     async fn tail(&self, account: &BareJid) -> Result<LastIdAndUndeliveredCount, StoreError> {
@@ -69,7 +82,8 @@ impl MessageLog for PostgresStore {
             FROM rookery.logs WHERE host = $1 AND localpart = $2",
         );
         let rows = self.database.run(read.with_address(account)).await?;
-        Ok(rows.first().map(tail).transpose()?.unwrap_or_default())
+        let tail = rows.first().map(|row| read_tail(row, 0));
+        Ok(tail.transpose()?.unwrap_or_default())
     }
 
     async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>, StoreError> {
@@ -313,11 +327,11 @@ impl PostgresStore {
     }
 }
 
-/// Reads the last id and the number of undelivered messages from the first three columns.
-fn tail(row: &Row) -> Result<LastIdAndUndeliveredCount, StoreError> {
+/// Reads the last id and the number of undelivered messages from three columns.
+pub(crate) fn read_tail(row: &Row, first: usize) -> Result<LastIdAndUndeliveredCount, StoreError> {
     Ok(LastIdAndUndeliveredCount {
-        last: optional_id(row, 0)?,
-        owed: unsigned(row, 2)?,
+        last: optional_id(row, first)?,
+        owed: unsigned(row, first + 2)?,
     })
 }
 

@@ -8,7 +8,10 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use rookery_storage::message_log::{AppendOutcome, MessageLog};
-use rookery_storage::{AccountStore, ClusterBootstrapStore, EntityCreateOutcome, StoredEntityKind};
+use rookery_storage::{
+    AccountStore, ClusterBootstrapStore, EntityCreateOutcome, OpenForWritingResult,
+    StoredEntityKind, WriteFencingToken,
+};
 use rookery_storage_postgres::{PostgresConfig, PostgresDurability, PostgresStore};
 use rookery_testkit::Postgres;
 
@@ -50,6 +53,12 @@ async fn without_a_standby_writes_are_refused_and_reads_continue() {
         "{fault}"
     );
     store.claim("name", "value").await.unwrap_err();
+    let missing = romeo();
+    let opened = store.open_with_state(&missing, WriteFencingToken::at(1), &[]);
+    assert!(matches!(
+        opened.unwrap().await,
+        Ok(OpenForWritingResult::Missing)
+    ));
     let mut standby = fixture.server.add_synchronous_standby().unwrap();
     until_healthy(&store).await;
     standby.stop();

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers")]
 
+mod batches;
 mod certificates;
 mod connections;
 mod durability;

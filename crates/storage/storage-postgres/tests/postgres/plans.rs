@@ -118,6 +118,13 @@ async fn use_records(store: &PostgresStore, account: &BareJid) {
     store.update_data(update, fence).await.unwrap();
     store.load_account(account, &[kind]).await.unwrap();
     store.read_data(account, kind, Some("b")).await.unwrap();
+    store.read_data(account, kind, None).await.unwrap();
+    for fence in [fence, WriteFencingToken::NONE] {
+        let kinds = [kind];
+        let open = store.open_with_state(account, fence, &kinds);
+        open.unwrap().await.unwrap();
+    }
+    store.erase(account).await.unwrap();
     assert_eq!(
         store.find_data(HOST, kind, terms, 9).await.unwrap().len(),
         2
@@ -155,6 +162,7 @@ async fn use_logs(store: &PostgresStore, account: &BareJid) {
         row.message.purpose = MessageStoragePurpose::Both(Vec::new());
     }
     let ids: Vec<_> = rows.iter().map(|row| row.id).collect();
+    store.append(rows.drain(..1).collect()).await.unwrap();
     store.append(rows).await.unwrap();
     store
         .confirm(account, ids.iter().copied().take(2).collect())
@@ -297,7 +305,7 @@ fn source_statements(directory: &Path) -> Vec<String> {
 }
 
 /// A server that counts the buffers of each statement.
-fn measuring_server() -> Postgres {
+pub(crate) fn measuring_server() -> Postgres {
     let mut server = Postgres::start().unwrap();
     let settings = "ALTER SYSTEM SET shared_preload_libraries = pg_stat_statements; ALTER SYSTEM SET autovacuum = off";
     server.sql(settings).unwrap();
