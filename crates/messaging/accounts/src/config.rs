@@ -19,8 +19,8 @@ pub struct RouterConfig {
     pub resource_conflict: BindConflictPolicy,
     /// Policy for IQ requests to a full JID from senders who may not see its presence (RFC 6121 §8.5.3.1).
     pub iq_from_strangers: StrangerIqPolicy,
-    /// Whether remote JIDs with emoji in their localpart may send chat messages and subscription requests, and use rooms
-    /// and pubsub. Version 0.1.0 cannot read records with such a JID, so turn this on once you will not roll back.
+    /// Whether remote JIDs with emoji in their localpart may send chat messages and subscription requests, and use rooms.
+    /// Version 0.1.0 cannot read records with such a JID, so turn this on once you will not roll back.
     /// Remote rooms and components with such JIDs always work.
     pub remote_emoji_jids: bool,
     /// Maximum contacts in one roster.

@@ -233,6 +233,7 @@ fn parse_jid_states(
     for one in list.children().filter(|it| it.name() == what) {
         let jid = one.attribute("jid").ok_or(Condition::BadRequest)?;
         let jid = Jid::parse(jid).map_err(|_| Condition::BadRequest)?;
+        require_storable(&jid)?;
         // §8.9.2.4: a JID must not appear twice.
         if people.iter().any(|(other, _)| *other == jid) {
             return Err(Condition::BadRequest.into());
@@ -242,6 +243,14 @@ fn parse_jid_states(
         }
     }
     Ok(people)
+}
+
+/// Refuses a JID with an emoji localpart. One stored record with it makes the whole service unreadable for 0.1.0.
+pub(crate) fn require_storable(jid: &Jid) -> Result<(), StanzaError> {
+    if jid.has_extended_localpart() {
+        return Err(Condition::JidMalformed.into());
+    }
+    Ok(())
 }
 
 fn named<'a>(parent: &'a Element, name: &'static str) -> impl Iterator<Item = &'a Element> {

@@ -254,7 +254,12 @@ impl NodeConfigOption {
             NodeOptionType::Jids => {
                 let values = field.values.iter().filter(|value| !value.is_empty());
                 return values
-                    .map(|value| Some(Jid::parse(value).ok()?.as_str().into()))
+                    .map(|value| {
+                        Jid::parse(value)
+                            .ok()
+                            .filter(|it| !it.has_extended_localpart())
+                    })
+                    .map(|jid| Some(jid?.as_str().into()))
                     .collect();
             }
             NodeOptionType::Many => {

@@ -24,7 +24,7 @@ use crate::error::not_found;
 use crate::event::{self, NotificationRecipients, PubsubNotification};
 use crate::node::PubsubNode;
 use crate::nodes::PubsubNodeMap;
-use crate::request::{ParsedPubsubOwnerRequest, ParsedPubsubRequest};
+use crate::request::{ParsedPubsubOwnerRequest, ParsedPubsubRequest, require_storable};
 use change::PubsubNodeChange;
 use read::PubsubItemQuery;
 
@@ -70,6 +70,12 @@ impl PubsubRequestProcessor<'_> {
         request: ParsedPubsubRequest,
         requester: &PubsubRequester<'_>,
     ) -> Result<PubsubAction, StanzaError> {
+        if let ParsedPubsubRequest::Publish { .. }
+        | ParsedPubsubRequest::Subscribe(..)
+        | ParsedPubsubRequest::Create(..) = request
+        {
+            require_storable(requester.jid)?;
+        }
         match request {
             ParsedPubsubRequest::Items {
                 node,
