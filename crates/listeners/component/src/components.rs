@@ -196,19 +196,17 @@ impl ComponentRegistry {
         owns.unwrap_or_default()
     }
 
-    /// Appends queued stanzas to the connection's buffer. False if the queue is empty or the connection was replaced.
+    /// Lets `write` move queued stanzas to the socket buffer. False if the queue is empty or the connection was replaced.
     pub(crate) fn write(
         &self,
         component: &str,
         connection: ComponentConnectionId,
-        before: u64,
-        buffer: &mut Vec<u8>,
-        piece: usize,
+        write: impl FnOnce(&mut ComponentQueue),
     ) -> bool {
         let wrote = self.with_outbox(component, |link| {
             let writes = link.queue.owner() == Some(connection) && !link.queue.is_empty();
             if writes {
-                link.queue.write(before, buffer, piece);
+                write(&mut link.queue);
             }
             writes
         });

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use rookery_delivery::ServiceStanza;
-use rookery_stanza::StanzaType;
+use rookery_stanza::{Stanza, StanzaType};
 
 /// The maximum number of stanzas and bytes queued for one component.
 #[derive(Clone, Copy, Debug)]
@@ -85,11 +85,17 @@ impl ComponentQueue {
 
     /// Moves queued stanzas into the connection's write buffer, until the buffer holds at least
     /// `piece` bytes. `before` is the buffer's offset in the connection's output stream.
-    pub(crate) fn write(&mut self, before: u64, buffer: &mut Vec<u8>, piece: usize) {
+    pub(crate) fn write(
+        &mut self,
+        before: u64,
+        buffer: &mut Vec<u8>,
+        piece: usize,
+        mut write: impl FnMut(&Stanza, &mut Vec<u8>),
+    ) {
         while buffer.len() < piece
             && let Some(outward) = self.waiting.pop_front()
         {
-            outward.stanza.write(buffer);
+            write(&outward.stanza, buffer);
             let end = before.saturating_add(buffer.len() as u64);
             self.buffered.push_back((end, outward));
         }
@@ -180,7 +186,7 @@ mod tests {
         queue.take_over(ComponentConnectionId(1));
         (0..3).for_each(|id| queue.push(message(id)));
         let mut buffer = Vec::new();
-        queue.write(7, &mut buffer, usize::MAX);
+        queue.write(7, &mut buffer, usize::MAX, Stanza::write);
         let end = 7 + buffer.len() as u64;
         assert_eq!(queue.written(end - 1).len(), 2);
         assert_eq!(ids(&queue.abandon()), [2]);
@@ -211,7 +217,7 @@ mod tests {
             }
             queue.push(outward);
             if id == 0 {
-                queue.write(0, &mut Vec::new(), usize::MAX);
+                queue.write(0, &mut Vec::new(), usize::MAX, Stanza::write);
             }
         }
         assert_eq!(ids(&queue.take_overdue()), [1]);
@@ -228,7 +234,7 @@ mod tests {
         let mut queue = ComponentQueue::new(LIMITS);
         assert_eq!(queue.take_over(ComponentConnectionId(1)), None);
         (0..2).for_each(|id| queue.push(message(id)));
-        queue.write(0, &mut Vec::new(), usize::MAX);
+        queue.write(0, &mut Vec::new(), usize::MAX, Stanza::write);
         queue.push(message(2));
         assert_eq!(
             queue.take_over(ComponentConnectionId(2)),
@@ -252,7 +258,7 @@ mod tests {
                     }
                     1 => {
                         let mut buffer = Vec::new();
-                        queue.write(sent, &mut buffer, amount);
+                        queue.write(sent, &mut buffer, amount, Stanza::write);
                         sent += buffer.len() as u64;
                     }
                     2 => {

@@ -4,6 +4,7 @@
 //! bytes between them and the socket.
 
 mod driver;
+mod fallback;
 mod privileged;
 
 use std::net::SocketAddr;
@@ -23,6 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
+use self::fallback::WrapperMark;
 use self::privileged::PrivilegedGate;
 use crate::listener_context::{ComponentConnectionSlot, ComponentListenerContext};
 use crate::metrics::{ComponentConnectOutcome, ComponentStanzaDirection};
@@ -100,8 +102,8 @@ pub(crate) fn accept(
     place: ComponentConnectionSlot,
     edge: Arc<ComponentListenerContext>,
 ) {
-    let mut random = [0; STREAM_ID_BYTES];
-    if let Err(error) = getrandom::fill(&mut random) {
+    let [mut random, mut secret] = [[0; STREAM_ID_BYTES]; 2];
+    if let Err(error) = getrandom::fill(&mut random).and_then(|()| getrandom::fill(&mut secret)) {
         // Refuse the connection without a random stream id: a guessable id would let an attacker replay a handshake.
         return tracing::error!(%error, "component connection refused: no random bytes available");
     }
@@ -126,7 +128,7 @@ pub(crate) fn accept(
         component: None,
         is_attached: false,
         credit: SenderCredit::new(edge.in_flight),
-        gate: PrivilegedGate::new(),
+        gate: PrivilegedGate::new(WrapperMark(URL_SAFE_NO_PAD.encode(secret))),
         input: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
         output: ComponentWriteBuffer::default(),
         phase: ComponentConnectionPhase::Open,
@@ -376,8 +378,23 @@ impl ComponentConnection {
             };
             let (before, buffer) = (self.output.before, &mut self.output.buffer);
             let components = &self.listener.components;
-            if !components.write(component, self.id, before, buffer, WRITE_BATCH_BYTES) {
+            let (hosts, mut recovered) = (self.listener.hosts.get(), Vec::new());
+            let write = |stanza: &Stanza, buffer: &mut Vec<u8>| {
+                recovered.extend(self.gate.mark.write_or_recover(stanza, &hosts, buffer));
+            };
+            if !components.write(component, self.id, |queue| {
+                queue.write(before, buffer, WRITE_BATCH_BYTES, write);
+            }) {
                 return Poll::Ready(Ok(()));
+            }
+            if !recovered.is_empty() {
+                let load = StanzaAndByteCount {
+                    stanzas: recovered.len(),
+                    bytes: recovered.iter().map(Stanza::size).sum(),
+                };
+                let permit = self.credit.take(load, self.listener.clock.now().into_std());
+                let batch = recovered.into_iter().map(|it| (it, None)).collect();
+                self.listener.inlet.submit(batch, permit);
             }
         }
     }

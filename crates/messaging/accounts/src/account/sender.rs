@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_delivery::{SessionId, SessionKey};
-use rookery_extension::wrap_privileged;
+use rookery_extension::{PRIVILEGE, wrap_privileged};
 use rookery_stanza::{Jid, Stanza, StanzaDedupId, StanzaError};
 
 use super::AccountInput;
@@ -63,7 +63,7 @@ impl StanzaSender {
             (Self::Component(wrapper), _) => {
                 // The message may be only one of the copies of a multicast.
                 let mut wrapper = Arc::unwrap_or_clone(wrapper);
-                wrapper.retain(|_| false);
+                wrapper.retain(|it| it.namespace() != PRIVILEGE);
                 wrapper.append(wrap_privileged(&message));
                 AccountInput::Received(wrapper, Some(ingress))
             }
