@@ -16,6 +16,8 @@ const FRIEND: &str = "#☕@gateway.localhost";
 const PING: &str = "<ping xmlns='urn:xmpp:ping'/>";
 const ARCHIVE: &str = "<query xmlns='urn:xmpp:mam:2'/>";
 const SETTINGS: &str = "
+[admin]
+accounts = ['romeo@localhost']
 [auth]
 iterations = 4096
 [[host]]
@@ -30,7 +32,7 @@ name = 'gateway.localhost'
 secret = 'long enough'
 rosters = 'both'
 messages = true
-requests = ['urn:xmpp:ping', 'urn:xmpp:http:upload:0', 'urn:xmpp:mam:2']
+requests = ['urn:xmpp:ping', 'urn:xmpp:http:upload:0', 'urn:xmpp:mam:2', 'http://jabber.org/protocol/commands', 'jabber:iq:register']
 upload_bytes = 8
 create_rooms = true
 create_nodes = true
@@ -220,6 +222,10 @@ async fn act_for_accounts(address: SocketAddr, nodes: [&Server; 3]) {
         ))
         .await;
     has(&plain.ask_for(ROMEO, "localhost", PING).await, "<forbidden");
+    romeo
+        .send(format!("<iq type='result' id='{id}' to='{ROMEO}'/>"))
+        .await;
+    romeo.ask("get", "localhost", PING).await;
     juliet.send(format!(
         "<iq type='result' id='{id}x' to='{ROMEO}'/><iq type='result' id='{id}' to='{ROMEO}'><real xmlns='a:b'/></iq>"
     )).await;
@@ -228,6 +234,8 @@ async fn act_for_accounts(address: SocketAddr, nodes: [&Server; 3]) {
     has(&answer, "<real");
 
     requests_are_answered(gateway).await;
+    administrator_rights_are_not_inherited(gateway, romeo).await;
+    pubsub_stores_no_emoji_jid(gateway).await;
     messages_are_copied_and_archived_in_order(gateway, romeo).await;
     uploads_have_a_quota(gateway, plain, nodes[2]).await;
     creation_needs_permission(gateway, plain).await;
@@ -271,6 +279,37 @@ async fn privileges_end_with_the_account(gateway: &mut Peer, server: &Server) {
     ] {
         run(server, command);
         gateway.assert_powerless(account).await;
+    }
+}
+
+async fn administrator_rights_are_not_inherited(gateway: &mut Peer, romeo: &mut Peer) {
+    let command = "<command xmlns='http://jabber.org/protocol/commands' node='http://jabber.org/protocol/admin#add-user'/>";
+    let password = "<query xmlns='jabber:iq:register'><username>romeo</username><password>long enough</password></query>";
+    has(&romeo.ask("set", "localhost", command).await, "executing");
+    for payload in [command, password] {
+        let request = privileged_iq("set", "localhost", payload);
+        has(&gateway.ask("set", ROMEO, &request).await, "<forbidden");
+    }
+}
+
+async fn pubsub_stores_no_emoji_jid(gateway: &mut Peer) {
+    let subscribe = format!("<subscribe node='n' jid='{FRIEND}'/>");
+    let affiliate = format!(
+        "<affiliations node='n'><affiliation jid='{FRIEND}' affiliation='member'/></affiliations>"
+    );
+    for (from, suffix, request) in [
+        (FRIEND, "", "<create/>"),
+        (FRIEND, "", "<publish node='n'/>"),
+        (FRIEND, "", &subscribe),
+        (GATEWAY, "#owner", &affiliate),
+    ] {
+        from.clone_into(&mut gateway.jid);
+        let request =
+            format!("<pubsub xmlns='http://jabber.org/protocol/pubsub{suffix}'>{request}</pubsub>");
+        has(
+            &gateway.ask("set", "pubsub.localhost", &request).await,
+            "<jid-malformed",
+        );
     }
 }
 

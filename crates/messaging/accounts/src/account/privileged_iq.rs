@@ -35,13 +35,14 @@ impl PrivilegedIqKey {
         let (outer, inner) = (wrapper.id.as_deref()?, request.id.as_deref()?);
         let ids = format!("{}:{outer}{inner}", outer.len());
         let component = wrapper.from.as_ref()?.domain();
-        let mac = self.mac(
-            component,
-            request.from.as_ref()?,
-            request.to.as_ref()?,
-            &ids,
-        )?;
-        let signature = BASE64URL_NOPAD.encode(mac.finalize().into_bytes().get(..SIGNATURE_BYTES)?);
+        let (account, to) = (request.from.as_ref()?, request.to.as_ref()?);
+        // One signature for the addressee, and one for its server, which may send an error in its own name.
+        let mut signatures = Vec::new();
+        for addressee in [to.bare_str(), to.domain()] {
+            let mac = self.mac(component, account, addressee, &ids)?;
+            signatures.extend_from_slice(mac.finalize().into_bytes().get(..SIGNATURE_BYTES)?);
+        }
+        let signature = BASE64URL_NOPAD.encode(&signatures);
         Some(format!("{ID_PREFIX}{signature}:{ids}"))
     }
 
@@ -54,10 +55,17 @@ impl PrivilegedIqKey {
             .strip_prefix(ID_PREFIX)?
             .split_once(':')?;
         let signature = BASE64URL_NOPAD.decode(signature.as_bytes()).ok();
-        let signature = signature.filter(|it| it.len() == SIGNATURE_BYTES)?;
+        let signature = signature.filter(|it| it.len() == 2 * SIGNATURE_BYTES)?;
+        let (of_addressee, of_server) = signature.split_at_checked(SIGNATURE_BYTES)?;
+        let is_server_error = answer.is_error() && addressee.local().is_none();
+        let signature = if is_server_error {
+            of_server
+        } else {
+            of_addressee
+        };
         let component = host.privileged.keys().find(|component| {
-            let mac = self.mac(component, account, addressee, ids);
-            mac.is_some_and(|it| it.verify_truncated_left(&signature).is_ok())
+            let mac = self.mac(component, account, addressee.bare_str(), ids);
+            mac.is_some_and(|it| it.verify_truncated_left(signature).is_ok())
         })?;
         let (length, ids) = ids.split_once(':')?;
         let (outer, inner) = ids.split_at_checked(length.parse().ok()?)?;
@@ -81,17 +89,11 @@ impl PrivilegedIqKey {
         &self,
         component: &str,
         account: &Jid,
-        addressee: &Jid,
+        addressee: &str,
         ids: &str,
     ) -> Option<Hmac<Sha256>> {
         let mut mac = Hmac::<Sha256>::new_from_slice(self.0.get().as_slice()).ok()?;
-        for part in [
-            ID_PREFIX,
-            component,
-            account.as_str(),
-            addressee.domain(),
-            ids,
-        ] {
+        for part in [ID_PREFIX, component, account.as_str(), addressee, ids] {
             mac.update(part.as_bytes());
             mac.update(&[0]);
         }

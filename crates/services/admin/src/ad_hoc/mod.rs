@@ -95,7 +95,9 @@ impl AdHocCommand for AdminCommand {
 
     fn is_allowed(&self, context: &IqContext<'_>) -> bool {
         let operations = self.feature.0.get();
-        operations.is_some_and(|it| it.services.is_admin_account(&context.from.bare()))
+        // A bare sender is a privileged component (XEP-0356), which does not inherit administrator rights.
+        context.from.is_full()
+            && operations.is_some_and(|it| it.services.is_admin_account(&context.from.bare()))
     }
 
     fn execute(&self, command: AdHocCommandPayload, context: &IqContext<'_>) -> IqAnswer {

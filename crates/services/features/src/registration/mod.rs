@@ -217,6 +217,10 @@ impl AccountManagementIqHandler {
         if !self.settings.get().registration.change_password {
             return self.refuse(RegistrationAction::ChangePassword, Condition::NotAllowed);
         }
+        // A bare sender is a privileged component (XEP-0356), which could then log in as the administrator.
+        if context.from.is_bare() && self.accounts.is_administrator(context.account.jid) {
+            return self.refuse(RegistrationAction::ChangePassword, Condition::Forbidden);
+        }
         // Refuse a missing or empty username or password, so that the old password stays.
         let Some((username, password)) = submission.complete() else {
             return self.refuse(RegistrationAction::ChangePassword, Condition::BadRequest);
