@@ -41,6 +41,8 @@ pub(crate) struct LearnedStanzaSizeLimit {
     /// Size of the largest recently sent stanza, while the peer may still reject it as too large.
     /// Otherwise 0.
     held: usize,
+    /// When the write of that stanza began.
+    started_at: Option<Instant>,
     /// When that stanza was completely written to the socket.
     flushed_at: Option<Instant>,
     /// Whether a peer of the usual speed would have rejected that stanza by now.
@@ -67,10 +69,11 @@ impl LearnedStanzaSizeLimit {
     }
 
     /// Records the size of a stanza that is written on a stream without stream management.
-    pub(crate) fn record_written(&mut self, size: usize) {
+    pub(crate) fn record_written(&mut self, size: usize, now: Instant) {
         if size > ALWAYS_ACCEPTED_BYTES.max(self.accepted).max(self.held) {
             self.end_hold();
             self.held = size;
+            self.started_at = Some(now);
         }
     }
 
@@ -111,11 +114,12 @@ impl LearnedStanzaSizeLimit {
     /// Whether a stream error at `now` may be about a stanza of this size that was written before the largest one.
     pub(crate) fn is_also_suspect(&self, size: usize, now: Instant) -> bool {
         size > USUALLY_ACCEPTED_BYTES.max(self.accepted)
-            && self.flushed_at.is_some_and(|at| now > at + PROMPT_ERROR)
+            && self.started_at.is_some_and(|at| now > at + PROMPT_ERROR)
     }
 
     pub(crate) fn end_hold(&mut self) {
         (self.held, self.flushed_at, self.is_probably_accepted) = (0, None, false);
+        self.started_at = None;
     }
 }
 

@@ -231,7 +231,7 @@ mod tests {
         assert!(push(&mut queues, "b", &limits) && push(&mut queues, "c", &limits));
         assert!(!push(&mut queues, "d", &limits));
         queues.each(|_, link| {
-            link.write(|_| true, |_| true);
+            link.write(|_| true, |_| true, Instant::now());
             link.mark_all_delivered();
         });
         assert!(push(&mut queues, "d", &limits) && push(&mut queues, "e", &limits));

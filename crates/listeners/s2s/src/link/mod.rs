@@ -171,6 +171,7 @@ impl RemoteServerQueue {
         &mut self,
         is_authenticated: impl Fn(&str) -> bool,
         takes: impl Fn(usize) -> bool,
+        now: Moment,
     ) -> StanzaWriteBatch {
         let (mut piece, mut left) = (StanzaWriteBatch::default(), Vec::new());
         while piece.bytes.len() < BATCH_BYTES
@@ -202,7 +203,7 @@ impl RemoteServerQueue {
                 continue;
             }
             if !self.has_stream_management {
-                self.large.record_written(size);
+                self.large.record_written(size, now);
             }
             if is_response(&outward.stanza) {
                 // Stop counting an IQ result or error against its sender's flow-control limit now,

@@ -24,14 +24,14 @@ fn ids(through: &[ServiceStanza]) -> Vec<String> {
 #[test]
 fn unacknowledged_stanzas_are_resent_in_order_xep0198_s5() {
     let mut link = link(&["1", "2", "3"]);
-    let first = link.write(|_| true, |_| true).bytes;
+    let first = link.write(|_| true, |_| true, Moment::now()).bytes;
     assert_eq!(ids(&link.acknowledge(1).unwrap()), ["1"]);
     assert!(
         link.acknowledge(7).is_none(),
         "the count exceeds the stanzas sent"
     );
     link.send_again();
-    let again = link.write(|_| true, |_| true).bytes;
+    let again = link.write(|_| true, |_| true, Moment::now()).bytes;
     assert!(first.ends_with(&again) && again.len() < first.len());
     assert_eq!(ids(&link.acknowledge(3).unwrap()), ["2", "3"]);
     assert_eq!((link.stanzas(), link.bytes()), (0, 0));
@@ -40,13 +40,13 @@ fn unacknowledged_stanzas_are_resent_in_order_xep0198_s5() {
 #[test]
 fn new_stream_resets_the_ack_count_and_keeps_unacknowledged_stanzas() {
     let mut link = link(&["1", "2"]);
-    link.write(|_| true, |_| true);
+    link.write(|_| true, |_| true, Moment::now());
     link.acknowledge(1);
     link.attach_stream(None, 0);
-    link.write(|_| true, |_| true);
+    link.write(|_| true, |_| true, Moment::now());
     assert_eq!(ids(&link.acknowledge(1).unwrap()), ["2"]);
     let mut link = self::link(&["1", "2"]);
-    link.write(|_| true, |_| true);
+    link.write(|_| true, |_| true, Moment::now());
     assert_eq!(ids(&link.take_all()), ["1", "2"]);
 }
 
@@ -54,7 +54,7 @@ fn new_stream_resets_the_ack_count_and_keeps_unacknowledged_stanzas() {
 fn ack_count_continues_when_a_link_reuses_a_stream_xep0198_s4() {
     let mut link = link(&["1", "2"]);
     link.attach_stream(None, 5);
-    link.write(|_| true, |_| true);
+    link.write(|_| true, |_| true, Moment::now());
     assert_eq!(ids(&link.acknowledge(6).unwrap()), ["1"]);
     assert_eq!((link.acknowledged(), link.written()), (6, 7));
     assert!(link.acknowledge(8).is_none());
@@ -63,17 +63,17 @@ fn ack_count_continues_when_a_link_reuses_a_stream_xep0198_s4() {
 #[test]
 fn stanza_that_repeatedly_causes_stream_errors_bounces_alone() {
     let mut link = link(&["1", "2", "3"]);
-    link.write(|_| true, |_| true);
+    link.write(|_| true, |_| true, Moment::now());
     link.acknowledge(1);
     assert!(
         link.record_stream_error().is_none(),
         "one error does not blame the stanza"
     );
     link.attach_stream(None, 0);
-    link.write(|_| true, |_| true);
+    link.write(|_| true, |_| true, Moment::now());
     assert_eq!(ids(link.record_stream_error().as_slice()), ["2"]);
     link.attach_stream(None, 0);
-    link.write(|_| true, |_| true);
+    link.write(|_| true, |_| true, Moment::now());
     assert_eq!(ids(&link.acknowledge(1).unwrap()), ["3"]);
     assert_eq!((link.stanzas(), link.bytes()), (0, 0));
 }
@@ -94,7 +94,9 @@ fn link_with_sizes(sizes: &[usize], is_managed: bool) -> RemoteServerQueue {
 /// Serialises all stanzas that the queue is ready to send. Returns the number of ack requests in the output, and the
 /// ids of the stanzas rejected as too large.
 fn write_all(link: &mut RemoteServerQueue) -> (usize, Vec<String>) {
-    let pieces: Vec<_> = (0..8).map(|_| link.write(|_| true, |_| true)).collect();
+    let pieces: Vec<_> = (0..8)
+        .map(|_| link.write(|_| true, |_| true, Moment::now()))
+        .collect();
     let bytes = pieces.iter().flat_map(|piece| piece.bytes.clone());
     let text = String::from_utf8(bytes.collect()).unwrap();
     let refused = pieces.iter().flat_map(|piece| ids(&piece.too_large));
@@ -144,14 +146,21 @@ fn a_slow_peer_may_reject_a_stanza_after_a_minute() {
 
 #[test]
 fn only_a_late_error_resends_an_earlier_large_stanza() {
-    for (seconds, resent) in [(0, &["4"][..]), (10, &["1", "2", "4"])] {
+    for (seconds, is_flushed, resent) in [
+        (0, true, &["4"][..]),
+        (10, true, &["1", "2", "4"]),
+        (10, false, &["1", "2", "4"]),
+    ] {
         let mut link = link_with_sizes(&[1, 150_000, 1, 200_000, 1], false);
         write_all(&mut link);
         link.flush(Moment::now());
         let now = link.held_until().unwrap();
         link.flush(now);
+        link.write(|_| true, |_| true, now);
         write_all(&mut link);
-        link.flush(now);
+        if is_flushed {
+            link.flush(now);
+        }
         let (refused, _) = link
             .take_too_large(now + Duration::from_secs(seconds))
             .unwrap();
@@ -193,7 +202,7 @@ fn unauthenticated_domain_does_not_block_other_domains_xep0220_s2_6() {
         let outward = ServiceStanza::new(stanza, None, None);
         link.push(outward, Moment::now());
     }
-    let piece = link.write(|domain| domain == "a.example", |_| true);
+    let piece = link.write(|domain| domain == "a.example", |_| true, Moment::now());
     assert!(piece.unauthenticated.into_iter().eq(["b.example"]));
     assert_eq!(ids(&link.acknowledge(2).unwrap()), ["1", "3"]);
     assert_eq!(ids(&link.take_from_domain("b.example")), ["2"]);
@@ -251,7 +260,7 @@ fn only_a_link_that_has_written_nothing_gives_its_stanzas_to_the_next_owner() {
     assert_eq!(ids(&connecting.take_unstarted()), ["1"]);
     assert_eq!((connecting.stanzas(), connecting.bytes()), (0, 0));
     let mut writing = with_permit();
-    writing.write(|_| true, |_| true);
+    writing.write(|_| true, |_| true, Moment::now());
     assert!(writing.take_unstarted().is_empty());
     assert!(link(&["settled"]).take_unstarted().is_empty());
 }

@@ -128,7 +128,11 @@ impl StreamSendHalf {
             let has_to_go = link.needs_own_stream && !stream.is_outbound();
             let is_authenticated = |local: &str| stream.may_send_as(local, &remote);
             let write = |link: &mut RemoteServerQueue| {
-                link.write(is_authenticated, |bytes| stream.accepts_size(bytes))
+                link.write(
+                    is_authenticated,
+                    |bytes| stream.accepts_size(bytes),
+                    self.context.clock.now(),
+                )
             };
             (!has_to_go).then(|| write(link))
         });
