@@ -21,8 +21,8 @@ pub trait OccupantFinder: Send + Sync {
 pub(crate) struct OccupantLookup<'a> {
     finder: Option<&'a dyn OccupantFinder>,
     deadline: Instant,
-    /// The last room that was read. Keeping only one bounds the memory.
-    last: Option<(BareJid, RoomOccupants)>,
+    /// The rooms that were read. The batch's size and deadline bound their number.
+    rooms: HashMap<BareJid, RoomOccupants>,
 }
 
 impl<'a> OccupantLookup<'a> {
@@ -30,7 +30,7 @@ impl<'a> OccupantLookup<'a> {
         Self {
             finder,
             deadline,
-            last: None,
+            rooms: HashMap::new(),
         }
     }
 
@@ -46,14 +46,43 @@ impl<'a> OccupantLookup<'a> {
             let (room, Some(nick)) = (to.bare(), to.resource()) else {
                 continue;
             };
-            if self.last.as_ref().is_none_or(|(it, _)| *it != room) {
+            if !self.rooms.contains_key(&room) {
                 let occupants = timeout_at(self.deadline, finder.occupants(&room))
                     .await
                     .ok()??;
-                self.last = Some((room, occupants));
+                self.rooms.insert(room.clone(), occupants);
             }
-            accounts.extend(self.last.as_ref()?.1.get(nick).map(BareJid::to_jid));
+            accounts.extend(self.rooms.get(&room)?.get(nick).map(BareJid::to_jid));
         }
         Some(accounts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use rookery_stanza::MessageType;
+
+    use super::*;
+
+    struct ReadCounter(AtomicUsize);
+
+    impl OccupantFinder for ReadCounter {
+        fn occupants<'a>(&'a self, _: &'a BareJid) -> BoxFuture<'a, Option<RoomOccupants>> {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            Box::pin(async { Some(RoomOccupants::new()) })
+        }
+    }
+
+    #[tokio::test]
+    async fn alternating_rooms_are_read_once() {
+        let reads = ReadCounter(AtomicUsize::new(0));
+        let mut lookup = OccupantLookup::new(Some(&reads), Instant::now());
+        for to in ["a@rooms/x", "b@rooms/x", "a@rooms/y", "b@rooms/x"] {
+            let message = Stanza::message(MessageType::Chat).with_to(Jid::parse(to).unwrap());
+            lookup.recipients(&message).await.unwrap();
+        }
+        assert_eq!(reads.0.load(Ordering::Relaxed), 2);
     }
 }
