@@ -28,6 +28,9 @@ const SPLIT: u8 = 0xFF;
 /// that it processes.
 const MAX_EFFECTS_PER_CALL: usize = 64 + 8;
 
+/// The stream's limit on aborted logins that do not count as retries.
+const MAX_EXCUSED_ABORTS: u32 = 12;
+
 const HOST: &str = "h.example";
 const ACCOUNT: &str = "juliet@h.example";
 
@@ -58,6 +61,7 @@ struct NegotiationHarness {
     is_closing: bool,
     is_over: bool,
     logins: u32,
+    aborts: u32,
     binds: u32,
     /// All effects so far, for comparing two runs.
     transcript: Vec<String>,
@@ -180,6 +184,7 @@ impl NegotiationHarness {
             is_closing: false,
             is_over: false,
             logins: 0,
+            aborts: 0,
             binds: 0,
             transcript: Vec::new(),
         }
@@ -390,16 +395,14 @@ impl NegotiationHarness {
                 );
                 assert!(["SCRAM-SHA-1", "PLAIN"].contains(&mechanism.as_str()));
                 self.logins += 1;
-                let allowed = 1 + self.config.sasl_retries;
+                let allowed = 1 + self.config.sasl_retries + self.aborts.min(MAX_EXCUSED_ABORTS);
                 assert!(self.logins <= allowed, "too many logins");
-                self.wants_verdict = true;
             }
-            SaslRequest::Response(_) | SaslRequest::Next(_) | SaslRequest::TaskData(_) => {
-                self.wants_verdict = true;
-            }
+            SaslRequest::Response(_) | SaslRequest::Next(_) | SaslRequest::TaskData(_) => {}
             // An aborted exchange tests no password.
-            SaslRequest::Abort => self.logins = self.logins.saturating_sub(1),
+            SaslRequest::Abort => self.aborts += 1,
         }
+        self.wants_verdict = !matches!(request, SaslRequest::Abort);
     }
 
     /// Checks that the server's output is allowed in the current state.
