@@ -235,3 +235,25 @@ fn a_node_crashes_with_unacknowledged_deliveries_to_a_session_that_has_left() {
         sim.crash(1);
     });
 }
+
+/// Regression: an account's actor follows its oldest session, so it moves repeatedly when sessions end together. The
+/// state of an ended session survived only one move, and its contacts got no unavailable presence.
+#[test]
+fn a_home_moves_repeatedly_while_its_sessions_end() {
+    let setup = SimulationSetup {
+        has_contacts: true,
+        ..CHAT
+    };
+    run_scenario(setup, async |sim| {
+        sim.log_in("romeo/one", 0).await;
+        let mut sessions = Vec::new();
+        for at in 0..12 {
+            sessions.push(sim.log_in(&format!("juliet/{at}"), at % 3).await);
+        }
+        for session in sessions {
+            sim.log_out(session);
+            sim.run_for(10).await;
+        }
+        sim.run_for(2000).await;
+    });
+}

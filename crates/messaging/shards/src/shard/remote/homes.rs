@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use rookery_accounts::{AccountInput, InputSourceAndPermit, QueuedInput};
 use rookery_delivery::{
     ClusterPeerRouting, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope, PeerMessage,
-    ReturnedPeerMessages, SessionId, SessionRegistration,
+    ReturnedPeerMessages, SessionId, SessionKey, SessionRegistration,
 };
 use rookery_homes::PerRecipientOutbox;
 use rookery_stanza::{BareJid, Condition};
@@ -45,9 +45,10 @@ impl AccountOnOtherNode {
     }
 
     /// Whether this record of a remote account must be kept: the account has sessions on this node,
-    /// or its node has yet to acknowledge messages from this one.
+    /// or its node has yet to acknowledge messages or unbinds from this one.
     pub(super) fn is_needed(&self, nodes: &dyn ClusterPeerRouting) -> bool {
         !self.sessions.is_empty()
+            || !self.ended.is_empty()
             || !self
                 .outbox
                 .is_idle(nodes.settled_up_to(self.outbox.owner()))
@@ -77,7 +78,7 @@ impl ShardClusterState {
     }
 
     /// Asks the account's former node to return the stanzas and events that it has not processed.
-    fn recall(&mut self, account: &BareJid) {
+    pub(super) fn recall(&mut self, account: &BareJid) {
         let Some(home) = self.homes.get_mut(account) else {
             return;
         };
@@ -89,6 +90,23 @@ impl ShardClusterState {
         if let Ok(number) = self.nodes.post(home.outbox.owner(), recall) {
             home.outbox.posted(number);
         }
+    }
+
+    /// The key of a session whose unbind is in `waiting` or is held back, and so will reach the account's next node.
+    pub(super) fn pending_unbind(
+        &self,
+        account: &BareJid,
+        id: SessionId,
+        waiting: &VecDeque<QueuedInput>,
+    ) -> Option<SessionKey> {
+        let held = self.held_inputs.get(account);
+        let held = held.and_then(|held| held.waiting.find(|it| it.ends(id)));
+        let queued = waiting.iter().map(|(input, _)| input);
+        let mut inputs = queued.chain(held.map(|(_, input)| input));
+        inputs.find_map(|input| match input {
+            AccountInput::Unbound { session, .. } if session.id == id => Some(session.clone()),
+            _ => None,
+        })
     }
 
     /// Removes the inputs that have waited too long for other nodes.
@@ -205,11 +223,13 @@ impl AccountToNodeRouter<'_> {
         let Some(home) = remote.homes.remove(account) else {
             return;
         };
-        let (mut ended, waiting) = (home.ended, home.outbox.into_items());
-        let unbound = ended.extract_if(.., |it| {
-            !waiting.iter().any(|(input, _)| input.ends(it.key.id))
+        let waiting = home.outbox.into_items();
+        let (ended, unbound): (Vec<_>, Vec<_>) = (home.ended.into_iter()).partition(|it| {
+            remote
+                .pending_unbind(account, it.key.id, &waiting)
+                .is_some()
         });
-        (remote.unbound).extend(unbound.map(|it| (it.key.id, account.clone())));
+        (remote.unbound).extend(unbound.iter().map(|it| (it.key.id, account.clone())));
         self.register_and_send(account, home.sessions, ended, home.sent, waiting);
     }
 
@@ -218,7 +238,7 @@ impl AccountToNodeRouter<'_> {
     pub(super) fn register_and_send(
         &mut self,
         account: &BareJid,
-        sessions: Vec<SessionId>,
+        mut sessions: Vec<SessionId>,
         ended: Vec<SessionRegistration>,
         sent: InFlightCounter,
         waiting: VecDeque<QueuedInput>,
@@ -226,6 +246,7 @@ impl AccountToNodeRouter<'_> {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
+        sessions.retain(|id| ended.iter().all(|it| it.key.id != *id));
         if !sent.is_drained() {
             let behind = remote.held_inputs.entry(account.clone()).or_default();
             behind.former.push(sent);
@@ -247,6 +268,7 @@ impl AccountToNodeRouter<'_> {
             Some(home) if home.outbox.is_moving() => {
                 home.sessions.retain(|id| !sessions.contains(id));
                 home.sessions.extend(sessions);
+                home.ended.extend(ended);
             }
             _ => self.register_own(account, sessions, ended, &waiting),
         }

@@ -1,11 +1,13 @@
 //! Closes an account's *home* (its actor) when it moves to another node, and sends unprocessed inputs back to senders.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use rookery_accounts::{AccountInput, InputSourceAndPermit, QueuedInput};
-use rookery_delivery::{FlowControlPermit, SessionDelivery, SessionId, StanzaSourceNode};
-use rookery_stanza::{BareJid, StanzaType};
+use rookery_delivery::{
+    FlowControlPermit, SessionDelivery, SessionId, SessionRegistration, StanzaSourceNode,
+};
+use rookery_stanza::{BareJid, StanzaType, StoredMessageId};
 
 use super::super::sessions::{SessionDeliveryState, ShardSessions};
 use super::super::slot::LoadedAccount;
@@ -21,6 +23,9 @@ struct UnsentDeliveries {
     batch: Vec<SessionDelivery>,
     permit: Option<FlowControlPermit>,
 }
+
+/// A session's serialised state, and the stored messages that its client has not confirmed.
+type SerializedSession = (Bytes, Vec<StoredMessageId>);
 
 // === impl ShardClusterState ===
 
@@ -259,6 +264,42 @@ impl AccountToNodeRouter<'_> {
         listed
     }
 
+    /// The registrations of local sessions that ended before the account came here, and whose unbind it has not handled.
+    /// Only the account and its queue still have their state.
+    fn ended_sessions(
+        &self,
+        account: &BareJid,
+        states: &[(SessionId, SerializedSession)],
+        unpersisted: &[StoredMessageId],
+        waiting: &VecDeque<QueuedInput>,
+    ) -> Vec<SessionRegistration> {
+        let Some(remote) = &self.local.remote else {
+            return Vec::new();
+        };
+        let here = remote.sessions_here(account).into_iter();
+        let mut keys: BTreeMap<_, _> = here
+            .filter(|id| !self.local.sessions.ports.contains_key(id))
+            .filter_map(|id| Some((id, remote.pending_unbind(account, id, waiting)?)))
+            .collect();
+        let bound = states.iter().filter_map(|(id, (state, rows))| {
+            Some(SessionRegistration {
+                key: keys.remove(id)?,
+                state: state.clone(),
+                unconfirmed: rows.clone(),
+                confirmed: unpersisted.to_vec(),
+                is_suspended: false,
+            })
+        });
+        let mut ended: Vec<_> = bound.collect();
+        for (input, _) in waiting {
+            if let AccountInput::Registered(queued) = input {
+                let queued = queued.iter().filter(|it| keys.remove(&it.key.id).is_some());
+                ended.extend(queued.cloned());
+            }
+        }
+        ended
+    }
+
     /// Unloads an account, and registers its local sessions with the account's next node.
     fn close_home(&mut self, account: &BareJid) {
         let Some(place) = self.local.slots.find(account) else {
@@ -281,11 +322,9 @@ impl AccountToNodeRouter<'_> {
         if !states.is_empty() {
             self.local.metrics.online(account.domain(), -1);
         }
-        self.local
-            .metrics
-            .moves
-            .of(AccountMigrationOutcome::Left)
-            .increment();
+        let moves = &self.local.metrics.moves;
+        moves.of(AccountMigrationOutcome::Left).increment();
+        let ended = self.ended_sessions(account, &states, &unpersisted, &waiting);
         let here = self.arrived_sessions(account);
         let (mut sessions, mut late) = (Vec::new(), Vec::new());
         for (id, (state, rows)) in states {
@@ -311,7 +350,7 @@ impl AccountToNodeRouter<'_> {
         if let Some(remote) = &mut self.local.remote {
             own.extend(remote.return_queue(account, waiting, &mut self.local.sessions));
         }
-        self.register_and_send(account, sessions, Vec::new(), sent, own);
+        self.register_and_send(account, sessions, ended, sent, own);
         for (session, batch) in held {
             self.local
                 .dispatcher

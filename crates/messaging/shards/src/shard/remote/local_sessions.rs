@@ -101,6 +101,11 @@ impl AccountToNodeRouter<'_> {
                     port.cached_state.get_or_insert_default().state = state;
                 } else if let Some(binding) = self.local.sessions.binding.get_mut(&key.id) {
                     binding.state = state;
+                } else if let Some(remote) = &mut self.local.remote
+                    && let Some(home) = remote.homes.get_mut(&account)
+                    && let Some(ended) = home.ended.iter_mut().find(|it| it.key.id == key.id)
+                {
+                    ended.state = state;
                 }
             }
             AccountToSessionMessage::Suspended => {

@@ -250,7 +250,18 @@ impl AccountToNodeRouter<'_> {
         }
         let location = self.location(account, cause.source);
         match location {
-            AccountInputDestination::Here => self.local.submit_input(account, input, cause),
+            AccountInputDestination::Here => {
+                // The account may have left and come back unnoticed by the session's node. Opening it asks that node for
+                // the session's state, which the unavailable presence needs.
+                if let AccountInput::Unbound { session, .. } = &input
+                    && let Some(remote) = &self.local.remote
+                    && self.local.slots.find(account).is_none()
+                    && remote.lives_elsewhere(account, session.id)
+                {
+                    self.local.open(account);
+                }
+                self.local.submit_input(account, input, cause);
+            }
             AccountInputDestination::OnNode(node) => {
                 self.send_to_home(node, account, input, cause.permit);
             }
@@ -284,7 +295,11 @@ impl AccountToNodeRouter<'_> {
             return;
         };
         let nodes = Arc::clone(&remote.nodes);
-        remote.homes.retain(|_, home| home.is_needed(&*nodes));
+        remote.homes.retain(|account, home| {
+            let is_listed = |id| nodes.sessions(account).iter().any(|(key, _)| key.id == id);
+            home.ended.retain(|it| is_listed(it.key.id));
+            home.is_needed(&*nodes)
+        });
         super::shrink_if_sparse(&mut remote.homes);
         (remote.unbound).retain(|id, account| nodes.moved_sessions(account).contains(id));
         let closing = std::mem::take(&mut remote.closing);

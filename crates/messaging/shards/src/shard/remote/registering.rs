@@ -127,7 +127,7 @@ impl AccountToNodeRouter<'_> {
         let living = sessions
             .iter()
             .filter_map(|id| self.local.sessions.registration(*id));
-        let mut registered: Vec<SessionRegistration> = living.chain(ended).collect();
+        let mut registered: Vec<SessionRegistration> = living.chain(ended.clone()).collect();
         for session in &mut registered {
             session.confirmed.extend(confirmed(session.key.id));
         }
@@ -142,8 +142,13 @@ impl AccountToNodeRouter<'_> {
             }
             return;
         };
+        let new = || super::homes::AccountOnOtherNode::new(node);
+        if !ended.is_empty() {
+            // The account may move again before it handles their unbinds.
+            let home = remote.homes.entry(account.clone());
+            home.or_insert_with(new).ended.extend(ended);
+        }
         if !sessions.is_empty() {
-            let new = || super::homes::AccountOnOtherNode::new(node);
             let home = remote.homes.entry(account.clone());
             home.or_insert_with(new).sessions = sessions;
         }
@@ -168,8 +173,15 @@ impl AccountToNodeRouter<'_> {
         if self.location(account, StanzaSourceNode::Here) == AccountInputDestination::Hold {
             return;
         }
-        let remote = self.local.remote.as_mut();
-        let home = remote.and_then(|remote| remote.homes.get(account));
+        let Some(remote) = &mut self.local.remote else {
+            return;
+        };
+        let home = remote.homes.get(account);
+        if home.is_some_and(|home| !home.ended.is_empty()) {
+            // The account may have left that node and come back. An ended session must then register again, but only
+            // if its unbind is still unprocessed. The answer to a recall shows that, and triggers the registration.
+            return remote.recall(account);
+        }
         let sessions = home.map(|home| home.sessions.clone()).unwrap_or_default();
         self.register_own(account, sessions, Vec::new(), &VecDeque::new());
     }
