@@ -68,7 +68,14 @@ impl CarbonCopiedMessageHashes {
         }
     }
 
+    /// Forgets a sent message that gets no carbons after all.
+    pub fn forget_sent(&mut self, message: &Stanza) {
+        let mark = message_hash(message.to.as_ref(), message.id.as_deref());
+        self.marks.retain(|it| Some(*it) != mark);
+    }
+
     fn remember(&mut self, mark: u64) {
+        self.marks.retain(|it| *it != mark);
         if self.marks.len() >= self.capacity {
             self.marks.pop_front();
         }

@@ -206,10 +206,8 @@ impl Account {
         match &stanza.to {
             Some(to) if treatment.archived && self.existence == AccountExistence::Stored => {
                 let is_external = cx.env.hosts.is_external(to.domain());
-                let plan = if cx.is_only_home
-                    && !is_external
-                    && !self.has_other_carbon_clients(sender.session())
-                {
+                let plan = if cx.is_only_home && !is_external {
+                    self.expect_sent_carbons(&stanza, treatment);
                     step.next_effects().forward(stanza.clone(), ingress);
                     ActionAfterLogAppend::SendCarbons
                 } else {

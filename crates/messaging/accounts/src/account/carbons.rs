@@ -51,10 +51,17 @@ impl Account {
         });
     }
 
-    /// Whether any session other than `sender` has enabled carbons.
-    pub(super) fn has_other_carbon_clients(&self, sender: Option<SessionId>) -> bool {
-        let mut others = self.sessions.iter().filter(|it| Some(it.key.id) != sender);
-        others.any(|session| session.follows(ns::CARBONS))
+    /// Remembers a sent message whose carbons wait for the store. An error reply may arrive meanwhile, and must be
+    /// copied too (XEP-0280 §6.1).
+    pub(super) fn expect_sent_carbons(&mut self, sent: &Stanza, treatment: MessageClassification) {
+        let wants = |it: &AccountSession| {
+            it.follows(ns::CARBONS) && sent.from.as_ref() != Some(&it.key.jid)
+        };
+        if self.sessions.iter().any(wants) {
+            let new = || Box::new(CarbonCopiedMessageHashes::new(MAX_COPIED_MESSAGES));
+            let copied = self.copied.get_or_insert_with(new);
+            copied.should_copy(sent, treatment, SenderOrRecipient::Sender);
+        }
     }
 
     /// Sends carbons of a received message. Skips the sessions that got the original, and those for which a stanza

@@ -111,7 +111,12 @@ impl Account {
             StoreOperationResult::Appended(row) => self.appended(append, row, false, cx, step),
             StoreOperationResult::Duplicate(row) => self.appended(append, row, true, cx, step),
             StoreOperationResult::Fenced => append.fenced(step),
-            _ => append.failed(step.next_effects()),
+            _ => {
+                if let Some(copied) = &mut self.copied {
+                    copied.forget_sent(append.parts().0);
+                }
+                append.failed(step.next_effects());
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Message carbons (XEP-0280).
 
-use rookery_delivery::{BatchRejectReason, SessionDelivery, SessionId};
+use rookery_delivery::{BatchRejectReason, SessionDelivery, SessionId, SessionKey};
 use rookery_stanza::ns;
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 
@@ -176,4 +176,39 @@ fn a_resource_that_gets_a_rerouted_message_gets_no_carbon_of_it_s7() {
     let got = server.received(CHAMBER);
     let messages = got.iter().filter(|xml| xml.contains("<body>b</body>"));
     assert_eq!(messages.count(), 1, "{got:?}");
+}
+
+#[test]
+fn an_error_that_arrives_during_the_senders_write_is_copied_after_the_message_s6_1() {
+    let mut server = server();
+    let phone = "romeo@example.com/phone";
+    let id = SessionId(server.connect(phone));
+    let error = parse(&format!("<message to='{phone}' type='error' id='1'/>"));
+    let inputs = [
+        AccountInput::Sent {
+            session: SessionKey {
+                jid: jid(phone),
+                id,
+            },
+            stanza: parse(&chat(JULIET, "<body>b</body>")).with_from(jid(phone)),
+            ingress: None,
+        },
+        AccountInput::Received(error.with_from(jid(JULIET)), None),
+    ];
+    server.input_together("romeo@example.com", inputs);
+    let copied = copies(&mut server, GARDEN);
+    let directions: Vec<_> = copied.into_iter().map(|it| it.0).collect();
+    assert_eq!(
+        directions,
+        [CarbonDirection::Sent, CarbonDirection::Received]
+    );
+}
+
+#[test]
+fn a_single_node_forwards_without_waiting_for_the_row_of_the_senders_carbons() {
+    let mut server = server();
+    server.full = Some(jid(ROMEO).bare());
+    server.send(ROMEO, &chat(JULIET, "<body>b</body>"));
+    assert_eq!(server.received(JULIET).len(), 1);
+    assert_eq!(server.uncopied, 1);
 }
