@@ -70,8 +70,8 @@ pub(crate) fn privileges(config: &RookeryConfig) -> BTreeMap<String, ComponentPr
 }
 
 /// The messages in which each host advertises the component's privileges (XEP-0356 §3.2).
-pub(crate) fn privilege_messages(component: &str, hosts: &VirtualHosts) -> Vec<u8> {
-    let mut written = Vec::new();
+pub(crate) fn privilege_messages(component: &str, hosts: &VirtualHosts) -> Vec<Vec<u8>> {
+    let mut messages = Vec::new();
     for host in hosts.iter() {
         let (Some(privileges), Ok(to)) = (host.privileged.get(component), Jid::parse(component))
         else {
@@ -83,9 +83,11 @@ pub(crate) fn privilege_messages(component: &str, hosts: &VirtualHosts) -> Vec<u
         }
         let message = Stanza::message(MessageType::Normal).with_id("privilege");
         let message = message.with_from(host.jid.to_jid()).with_to(to);
+        let mut written = Vec::new();
         message.with_payload(permissions).write(&mut written);
+        messages.push(written);
     }
-    written
+    messages
 }
 
 /// Applies the secrets of a reloaded configuration. The caller has validated them.

@@ -1,6 +1,6 @@
 //! The registry of configured components, each with its secret, queue and current connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,8 +28,11 @@ pub struct ComponentDefinition {
     /// The secret with which the component authenticates.
     pub secret: ComponentSecret,
     /// Serialised stanzas to send to the component after its handshake.
-    pub greeting: Vec<u8>,
+    pub greeting: Vec<Vec<u8>>,
 }
+
+/// The serialised stanzas that each connection of a component gets once.
+pub(crate) type Greeting = Arc<BTreeSet<Vec<u8>>>;
 
 /// The registry of configured external components, with their secrets and outgoing queues. Cheap to clone.
 #[derive(Clone)]
@@ -46,7 +49,7 @@ struct ComponentRegistryState {
 }
 
 struct RegisteredComponent {
-    greeting: Mutex<Vec<u8>>,
+    greeting: Mutex<Greeting>,
     secret: Mutex<ComponentSecret>,
     outbox: Mutex<ComponentOutbox>,
 }
@@ -80,7 +83,7 @@ impl ComponentRegistry {
                 waker: None,
             });
             let component = RegisteredComponent {
-                greeting: Mutex::new(credentials.greeting),
+                greeting: Mutex::new(Arc::new(credentials.greeting.into_iter().collect())),
                 secret: Mutex::new(credentials.secret),
                 outbox: link,
             };
@@ -120,18 +123,26 @@ impl ComponentRegistry {
         changed.count()
     }
 
-    /// The bytes to send to a component after its handshake.
-    pub(crate) fn greeting(&self, component: &str) -> Vec<u8> {
+    /// Appends the stanzas of the component's greeting that are not in `sent`, and updates `sent`.
+    pub(crate) fn write_greeting(
+        &self,
+        component: &str,
+        sent: &mut Greeting,
+        buffer: &mut Vec<u8>,
+    ) {
         let component = self.inner.by_name.get(component);
-        component
-            .map(|it| it.greeting.lock().clone())
-            .unwrap_or_default()
+        let current = component.map(|it| Arc::clone(&it.greeting.lock()));
+        if let Some(current) = current.filter(|it| !Arc::ptr_eq(it, sent)) {
+            buffer.extend(current.difference(sent).flatten());
+            *sent = current;
+        }
     }
 
-    /// Replaces the bytes that each component gets after its next handshake.
-    pub fn set_greetings(&self, greeting: impl Fn(&str) -> Vec<u8>) {
+    /// Replaces the stanzas that each component gets after its handshake. Connected components get the new ones.
+    pub fn set_greetings(&self, greeting: impl Fn(&str) -> Vec<Vec<u8>>) {
         for (name, component) in &self.inner.by_name {
-            *component.greeting.lock() = greeting(name);
+            *component.greeting.lock() = Arc::new(greeting(name).into_iter().collect());
+            component.outbox.lock().wake();
         }
     }
 

@@ -26,6 +26,7 @@ use tokio::time::{Instant, Sleep};
 
 use self::fallback::WrapperMark;
 use self::privileged::PrivilegedGate;
+use crate::components::Greeting;
 use crate::listener_context::{ComponentConnectionSlot, ComponentListenerContext};
 use crate::metrics::{ComponentConnectOutcome, ComponentStanzaDirection};
 use crate::queue::ComponentConnectionId;
@@ -57,6 +58,7 @@ struct ComponentConnection {
     component: Option<String>,
     /// Whether the other cluster nodes have been told that the component is connected here.
     is_attached: bool,
+    sent_greeting: Greeting,
     credit: Arc<SenderCredit>,
     gate: PrivilegedGate,
     input: Box<[u8]>,
@@ -127,6 +129,7 @@ pub(crate) fn accept(
         stream,
         component: None,
         is_attached: false,
+        sent_greeting: Greeting::default(),
         credit: SenderCredit::new(edge.in_flight),
         gate: PrivilegedGate::new(WrapperMark(URL_SAFE_NO_PAD.encode(secret))),
         input: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
@@ -188,8 +191,8 @@ impl ComponentConnection {
             }
         }
         if let Some(component) = self.component.as_deref().filter(|_| is_new) {
-            let greeting = self.listener.components.greeting(component);
-            self.output.buffer.extend_from_slice(&greeting);
+            let components = &self.listener.components;
+            components.write_greeting(component, &mut self.sent_greeting, &mut self.output.buffer);
         }
         self.submit(stanzas, now);
     }
@@ -378,6 +381,11 @@ impl ComponentConnection {
             };
             let (before, buffer) = (self.output.before, &mut self.output.buffer);
             let components = &self.listener.components;
+            // The buffer is empty here, so it holds at most one greeting however often the hosts change.
+            components.write_greeting(component, &mut self.sent_greeting, buffer);
+            if !buffer.is_empty() {
+                continue;
+            }
             let (hosts, mut recovered) = (self.listener.hosts.get(), Vec::new());
             let write = |stanza: &Stanza, buffer: &mut Vec<u8>| {
                 recovered.extend(self.gate.mark.write_or_recover(stanza, &hosts, buffer));
