@@ -9,7 +9,7 @@ use crate::error::ErrorCode;
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListFiles {
-    /// The account's JID.
+    /// The account's JID, or a component's domain.
     jid: BareAddress,
     /// Start after this token.
     after: Option<String>,
@@ -55,8 +55,14 @@ impl Operation for ListFiles {
         .command("file", "list");
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<FilePage> {
-        cx.check_account(&self.jid.0).await?;
-        let mut files = uploads(cx)?.files_of(&self.jid.0).await?;
+        let (owner, uploads) = (&self.jid.0, uploads(cx)?);
+        let mut files = uploads.files_of(owner).await?;
+        // A component keeps its files when it loses the permission to upload.
+        let is_component =
+            uploads.is_component(owner) || (owner.local().is_none() && !files.is_empty());
+        if !is_component {
+            cx.check_account(owner).await?;
+        }
         files.retain(|it| self.after.as_ref().is_none_or(|after| it.token > *after));
         files.sort_by(|one, other| one.token.cmp(&other.token));
         let next = cut_page(&mut files, self.limit.count(), |it| it.token.clone());
@@ -74,7 +80,7 @@ impl Operation for ListFiles {
 pub(super) struct DeleteFile {
     /// The file's URL or token.
     file: String,
-    /// The account that uploaded the file. A token for one host must name it.
+    /// The account or component that uploaded the file. A token for one host must name it.
     jid: Option<BareAddress>,
 }
 
@@ -87,10 +93,13 @@ impl Operation for DeleteFile {
 
     async fn run(self, cx: &OperationContext<'_>) -> AdminResult<Done> {
         let owner = self.jid.map(|it| it.0);
-        if owner.as_ref().is_some_and(|it| it.local().is_none()) {
+        if owner
+            .as_ref()
+            .is_some_and(|it| it.local().is_none() && cx.is_host(it.domain()))
+        {
             return Err(AdminError::invalid(
                 "jid",
-                "must be the account that uploaded the file",
+                "must be the account or component that uploaded the file",
             ));
         }
         let path = self
