@@ -18,6 +18,7 @@ pub(crate) fn prepare(
         config: config.pubsub.clone(),
         domains: hosts.pubsub.clone(),
         hosts: hosts.names.clone(),
+        suspended: hosts.closed_with_subdomains.clone(),
         creator_components: crate::components::domains_with(config, |it| it.create_nodes),
         clock: clock.clone(),
         registry: registry.clone(),

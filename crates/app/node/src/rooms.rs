@@ -31,6 +31,7 @@ pub(crate) fn prepare(
         config: config.muc.clone(),
         domains: hosts.rooms.clone(),
         hosts: hosts.names.clone(),
+        suspended: hosts.closed_with_subdomains.clone(),
         creator_components: crate::components::domains_with(config, |it| it.create_rooms),
         searchable: hosts.searchable.clone(),
         clock: clock.clone(),

@@ -172,11 +172,12 @@ fn slot_request(size: usize) -> String {
     format!("<request xmlns='urn:xmpp:http:upload:0' filename='a' size='{size}'/>")
 }
 
-fn run(server: &Server, command: &str) {
+fn run(server: &Server, command: &str) -> String {
     let output = server
         .command(&command.split(' ').collect::<Vec<_>>())
         .unwrap();
     assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 fn options(address: SocketAddr, settings: &str) -> ServerOptions {
@@ -372,19 +373,20 @@ async fn messages_are_copied_and_archived_in_order(gateway: &mut Peer, romeo: &m
     romeo.until("<fin").await;
 }
 
+async fn put(server: &Server, slot: &str, body: &[u8]) -> u16 {
+    let url = attribute(slot, "<put url");
+    let path = format!("/upload/{}", url.split_once("/upload/").unwrap().1);
+    let response = http::request(server.http, "PUT", &path, "", body).await;
+    response.unwrap().status
+}
+
 async fn uploads_have_a_quota(gateway: &mut Peer, plain: &mut Peer, server: &Server) {
-    let put = async |answer: String, body: &[u8]| {
-        let url = attribute(&answer, "<put url");
-        let path = format!("/upload/{}", url.split_once("/upload/").unwrap().1);
-        let response = http::request(server.http, "PUT", &path, "", body).await;
-        response.unwrap().status
-    };
     let spare = gateway.ask("get", "localhost", &slot_request(4)).await;
     for service in ["localhost", "upload.localhost"] {
         let slot = gateway.ask_for(ROMEO, service, &slot_request(9)).await;
-        assert_eq!(put(slot, b"for romeo").await, 201);
+        assert_eq!(put(server, &slot, b"for romeo").await, 201);
         let slot = gateway.ask("get", service, &slot_request(4)).await;
-        assert_eq!(put(slot, b"mine").await, 201);
+        assert_eq!(put(server, &slot, b"mine").await, 201);
         has(
             &plain.ask("get", service, &slot_request(1)).await,
             "<forbidden",
@@ -399,25 +401,56 @@ async fn uploads_have_a_quota(gateway: &mut Peer, plain: &mut Peer, server: &Ser
         &gateway.ask("get", "localhost", &slot_request(1)).await,
         "<resource-constraint",
     );
-    assert_ne!(put(spare, b"more").await, 201);
+    assert_ne!(put(server, &spare, b"more").await, 201);
+}
+
+/// Whether the component can create a room, and a pubsub node.
+async fn create(peer: &mut Peer, host: &str) -> [bool; 2] {
+    let name = &peer.jid;
+    peer.send(format!(
+        "<presence from='bot@{name}/a' to='{name}@conference.{host}/bot'>\
+             <x xmlns='http://jabber.org/protocol/muc'/></presence>"
+    ))
+    .await;
+    let room = peer.until("<presence").await;
+    let request = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><create/></pubsub>";
+    let node = peer.ask("set", &format!("pubsub.{host}"), request).await;
+    [room.contains("code='201'"), node.contains("type='result'")]
 }
 
 async fn creation_needs_permission(gateway: &mut Peer, plain: &mut Peer) {
-    let create = async |peer: &mut Peer, host: &str| {
-        let name = &peer.jid;
-        peer.send(format!(
-            "<presence from='bot@{name}/a' to='{name}@conference.{host}/bot'>\
-             <x xmlns='http://jabber.org/protocol/muc'/></presence>"
-        ))
-        .await;
-        let room = peer.until("<presence").await;
-        let request = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><create/></pubsub>";
-        let node = peer.ask("set", &format!("pubsub.{host}"), request).await;
-        [room.contains("code='201'"), node.contains("type='result'")]
-    };
     assert_eq!(create(plain, "localhost").await, [false; 2]);
     assert_eq!(create(gateway, "other.test").await, [false; 2]);
     assert_eq!(create(gateway, "localhost").await, [true; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_administration_of_hosts_and_files_covers_components() {
+    let settings = "[[component]]\nname = 'global.test'\nsecret = 'long enough'\nmessages = true\ncreate_rooms = true\ncreate_nodes = true\n";
+    let address = free_address().unwrap();
+    let server = &Server::start(options(address, settings)).await.unwrap();
+    let gateway = &mut Peer::component(address, GATEWAY).await;
+    let global = &mut Peer::component(address, "global.test").await;
+    global.ask("get", "localhost", PING).await;
+    run(server, "host add new.test");
+    has(&global.until("<privilege").await, "from='new.test'");
+
+    let slot = gateway.ask("get", "localhost", &slot_request(4)).await;
+    run(server, "host suspend localhost");
+    assert_eq!(put(server, &slot, b"mine").await, 403);
+    assert_eq!(create(gateway, "localhost").await, [false; 2]);
+    assert_eq!(create(global, "localhost").await, [false; 2]);
+    assert_eq!(create(global, "other.test").await, [true; 2]);
+    run(server, "host resume localhost");
+    assert_eq!(put(server, &slot, b"mine").await, 201);
+    assert_eq!(create(gateway, "localhost").await, [true; 2]);
+
+    let url = attribute(&slot, "<get url");
+    let token = url.rsplit('/').nth(1).unwrap();
+    let list = format!("file list {GATEWAY} --output json");
+    has(&run(server, &list), token);
+    run(server, &format!("file delete {url} --jid {GATEWAY}"));
+    assert!(!run(server, &list).contains(token));
 }
 
 #[tokio::test(flavor = "multi_thread")]

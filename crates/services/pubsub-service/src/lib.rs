@@ -38,6 +38,8 @@ pub struct PubsubDependencies {
     pub hosts: DomainSet,
     /// The domains of the components that may create nodes.
     pub creator_components: Vec<String>,
+    /// The domains of suspended hosts, and of their services and components.
+    pub suspended: DomainSet,
     /// The clock for item timestamps and generated ids.
     pub clock: Clock,
     /// The metrics registry.
@@ -54,6 +56,7 @@ struct PubsubSharedState {
     domains: DomainSet,
     hosts: DomainSet,
     creator_components: Vec<String>,
+    suspended: DomainSet,
     config: ReloadableSettings<PubsubConfig>,
     clock: Clock,
     /// Requests that failed in the store.
@@ -89,12 +92,15 @@ impl PubsubSharedState {
     fn may_create(&self, user: &Jid, service: &str) -> bool {
         let config = self.config.get();
         if self.creator_components.iter().any(|it| it == user.domain()) {
-            return is_service_of_component(
-                service,
-                user.domain(),
-                &self.hosts,
-                config.domains.as_deref(),
-            );
+            let is_suspended =
+                self.suspended.contains(user.domain()) || self.suspended.contains(service);
+            return !is_suspended
+                && is_service_of_component(
+                    service,
+                    user.domain(),
+                    &self.hosts,
+                    config.domains.as_deref(),
+                );
         }
         match config.create {
             NodeCreationPolicy::Host => is_service_of(
@@ -126,6 +132,7 @@ impl PubsubService {
             domains,
             hosts,
             creator_components,
+            suspended,
             clock,
             registry,
         } = parts;
@@ -134,6 +141,7 @@ impl PubsubService {
                 domains,
                 hosts,
                 creator_components,
+                suspended,
                 config: ReloadableSettings::new(config),
                 clock,
                 failed: registry.counter(

@@ -24,6 +24,7 @@ pub(crate) struct UploadAccounts {
 
 impl UploadManager {
     /// Makes slots end with a revocation or ban of their account, and with the removal or suspension of its host.
+    /// `suspended` includes the components of suspended hosts.
     pub fn with_accounts(
         mut self,
         store: Arc<dyn AccountDataStore>,
@@ -60,14 +61,18 @@ impl UploadManager {
         place: &FileLocation,
         grant: &str,
     ) -> Result<bool, FileTransferError> {
-        let needs_grant = place.needs_grant() && !self.component_quotas.contains_key(&place.owner);
-        let Some(accounts) = self.accounts.as_ref().filter(|_| needs_grant) else {
+        let Some(accounts) = self.accounts.as_ref().filter(|_| place.needs_grant()) else {
             return Ok(false);
         };
+        let is_component = self.component_quotas.contains_key(&place.owner);
         let decoded = decode(grant, place, &self.secret).filter(|(it, _)| {
-            accounts.hosts.contains(it.domain()) && !accounts.suspended.contains(it.domain())
+            (is_component || accounts.hosts.contains(it.domain()))
+                && !accounts.suspended.contains(it.domain())
         });
         let (account, version) = decoded.ok_or(FileTransferError::NotAllowed)?;
+        if is_component {
+            return Ok(false);
+        }
         let access = AccountAccess::read(&*accounts.store, &account).await;
         let access = access.map_err(|_| FileTransferError::Unavailable)?;
         let is_allowed = access.allows(Some(version), None, self.now() * 1000);

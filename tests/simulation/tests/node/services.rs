@@ -45,6 +45,7 @@ impl NodeServices {
         registry: &MetricRegistry,
     ) -> Self {
         let rooms = MucService::new(rookery_muc::MucDependencies {
+            suspended: DomainSet::default(),
             creator_components: Vec::new(),
             config: rookery_muc::MucConfig::default(),
             domains: DomainSet::from_iter([ROOMS]),
@@ -54,6 +55,7 @@ impl NodeServices {
             registry: registry.clone(),
         });
         let pubsub = PubsubService::new(rookery_pubsub_service::PubsubDependencies {
+            suspended: DomainSet::default(),
             creator_components: Vec::new(),
             config: rookery_pubsub::PubsubConfig::default(),
             domains: DomainSet::from_iter([PUBSUB]),

@@ -262,7 +262,8 @@ impl NodeContext {
         let files = files.map(|it| it.with_token_key(self.token_key.clone()));
         let quotas = self.hosts.upload_quotas.clone();
         let files = files.map(|it| it.with_host_quotas(quotas, stores.store()));
-        let (hosts, closed) = (self.hosts.names.clone(), self.hosts.closed.clone());
+        let hosts = self.hosts.names.clone();
+        let closed = self.hosts.closed_with_subdomains.clone();
         let files = files.map(|it| it.with_accounts(stores.store(), hosts, closed));
         if let Some(warning) = files::warning(&self.config) {
             tracing::warn!("{warning}");

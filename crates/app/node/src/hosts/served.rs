@@ -36,6 +36,8 @@ pub(crate) struct ServedHosts {
     pub(crate) policies: ReloadableSettings<BTreeMap<String, HostPolicy>>,
     /// The domains that are suspended or being erased.
     pub(crate) closed: DomainSet,
+    /// The closed hosts, and the domains of their own services and components.
+    pub(crate) closed_with_subdomains: DomainSet,
     pub(crate) account_quotas: AccountQuotas,
     pub(crate) upload_quotas: ReloadableSettings<HashMap<String, u64>>,
 }
@@ -115,6 +117,7 @@ impl ServedHosts {
         self.all_domains
             .set(names.iter().chain(&services).chain(&configured).cloned());
         self.names.set(names);
+        self.close_subdomains(config);
         // This table comes last, because it lets clients in.
         let table = hosts(config, &self.closed)
             .with_federation(config.federation.is_enabled())
@@ -123,6 +126,27 @@ impl ServedHosts {
             .with_gateway_domains(gateways)
             .with_privileges(&components::privileges(config));
         self.table.set(table);
+    }
+
+    /// Closes each domain whose nearest host is closed. A service's only configured domain is shared, and stays open.
+    fn close_subdomains(&self, config: &RookeryConfig) {
+        let services = [
+            (&config.muc.domains, &self.rooms),
+            (&config.pubsub.domains, &self.pubsub),
+        ];
+        let is_shared = |domain: &str| {
+            services.iter().any(|(configured, served)| {
+                matches!(configured.as_deref(), Some([_])) && served.contains(domain)
+            })
+        };
+        let mut domains = self.all_domains.to_vec();
+        domains.retain(|domain| {
+            let host =
+                std::iter::successors(Some(domain.as_str()), |it| Some(it.split_once('.')?.1))
+                    .find(|it| self.names.contains(it));
+            host.is_some_and(|it| self.closed.contains(it)) && !is_shared(domain)
+        });
+        self.closed_with_subdomains.set(domains);
     }
 }
 

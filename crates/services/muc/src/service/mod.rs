@@ -53,6 +53,8 @@ pub struct MucDependencies {
     pub hosts: DomainSet,
     /// The domains of the components that may create rooms.
     pub creator_components: Vec<String>,
+    /// The domains of suspended hosts, and of their services and components.
+    pub suspended: DomainSet,
     /// The domains whose rooms' archives can be searched (XEP-0431).
     pub searchable: DomainSet,
     /// The clock for timestamps and timeouts.
@@ -74,6 +76,7 @@ struct MucSharedState {
     domains: DomainSet,
     hosts: DomainSet,
     creator_components: Vec<String>,
+    suspended: DomainSet,
     searchable: DomainSet,
     clock: Clock,
     metrics: MucMetrics,
@@ -123,6 +126,7 @@ impl MucService {
             domains,
             hosts,
             creator_components,
+            suspended,
             searchable,
             clock,
             registry,
@@ -133,6 +137,7 @@ impl MucService {
                 domains,
                 hosts,
                 creator_components,
+                suspended,
                 searchable,
                 clock,
                 metrics: MucMetrics::register(&registry),
@@ -198,12 +203,15 @@ impl MucSharedState {
     fn may_create(&self, jid: &Jid, service: &str) -> bool {
         let config = self.config.get();
         if self.creator_components.iter().any(|it| it == jid.domain()) {
-            return is_service_of_component(
-                service,
-                jid.domain(),
-                &self.hosts,
-                config.domains.as_deref(),
-            );
+            let is_suspended =
+                self.suspended.contains(jid.domain()) || self.suspended.contains(service);
+            return !is_suspended
+                && is_service_of_component(
+                    service,
+                    jid.domain(),
+                    &self.hosts,
+                    config.domains.as_deref(),
+                );
         }
         match config.create {
             RoomCreationPolicy::Host => is_service_of(
