@@ -255,15 +255,17 @@ impl InstalledFeatures {
         &self,
         mut ask: impl FnMut(&dyn StanzaFilter) -> FilterVerdict,
     ) -> FilterVerdict {
-        for filter in &self.inner.filters {
-            let asked = AssertUnwindSafe(|| ask(&**filter));
-            let verdict = catch_unwind(asked)
-                .unwrap_or_else(|_| FilterVerdict::Refuse(Condition::InternalServerError.into()));
-            if verdict != FilterVerdict::Pass {
-                return verdict;
+        let ask_all = AssertUnwindSafe(|| {
+            for filter in &self.inner.filters {
+                match ask(&**filter) {
+                    FilterVerdict::Pass => {}
+                    verdict => return verdict,
+                }
             }
-        }
-        FilterVerdict::Pass
+            FilterVerdict::Pass
+        });
+        catch_unwind(ask_all)
+            .unwrap_or_else(|_| FilterVerdict::Refuse(Condition::InternalServerError.into()))
     }
 
     /// Notifies the features of a presence broadcast, and returns the actions that they request.

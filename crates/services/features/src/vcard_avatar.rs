@@ -149,17 +149,23 @@ impl StanzaFilter for VCardAvatarFeature {
         if stanza.kind == StanzaType::Presence(PresenceType::Available)
             && let Some(PhotoHash(hash)) = account.feature_state.get()
         {
-            match advertised_avatar(stanza) {
-                AdvertisedAvatar::NoImage => {}
-                AdvertisedAvatar::Hash(same) if same.eq_ignore_ascii_case(hash) => {}
-                AdvertisedAvatar::Nothing | AdvertisedAvatar::Hash(_) => {
-                    stanza.retain(|child| !child.is("x", UPDATE));
-                    let photo = Element::new("photo", UPDATE).with_text(hash);
-                    stanza.append(Element::new("x", UPDATE).with_child(photo));
-                }
-            }
+            advertise_avatar(stanza, hash);
         }
         FilterVerdict::Pass
+    }
+}
+
+// Out of line, so that other stanzas do not pay for its stack frame.
+#[inline(never)]
+fn advertise_avatar(stanza: &mut Stanza, hash: &str) {
+    match advertised_avatar(stanza) {
+        AdvertisedAvatar::NoImage => {}
+        AdvertisedAvatar::Hash(same) if same.eq_ignore_ascii_case(hash) => {}
+        AdvertisedAvatar::Nothing | AdvertisedAvatar::Hash(_) => {
+            stanza.retain(|child| !child.is("x", UPDATE));
+            let photo = Element::new("photo", UPDATE).with_text(hash);
+            stanza.append(Element::new("x", UPDATE).with_child(photo));
+        }
     }
 }
 

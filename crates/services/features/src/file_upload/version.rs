@@ -18,19 +18,23 @@ pub(super) struct VersionStamp(pub(super) DomainSet);
 
 impl StanzaFilter for VersionStamp {
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
-        if stanza.is_request()
-            && stanza
-                .to
-                .as_ref()
-                .is_some_and(|to| self.0.contains(to.domain()))
-            && let Ok(Some(request)) = stanza.child("request", NAMESPACE)
-        {
-            stanza.retain(|it| !it.is("request", NAMESPACE));
-            stanza.append(
-                request.with_attribute(ATTRIBUTE, account.access.version(None).to_string()),
-            );
+        if stanza.is_request() {
+            self.stamp(stanza, account.access);
         }
         FilterVerdict::Pass
+    }
+}
+
+impl VersionStamp {
+    // Out of line, so that other stanzas do not pay for its stack frame.
+    #[inline(never)]
+    fn stamp(&self, iq: &mut Stanza, access: &AccountAccess) {
+        if (iq.to.as_ref()).is_some_and(|to| self.0.contains(to.domain()))
+            && let Ok(Some(request)) = iq.child("request", NAMESPACE)
+        {
+            iq.retain(|it| !it.is("request", NAMESPACE));
+            iq.append(request.with_attribute(ATTRIBUTE, access.version(None).to_string()));
+        }
     }
 }
 
