@@ -188,7 +188,7 @@ async fn a_retargeted_subscription_is_found_by_its_dialog_s12_2_2() {
             .with("CSeq", "3 SUBSCRIBE");
         assert_eq!(proxy.ask(&stranger).await.status(), 481);
     }
-    // Romeo's phone answers a subscription to his number under his own name.
+    // The phone answers a subscription to an alias from the user's main address.
     let mut client = juliet(&server).await;
     client
         .send("<presence to='200@sip.example' type='subscribe'/>")
