@@ -12,7 +12,7 @@ use rookery_stanza::BareJid;
 use tokio::time::{Instant, sleep_until};
 
 /// Bounds of the number of unfinished moves, unless the deadline needs more.
-const MIN_WINDOW: usize = 24;
+const MIN_WINDOW: usize = 25;
 const MAX_WINDOW: usize = 200;
 
 /// A move that takes longer is slow.
@@ -222,10 +222,7 @@ mod tests {
     async fn the_pause_limits_the_rate() {
         for rate in [1, 50, 1000] {
             let [total, _] = run(rate * 10, 5000, SECOND / rate, 1000).await;
-            assert!(
-                (SECOND * 9..=SECOND * 10 + TICK).contains(&total),
-                "{total:?}"
-            );
+            assert!((SECOND * 9..=SECOND * 10).contains(&total), "{total:?}");
         }
     }
 }
