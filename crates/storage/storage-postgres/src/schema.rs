@@ -8,7 +8,7 @@ use crate::failure::Failure;
 ///
 /// A node refuses to start if `rookery.schema_versions` has a version that it does not know. So a migration after which
 /// older nodes still work records its version in `rookery.schema_revisions` instead.
-const MIGRATIONS: [&str; 10] = [
+const MIGRATIONS: [&str; 11] = [
     include_str!("../migrations/0001_writes.sql"),
     include_str!("../migrations/0002_message_logs.sql"),
     include_str!("../migrations/0003_message_reads.sql"),
@@ -19,6 +19,7 @@ const MIGRATIONS: [&str; 10] = [
     include_str!("../migrations/0008_retention_marks.sql"),
     include_str!("../migrations/0009_disk_space.sql"),
     include_str!("../migrations/0010_batches.sql"),
+    include_str!("../migrations/0011_small_writes.sql"),
 ];
 
 /// The schema version that this server needs.

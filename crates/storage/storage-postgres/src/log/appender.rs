@@ -1,10 +1,8 @@
 //! Group commit: a task sends the queued messages and confirmations of many logs in one statement at a time.
 //!
-//! PostgreSQL runs a statement on one core, so there are several such tasks. Each log belongs to one of them, which
-//! keeps its messages in order.
+//! PostgreSQL runs a statement on one core, so there are several such tasks.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -15,6 +13,7 @@ use rookery_storage::message_log::{AppendOutcome, NewMessageRow, StoredMessageId
 use tokio::sync::{Mutex, Notify, mpsc, oneshot};
 use tokio::task::unconstrained;
 
+use super::assignment::QueueLoads;
 use super::columns::SearchableDomains;
 use super::writer::{AppendJob, GroupWriter};
 use crate::pool::ConnectionPool;
@@ -23,7 +22,8 @@ use crate::pool::ConnectionPool;
 #[derive(Debug)]
 pub(crate) struct Appender {
     queues: Vec<AppendQueue>,
-    hasher: RandomState,
+    loads: QueueLoads,
+    pool: ConnectionPool,
 }
 
 /// The appends and confirmations that one task writes.
@@ -32,7 +32,6 @@ struct AppendQueue {
     /// Callers take this fair lock while they wait for room, so that none can overtake another.
     queue: Mutex<mpsc::Sender<AppendJob>>,
     closing: Arc<Notify>,
-    pool: ConnectionPool,
 }
 
 // === impl Appender ===
@@ -44,11 +43,13 @@ impl Appender {
         searchable: &SearchableDomains,
         scope: &TaskScope,
     ) -> Result<Self, TaskSpawnError> {
-        let queues = (0..pool.config().append_connections.get())
-            .map(|_| AppendQueue::start(pool.clone(), searchable.clone(), scope));
+        let count = pool.config().append_connections.get();
+        let queues =
+            (0..count).map(|_| AppendQueue::start(pool.clone(), searchable.clone(), scope));
         Ok(Self {
             queues: queues.collect::<Result<_, _>>()?,
-            hasher: RandomState::new(),
+            loads: QueueLoads::new(count),
+            pool: pool.clone(),
         })
     }
 
@@ -66,10 +67,7 @@ impl Appender {
         let jobs = parts
             .into_iter()
             .map(|(account, (positions, rows))| async move {
-                let outcomes = self
-                    .queue(&account)
-                    .submit(account, rows, Vec::new())
-                    .await?;
+                let outcomes = self.submit(account, rows, Vec::new()).await?;
                 Ok::<_, StoreError>(positions.into_iter().zip(outcomes))
             });
         let mut outcomes = Vec::new();
@@ -86,7 +84,7 @@ impl Appender {
         account: &BareJid,
         ids: Vec<StoredMessageId>,
     ) -> Result<(), StoreError> {
-        let confirm = self.queue(account).submit(account.clone(), Vec::new(), ids);
+        let confirm = self.submit(account.clone(), Vec::new(), ids);
         unconstrained(confirm).await.map(drop)
     }
 
@@ -97,13 +95,32 @@ impl Appender {
         }
     }
 
-    #[expect(
-        clippy::indexing_slicing,
-        reason = "the remainder is less than the number of queues"
-    )]
-    fn queue(&self, account: &BareJid) -> &AppendQueue {
-        let hash = self.hasher.hash_one(account) % self.queues.len() as u64;
-        &self.queues[usize::try_from(hash).unwrap_or_default()]
+    /// Queues a job, waiting while the queue is full, and returns the outcome of each message.
+    ///
+    /// Run it `unconstrained`: Tokio's cooperative scheduling could yield before the caller has taken its place in line.
+    async fn submit(
+        &self,
+        account: BareJid,
+        rows: Vec<NewMessageRow>,
+        confirmed: Vec<StoredMessageId>,
+    ) -> Result<Vec<AppendOutcome>, StoreError> {
+        let (reply, result) = oneshot::channel();
+        let assignment = self.loads.assign(&account, rows.len() + confirmed.len());
+        #[expect(clippy::indexing_slicing, reason = "each load has a queue")]
+        let sender = self.queues[assignment.queue].queue.lock().await;
+        let place = sender.reserve().await;
+        let place = place.map_err(|_| StoreError::Rejected("the store is closed".to_owned()))?;
+        place.send(AppendJob {
+            account,
+            outcomes: Vec::with_capacity(rows.len()),
+            rows,
+            confirmed,
+            deadline: self.pool.deadline(),
+            reply,
+            _assignment: assignment,
+        });
+        drop(sender);
+        self.pool.wait(result).await
     }
 }
 
@@ -117,37 +134,11 @@ impl AppendQueue {
     ) -> Result<Self, TaskSpawnError> {
         let (queue, jobs) = mpsc::channel(pool.config().queue.get());
         let closing = Arc::new(Notify::new());
-        let task = GroupWriter::new(pool.clone(), searchable).run(jobs, Arc::clone(&closing));
+        let task = GroupWriter::new(pool, searchable).run(jobs, Arc::clone(&closing));
         scope.spawn("postgres-appender", task)?;
         Ok(Self {
             queue: Mutex::new(queue),
             closing,
-            pool,
         })
-    }
-
-    /// Queues a job, waiting while the queue is full, and returns the outcome of each message.
-    ///
-    /// Run it `unconstrained`: Tokio's cooperative scheduling could yield before the caller has taken its place in line.
-    async fn submit(
-        &self,
-        account: BareJid,
-        rows: Vec<NewMessageRow>,
-        confirmed: Vec<StoredMessageId>,
-    ) -> Result<Vec<AppendOutcome>, StoreError> {
-        let (reply, result) = oneshot::channel();
-        let sender = self.queue.lock().await;
-        let place = sender.reserve().await;
-        let place = place.map_err(|_| StoreError::Rejected("the store is closed".to_owned()))?;
-        place.send(AppendJob {
-            account,
-            outcomes: Vec::with_capacity(rows.len()),
-            rows,
-            confirmed,
-            deadline: self.pool.deadline(),
-            reply,
-        });
-        drop(sender);
-        self.pool.wait(result).await
     }
 }

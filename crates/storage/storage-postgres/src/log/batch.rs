@@ -131,15 +131,10 @@ fn statement(
             searchable.words(&row.account, &row.message.payload),
         );
     }
-    let sql = if rows.len() == 1 && confirmed_keys.is_empty() {
-        "SELECT refused.* FROM rookery.begin_write($1) LEFT JOIN rookery.append_one(
-            $3, $4, $5, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22
-        ) AS refused ON true"
-    } else {
+    let sql =
         "SELECT refused.* FROM rookery.begin_write($1) LEFT JOIN rookery.append_unless_locked(
-            $3, $4, $5, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $6, $7, $8
-        ) AS refused ON true"
-    };
+        $3, $4, $5, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $6, $7, $8
+    ) AS refused ON true";
     let statement = Statement::write(sql)
         .with(
             epochs

@@ -7,7 +7,7 @@ use rookery_storage::StoreError;
 use rookery_storage::backup::MessageRowBackup;
 use rookery_storage::message_log::{
     ForeignArchiveId, MessageIdDigest, MessageRow, MessageStoragePurpose, MessageToStore,
-    StanzaDedupId, StoredMessageId, WordFilter,
+    NewMessageRow, StanzaDedupId, StoredMessageId, WordFilter,
 };
 use tokio::time::Instant;
 use tokio_postgres::Row;
@@ -71,10 +71,6 @@ impl MessageColumns {
         words: [Option<i64>; 2],
     ) {
         let [words_high, words_low] = words;
-        let resources = message.purpose.routed().map(|resources| {
-            let terminated = resources.iter().flat_map(|it| it.bytes().chain([0]));
-            terminated.collect()
-        });
         self.sort_keys.push(id.order().cast_signed());
         self.salts.push(id.salt().cast_signed());
         self.dedup_sessions
@@ -89,7 +85,7 @@ impl MessageColumns {
         self.correspondents.push(message.with.as_str().to_owned());
         self.payloads.push(message.payload.to_vec());
         self.are_archived.push(message.purpose.is_archived());
-        self.resource_lists.push(resources);
+        self.resource_lists.push(resource_list(message));
     }
 
     pub(super) fn add_to(self, statement: Statement) -> MessageWrite {
@@ -119,6 +115,33 @@ impl MessageColumns {
 // === impl MessageWrite ===
 
 impl MessageWrite {
+    /// A cheaper statement for one archived message. It returns a row only if it has stored the message.
+    pub(super) fn single(row: &NewMessageRow, searchable: &SearchableDomains) -> Self {
+        let (message, key) = (&row.message, row.id.order().cast_signed());
+        let [words_high, words_low] = searchable.words(&row.account, &message.payload);
+        let sql = "SELECT WHERE rookery.append_one(
+            $1, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)";
+        let statement = Statement::write(sql)
+            .with_address(&row.account)
+            .with(row.epoch.cast_signed())
+            .with(key)
+            .with(row.id.salt().cast_signed())
+            .with(message.ingress.session.cast_signed())
+            .with(message.ingress.count.cast_signed())
+            .with(message.received.cast_signed())
+            .with(words_high)
+            .with(words_low)
+            .with(conversation(&message.with))
+            .with(message.origin.map(|it| it.bits().cast_signed()))
+            .with(message.with.as_str().to_owned())
+            .with(message.payload.to_vec())
+            .with(resource_list(message));
+        Self {
+            statement,
+            archived_keys: vec![key],
+        }
+    }
+
     /// Runs the statement. If a partition is missing, as in a restore of old messages, creates it and tries again.
     pub(super) async fn run(self, pool: &ConnectionPool) -> Result<Vec<Row>, Failure> {
         let deadline = pool.deadline();
@@ -133,6 +156,12 @@ impl MessageWrite {
             pool.run(&add.with(days), deadline).await?;
         }
     }
+}
+
+/// The resources that an undelivered message was sent to, each followed by a zero byte.
+fn resource_list(message: &MessageToStore) -> Option<Vec<u8>> {
+    let resources = message.purpose.routed()?.iter();
+    Some(resources.flat_map(|it| it.bytes().chain([0])).collect())
 }
 
 /// The hash of a correspondent's bare JID, by which a conversation is indexed.

@@ -6,6 +6,7 @@
 //!   `retention.rs` their part in retention.
 
 mod appender;
+mod assignment;
 mod backup;
 mod batch;
 mod columns;

@@ -5,15 +5,17 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{AppendOutcome, NewMessageRow, StoredMessageId};
 use rookery_storage::metrics::StoreQueueKind;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::batch::Batch;
-use super::columns::SearchableDomains;
+use super::assignment::QueueAssignment;
+use super::batch::{Batch, BatchResult};
+use super::columns::{MessageWrite, SearchableDomains};
 use crate::failure::Failure;
 use crate::metrics::PostgresBackendLabel::Postgres;
 use crate::pool::{ConnectionPool, RETRY_PAUSES};
@@ -22,6 +24,14 @@ use crate::pool::{ConnectionPool, RETRY_PAUSES};
 const MAX_GROUP_ROWS: usize = 2000;
 /// A group takes no further job once its messages have this many bytes.
 const MAX_GROUP_BYTES: usize = 4 << 20;
+/// How long confirmations wait for a message whose commit they can share.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(1);
+/// With this many concurrent appends, the writer pauses after a commit for as long as it took. The groups then grow,
+/// and the database spends less of its CPU time on beginning and committing them.
+const BUSY_JOBS: usize = 5;
+/// A group of this many messages needs no pause.
+const LARGE_GROUP_ROWS: usize = 128;
+const MAX_PAUSE: Duration = Duration::from_millis(10);
 
 /// One caller's messages or confirmations for one log.
 #[derive(Debug)]
@@ -33,6 +43,7 @@ pub(super) struct AppendJob {
     pub(super) outcomes: Vec<AppendOutcome>,
     pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Result<Vec<AppendOutcome>, Failure>>,
+    pub(super) _assignment: QueueAssignment,
 }
 
 /// Writes the jobs of one queue, in order for each log.
@@ -106,25 +117,31 @@ impl GroupWriter {
                     }
                 }
             };
-            let group = self.fill_group(first, &mut jobs);
+            let group = self.fill_group(first, &mut jobs).await;
             // Other writes count themselves in the same gauge.
             let length = i64::try_from(jobs.len()).unwrap_or_default();
             queued.add(length - std::mem::replace(&mut reported, length));
             let started = Instant::now();
+            let rows: usize = group.iter().map(|job| job.rows.len()).sum();
+            let appends = group.iter().filter(|job| !job.rows.is_empty()).count();
             pool.watch_for_stall(Box::pin(self.commit(group))).await;
             pool.metrics().remote.commits.observe(started.elapsed());
             if self.set_aside.is_empty() {
                 self.locked.clear();
             }
+            if appends + jobs.len() >= BUSY_JOBS && rows + jobs.len() < LARGE_GROUP_ROWS {
+                sleep(started.elapsed().min(MAX_PAUSE)).await;
+            }
         }
     }
 
-    fn fill_group(
+    async fn fill_group(
         &mut self,
         first: AppendJob,
         jobs: &mut mpsc::Receiver<AppendJob>,
     ) -> Vec<AppendJob> {
         let (mut group, mut rows, mut bytes, mut next) = (Vec::new(), 0, 0, Some(first));
+        let wait_until = Instant::now() + CONFIRMATION_DELAY;
         while let Some(job) = next.take() {
             rows += job.rows.len() + job.confirmed.len();
             bytes += job
@@ -135,6 +152,9 @@ impl GroupWriter {
             group.push(job);
             if rows < MAX_GROUP_ROWS && bytes < MAX_GROUP_BYTES {
                 next = self.retries.pop_front().or_else(|| jobs.try_recv().ok());
+                if next.is_none() && bytes == 0 {
+                    next = timeout_at(wait_until, jobs.recv()).await.ok().flatten();
+                }
             }
         }
         group
@@ -187,9 +207,7 @@ impl GroupWriter {
 
     /// Runs one statement, and records in the jobs what it has written.
     async fn write(&mut self, jobs: &mut [AppendJob]) -> Result<(), Failure> {
-        let (batch, write) = Batch::new(jobs, &self.searchable);
-        let result = batch.read(&write.run(&self.pool).await?);
-        let result = result.map_err(|error| Failure::Permanent(error.to_string()))?;
+        let result = self.run_statement(jobs).await?;
         self.locked.extend(result.locked);
         let (mut outcomes, mut stored) = (result.outcomes.into_iter(), 0);
         for job in jobs {
@@ -207,6 +225,23 @@ impl GroupWriter {
             self.pool.status().report_stored();
         }
         Ok(())
+    }
+
+    async fn run_statement(&self, jobs: &[AppendJob]) -> Result<BatchResult, Failure> {
+        if let [job] = jobs
+            && let [row] = job.unwritten()
+            && row.message.purpose.is_archived()
+            && let write = MessageWrite::single(row, &self.searchable)
+            && !write.run(&self.pool).await?.is_empty()
+        {
+            return Ok(BatchResult {
+                outcomes: vec![AppendOutcome::Stored(row.id)],
+                locked: Vec::new(),
+            });
+        }
+        let (batch, write) = Batch::new(jobs, &self.searchable);
+        let result = batch.read(&write.run(&self.pool).await?);
+        result.map_err(|error| Failure::Permanent(error.to_string()))
     }
 
     fn set_aside(&mut self, job: AppendJob) {

@@ -172,3 +172,27 @@ async fn opening_reads_the_write_of_the_earlier_home_that_it_has_waited_for() {
     let (opened, ()) = tokio::join!(biased; load(&fixture.store, 0, 2), commit);
     assert_eq!(opened, "[late] owed 0");
 }
+
+#[tokio::test]
+#[ignore = "cluster tier"]
+async fn a_confirmation_and_the_messages_of_thirty_logs_share_a_statement() {
+    let server = measuring_server();
+    let (store, first) = (open(&config(&server)).await, user(0));
+    let mut owed = message(&first, START);
+    owed.message.purpose = MessageStoragePurpose::Both(Vec::new());
+    let id = owed.id;
+    store.append(vec![owed]).await.unwrap();
+    server.sql("SELECT pg_stat_statements_reset()").unwrap();
+    let appends = join_all((0..30).map(|it| store.append(vec![message(&user(it), START + 1)])));
+    let (confirmed, appended) = tokio::join!(store.confirm(&first, vec![id]), appends);
+    assert!(confirmed.is_ok() && appended.iter().all(Result::is_ok));
+    let calls = "SELECT sum(calls) FROM pg_stat_statements WHERE query ~ 'rookery.append'";
+    assert_eq!(server.sql(calls).unwrap(), "1");
+    assert_eq!(store.tail(&first).await.unwrap().owed, 0);
+
+    store
+        .append(vec![message(&first, START + 2)])
+        .await
+        .unwrap();
+    assert_eq!(server.sql(calls).unwrap(), "2");
+}
