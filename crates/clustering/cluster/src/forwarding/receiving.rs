@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use prost::Message as _;
 use rookery_delivery::{
     FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, SenderCredit, StanzaAndByteCount,
 };
@@ -17,6 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::acks::PeerReceiveState;
 use super::metrics::PeerForwardingMetrics;
+use super::send_window::{MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
 use super::{PeerForwarder, PeerForwarderState, codec, load};
 use crate::peer_api::PeerAckStream;
 
@@ -134,8 +136,10 @@ impl PeerMessageDispatcher {
     /// cancel a dispatch halfway.
     async fn run(self, mut batches: mpsc::Receiver<wire::Batch>, shared: Arc<PeerForwarderState>) {
         let handler = shared.handler.wait().await;
-        while let Some(batch) = batches.recv().await {
-            shared.table.until_applied(batch.table).await;
+        while let Some(first) = batches.recv().await {
+            let group = with_queued(first, &mut batches);
+            let table = group.iter().map(|it| it.table).max().unwrap_or_default();
+            shared.table.until_applied(table).await;
             // The local routing table is now at least as new as the sender's. If it does not list
             // the sending node, that node was declared dead.
             if shared.table.address(self.from).is_none() {
@@ -150,7 +154,10 @@ impl PeerMessageDispatcher {
                 // This node is shutting down. The batch stays unacknowledged, so the sender reroutes it.
                 continue;
             }
-            let envelope = self.decode_batch(batch, &shared);
+            let mut envelope = Vec::with_capacity(group.iter().map(|it| it.messages.len()).sum());
+            for batch in group {
+                self.decode_batch(batch, &shared, &mut envelope);
+            }
             if !envelope.is_empty() {
                 handler.receive(self.from, envelope).await;
             }
@@ -162,14 +169,14 @@ impl PeerMessageDispatcher {
         &self,
         batch: wire::Batch,
         shared: &Arc<PeerForwarderState>,
-    ) -> Vec<PeerEnvelope> {
+        envelope: &mut Vec<PeerEnvelope>,
+    ) {
         let end = batch.first.saturating_add(batch.messages.len() as u64);
         let start = self.receive_state.mark_received(end);
         if start == end {
-            return Vec::new();
+            return;
         }
         let now = Instant::now().into_std();
-        let mut envelope = Vec::with_capacity(batch.messages.len());
         let mut stanzas = 0;
         let mut common: Option<FlowControlPermit> = None;
         for (number, message) in (batch.first..).zip(batch.messages) {
@@ -216,8 +223,23 @@ impl PeerMessageDispatcher {
             }
         }
         self.metrics.received.add(stanzas);
-        envelope
     }
+}
+
+/// Adds the batches that wait behind `first`. A dispatch waits for the worker threads, so a busy node would fall behind
+/// on small batches.
+fn with_queued(first: wire::Batch, batches: &mut mpsc::Receiver<wire::Batch>) -> Vec<wire::Batch> {
+    let (mut group, mut messages, mut bytes, mut next) = (Vec::new(), 0, 0, Some(first));
+    while let Some(batch) = next.take() {
+        if !batches.is_empty() {
+            messages += batch.messages.len();
+            bytes += batch.encoded_len();
+            let has_room = messages < MAX_BATCH_MESSAGES && bytes < MAX_BATCH_BYTES;
+            next = has_room.then(|| batches.try_recv().ok()).flatten();
+        }
+        group.push(batch);
+    }
+    group
 }
 
 /// The flow-control cost of a message from another node. It is zero, because the sending node
@@ -229,4 +251,30 @@ const NO_LOAD: StanzaAndByteCount = StanzaAndByteCount {
 
 fn is_within_age_tolerance(one: std::time::Instant, other: std::time::Instant) -> bool {
     one.max(other).duration_since(one.min(other)) < AGE_TOLERANCE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queued_batches_are_dispatched_together_up_to_the_size_of_a_full_one() {
+        let (half_count, half_bytes) = (MAX_BATCH_MESSAGES / 2, MAX_BATCH_BYTES / 2);
+        for (count, bytes, taken) in [(1, 0, 4), (half_count, 0, 2), (1, half_bytes, 2)] {
+            let message = wire::PeerMessage {
+                traceparent: "x".repeat(bytes),
+                ..Default::default()
+            };
+            let batch = |first| wire::Batch {
+                first,
+                table: 0,
+                messages: vec![message.clone(); count],
+            };
+            let (queue, mut batches) = mpsc::channel(3);
+            (1..4).for_each(|it| queue.try_send(batch(it)).unwrap());
+            let group = with_queued(batch(0), &mut batches);
+            assert!(group.iter().map(|it| it.first).eq(0..taken));
+            assert_eq!(group.len() + batches.len(), 4);
+        }
+    }
 }

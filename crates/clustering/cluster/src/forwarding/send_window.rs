@@ -12,10 +12,10 @@ use super::load;
 use super::returned_items::ReturnedItems;
 
 /// Maximum number of peer messages in a batch.
-const MAX_BATCH_MESSAGES: usize = 256;
+pub(super) const MAX_BATCH_MESSAGES: usize = 256;
 
 /// A batch is full at this size.
-const MAX_BATCH_BYTES: usize = 256 << 10;
+pub(super) const MAX_BATCH_BYTES: usize = 256 << 10;
 
 /// A queued peer message.
 #[derive(Debug)]
