@@ -78,10 +78,9 @@ impl StoreJobBatcher {
                 .send_to_shard(index, split_results(parts, appended))
                 .await;
         };
+        // Confirmations go first, because a store delays them for a message, but not a message for them.
+        self.confirmations.hurry_if_older(MIN_BATCH_AGE);
         if self.tasks.spawn_here("account-append", task) {
-            if may_join {
-                self.confirmations.hurry_if_older(MIN_BATCH_AGE);
-            }
             return None;
         }
         let parts = self.appends.last().map(|batch| batch.parts);

@@ -1,8 +1,8 @@
 //! Persists clients' delivery confirmations in the message log, in the background. Nothing waits for these writes,
 //! except a read of the unconfirmed messages and a move of the home, which end the batching delay.
 //!
-//! A crash loses the batch. Confirmations are therefore written at once if a session could survive that crash without
-//! knowing of them.
+//! A crash loses the batch. Confirmations are therefore written at once if their session is moving, and so
+//! could survive that crash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use super::store_jobs::StoreJobBatcher;
 pub(super) const BATCH_DELAY: Duration = Duration::from_millis(250);
 
 /// The age from which a batch shares the write of the next message. Without it, batches would stay small under load.
-pub(super) const MIN_BATCH_AGE: Duration = Duration::from_millis(20);
+pub(super) const MIN_BATCH_AGE: Duration = Duration::from_millis(150);
 
 /// Maximum batched confirmations of one account in a cluster. Far fewer than a session's node remembers for the next
 /// home.
@@ -159,14 +159,14 @@ impl StoreJobBatcher {
 impl WorkerLocalAccounts {
     /// Persists delivery confirmations that only this node knows of.
     pub(super) fn confirm(&mut self, account: &BareJid, rows: Vec<StoredMessageId>) {
-        let may_survive_crash = |id| {
+        let is_moving = |id| {
             let port = self.sessions.ports.get(&id);
-            port.is_none_or(|it| !it.is_local() || it.is_suspended)
+            port.is_none_or(|it| it.is_suspended)
         };
         if self.store.is_clustered
             && let Some(slot) = self.slots.of(account)
             && let (bound, _) = slot.home.account.session_ids()
-            && (bound.is_empty() || bound.into_iter().any(may_survive_crash))
+            && (bound.is_empty() || bound.into_iter().any(is_moving))
         {
             return self.store.persist_now(slot, rows, false);
         }
