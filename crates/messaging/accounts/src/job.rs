@@ -33,6 +33,8 @@ pub struct AccountStoreJob {
     retractions: Vec<PendingRetraction>,
     read: Option<UnackedMessagesPageRequest>,
     summarizes_log: bool,
+    /// Whether `read` would find no message, and so need not ask the store.
+    owes_nothing: bool,
     awaits_confirmations: bool,
     data: Vec<AccountRecordUpdate>,
     feature_request: Option<BoxFuture<'static, IqAnswerWithActions>>,
@@ -58,6 +60,7 @@ impl AccountStoreJob {
             retractions: Vec::new(),
             read: None,
             summarizes_log: false,
+            owes_nothing: false,
             awaits_confirmations: false,
             data: Vec::new(),
             feature_request: None,
@@ -71,6 +74,10 @@ impl AccountStoreJob {
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
             job.add(&mut write.change, &mut account.writer);
         }
+        if !job.append.is_empty() {
+            account.record_append();
+        }
+        job.owes_nothing = account.owes_nothing();
         job
     }
 
@@ -170,7 +177,11 @@ impl AccountStoreJob {
             answers.log_summary = Some(survey.map(Box::new));
         }
         if let Some(UnackedMessagesPageRequest { after }) = self.read {
-            answers.page = Some(log.read_owed(&self.account, after, PAGE_ROWS).await);
+            answers.page = Some(if self.owes_nothing {
+                Ok(Vec::new())
+            } else {
+                log.read_owed(&self.account, after, PAGE_ROWS).await
+            });
         }
         answers
     }

@@ -239,6 +239,7 @@ impl Account {
     /// ids must not restart, because `former` may still have pending appends to the message log.
     pub fn keep_log_position(&mut self, former: &Self) {
         self.writer = former.writer.clone();
+        self.record_append();
     }
 
     /// This node's epoch (fencing number) for the account. Every append carries it, so that the message log can reject

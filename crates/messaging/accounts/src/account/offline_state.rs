@@ -41,6 +41,10 @@ pub(super) struct OfflineMessageState {
     pub(super) last_delivered: Option<StoredMessageId>,
     /// Whether the message log may hold offline messages that are not yet assigned to any session.
     pub(super) has_unclaimed: bool,
+    /// Whether the message log had no unconfirmed message when it was last opened.
+    was_empty_at_open: bool,
+    /// Whether this node has tried to append to the message log.
+    has_appended: bool,
     /// The session that receives offline messages.
     pub(super) offline_recipient: Option<SessionId>,
     /// The session for which a page of stored messages is being read.
@@ -81,6 +85,7 @@ impl OfflineMessageState {
         }
         self.last = self.last.max(tail.last);
         self.has_unclaimed = tail.owed > 0;
+        self.was_empty_at_open = tail.owed == 0;
         self.rows = tail.owed;
         if !self.has_unclaimed {
             self.usage = OfflineUsage::default();
@@ -230,6 +235,16 @@ impl Account {
                 self.owed.count_offline();
             }
         }
+    }
+
+    /// Records that a store job may append messages.
+    pub(crate) fn record_append(&mut self) {
+        self.owed.has_appended = true;
+    }
+
+    /// Whether the message log is known to have no unconfirmed message, as is usual when a session has just moved here.
+    pub(crate) fn owes_nothing(&self) -> bool {
+        self.owed.was_empty_at_open && !self.owed.has_appended
     }
 
     /// Sets the summary of the unconfirmed stored messages, as read from the message log.
