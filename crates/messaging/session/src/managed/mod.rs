@@ -225,8 +225,7 @@ impl SessionActor {
     }
 
     pub(crate) fn reply(&mut self, reply: &SmServerElement) {
-        let bytes = reply.to_element().to_bytes(ns::CLIENT);
-        self.send_to_connection(SessionToConnectionMessage::Reply(bytes));
+        self.send_to_connection(SessionToConnectionMessage::Reply(reply.to_bytes()));
     }
 
     /// Handles stanzas that the client has acknowledged: releases their bytes from the output

@@ -1,5 +1,6 @@
 //! XEP-0198 elements. They are not stanzas and are never counted.
 
+use bytes::Bytes;
 use rookery_stanza::{Condition, ns};
 use rookery_xml::Element;
 
@@ -143,6 +144,15 @@ impl SmResumeRequest {
 // === impl SmServerElement ===
 
 impl SmServerElement {
+    /// Serialises the element. Acknowledgements and their requests are as frequent as messages, so they build no tree.
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        match self {
+            Self::AckRequest => Bytes::from_static(b"<r xmlns='urn:xmpp:sm:3'/>"),
+            Self::Ack(handled) => format!("<a xmlns='urn:xmpp:sm:3' h='{handled}'/>").into(),
+            _ => self.to_element().to_bytes(ns::CLIENT),
+        }
+    }
+
     /// Builds the XML element to send to the client.
     pub fn to_element(&self) -> Element {
         let named = |name: &'static str| Element::new(name, ns::STREAM_MANAGEMENT);
@@ -213,6 +223,14 @@ fn digits(text: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn acknowledgements_are_written_as_their_elements_are() {
+        let acks = [0, u32::MAX].map(SmServerElement::Ack);
+        for it in acks.into_iter().chain([SmServerElement::AckRequest]) {
+            assert_eq!(it.to_bytes(), it.to_element().to_bytes(ns::CLIENT));
+        }
+    }
 
     fn parse(xml: &str) -> Result<Option<SmClientElement>, SmElementError> {
         let with_namespace = xml.replacen(' ', " xmlns='urn:xmpp:sm:3' ", 1);

@@ -367,6 +367,10 @@ impl StreamNegotiation {
     /// Handles a first-level element from a bound client.
     fn stanza(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<StreamEffect>) {
         let Some(stream) = &self.stream else { return };
+        if stream_management::is_usual_ack_request(&bytes) && !self.is_ending() {
+            let request = Element::new("r", ns::STREAM_MANAGEMENT);
+            return self.stream_management(request, now, effects);
+        }
         // Check the tag name before parsing. Otherwise a nonza, such as `<a/>`, would be parsed
         // twice: first as a stanza, then as an element.
         let names: [&[u8]; 3] = [b"<message", b"<presence", b"<iq"];

@@ -12,6 +12,11 @@ use crate::effect::StreamEffect;
 use crate::failure::StreamFailure;
 use crate::limit::StreamLimitKind;
 
+/// Recognises `<r/>` as clients write it. Most send one after each message, so it should not need the parser.
+pub(super) fn is_usual_ack_request(element: &[u8]) -> bool {
+    element == b"<r xmlns='urn:xmpp:sm:3'/>" || element == br#"<r xmlns="urn:xmpp:sm:3"/>"#
+}
+
 impl StreamNegotiation {
     /// Handles a stream management element. Before binding, only `<resume/>` is allowed (§3, §5).
     pub(super) fn stream_management(
