@@ -57,6 +57,11 @@ impl IndexerPacer {
         self.slice_started = Instant::now();
     }
 
+    /// Gives the writer room for the changes that are done.
+    pub(crate) fn report_remaining(&self, changes: usize) {
+        self.tail.report_remaining(changes);
+    }
+
     /// Whether so many changes wait to be indexed that the indexer should no longer be throttled.
     pub(crate) fn has_large_backlog(&self) -> bool {
         self.tail.has_large_backlog()

@@ -52,6 +52,8 @@ struct UnindexedChangesState {
     buffered_by_account: HashMap<u64, Vec<Arc<LogEventWithPosition>>>,
     /// The changes that the indexer is applying, by account hash.
     indexing_by_account: HashMap<u64, Vec<Arc<LogEventWithPosition>>>,
+    /// How many of those it has yet to apply.
+    remaining: usize,
     tasks: Vec<IndexerTask>,
     is_urgent: bool,
     closed: bool,
@@ -74,6 +76,14 @@ pub(crate) struct IndexerWorkBatch {
     pub(crate) tasks: Vec<IndexerTask>,
     /// Whether the writer has stopped, so that no batch follows this one.
     pub(crate) is_last: bool,
+}
+
+impl UnindexedChangesState {
+    /// The buffer's limit grows as the indexer works through its batch. Otherwise a faster writer would fill the buffer early, and
+    /// then stop all messages until that batch ends.
+    fn capacity(&self) -> usize {
+        MAX_BUFFERED_CHANGES.saturating_sub(self.remaining * 3 / 4)
+    }
 }
 
 impl std::fmt::Debug for UnindexedChangesState {
@@ -122,7 +132,7 @@ impl UnindexedChanges {
     /// Waits until the buffer has room for more changes. Fails if the buffer is full and the index cannot be written.
     pub(crate) fn wait_for_capacity(&self) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        while state.changes.len() >= MAX_BUFFERED_CHANGES {
+        while state.changes.len() >= state.capacity() {
             if let Some(failure) = &state.failure {
                 return Err(failure.clone());
             }
@@ -219,6 +229,7 @@ impl UnindexedChanges {
             state.since = None;
             state.indexing_by_account = std::mem::take(&mut state.buffered_by_account);
             load.changes = std::mem::take(&mut state.changes);
+            state.remaining = load.changes.len();
             load.end = state.end.take();
             // Wake the writer, which may be waiting for buffer capacity.
             self.progress_made.notify_all();
@@ -244,12 +255,19 @@ impl UnindexedChanges {
         }
     }
 
+    /// Records how many changes of its batch the indexer has yet to apply.
+    pub(crate) fn report_remaining(&self, changes: usize) {
+        let mut state = self.state.lock();
+        state.remaining = state.remaining.min(changes);
+        self.progress_made.notify_all();
+    }
+
     /// Drops the changes that the indexer has just applied from the buffer, and wakes waiting
     /// threads.
     pub(crate) fn finish_batch(&self) {
         let mut state = self.state.lock();
         let taken = std::mem::take(&mut state.indexing_by_account);
-        state.failure = None;
+        (state.remaining, state.failure) = (0, None);
         self.progress_made.notify_all();
         drop(state);
         // Drop the indexed changes outside the lock, because there may be many.
@@ -260,7 +278,7 @@ impl UnindexedChanges {
     /// the message log has been closed, so that the indexer should give up.
     pub(crate) fn record_failure(&self, failure: StoreError) -> bool {
         let mut state = self.state.lock();
-        state.failure = Some(failure);
+        (state.remaining, state.failure) = (0, Some(failure));
         self.progress_made.notify_all();
         if !state.closed {
             self.work_available.wait_for(&mut state, IDLE_INTERVAL);
@@ -291,5 +309,25 @@ impl UnindexedChanges {
             || state.closed
             || state.changes.len() >= INDEXING_THRESHOLD
             || state.since.is_some_and(late)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_writer_gets_room_as_the_indexer_proceeds_and_all_of_it_after_a_failure() {
+        let changes = UnindexedChanges::new(Duration::ZERO);
+        let eighths = || changes.state.lock().capacity() * 8 / MAX_BUFFERED_CHANGES;
+        changes.state.lock().remaining = MAX_BUFFERED_CHANGES;
+        assert_eq!(eighths(), 2);
+        changes.report_remaining(MAX_BUFFERED_CHANGES / 2);
+        assert_eq!(eighths(), 5);
+        changes.close();
+        changes.record_failure(StoreError::Unavailable(String::new()));
+        // The retry begins the batch again.
+        changes.report_remaining(MAX_BUFFERED_CHANGES);
+        assert_eq!(eighths(), 8);
     }
 }

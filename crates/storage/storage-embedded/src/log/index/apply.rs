@@ -10,7 +10,7 @@ use foldhash::HashMap;
 use rookery_storage::message_log::StoredMessageId;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
-use super::rows::{IndexRowChange, IndexRowWriter, NewIndexRow};
+use super::rows::{IndexRowChange, IndexRowWriter, JidHashes, NewIndexRow};
 use super::{checkpoint, signed, split_jid};
 use crate::log::entry::{MessageLogEvent, MessageStoredEvent, MessagesDeliveredEvent};
 use crate::log::frame::RecordPosition;
@@ -69,6 +69,7 @@ struct CachedAccountRow {
 struct IndexRowChangeBatch {
     /// The changes in log order, by the account's SQL id.
     by_account: BTreeMap<i64, Vec<IndexRowChange>>,
+    hashes: JidHashes,
 }
 
 fn begin(connection: &mut Connection) -> rusqlite::Result<Transaction<'_>> {
@@ -156,6 +157,7 @@ impl IndexUpdater {
         position: JournalPosition,
     ) -> rusqlite::Result<()> {
         let mut accounts = batch.by_account.iter().peekable();
+        let mut remaining: usize = batch.by_account.values().map(Vec::len).sum();
         loop {
             let most = self
                 .throttle
@@ -169,6 +171,10 @@ impl IndexUpdater {
                     rows.change(step, self.rebuilding)?;
                 }
                 done += steps.len();
+                remaining -= steps.len();
+                if let Some(throttle) = &self.throttle {
+                    throttle.pacer.report_remaining(remaining);
+                }
             }
             rows.finish()?;
             let next = accounts.peek().map(|(account, _)| **account);
@@ -207,7 +213,7 @@ impl IndexUpdater {
                 update.execute((account.number, account.lead))?;
                 self.accounts.insert(row.account.clone(), account);
             }
-            let new = NewIndexRow::of(account.number, place, message, row);
+            let new = NewIndexRow::of(account.number, place, message, row, &mut batch.hashes);
             match message.supersedes {
                 None => batch.push(account.number, IndexRowChange::Add(new)),
                 Some(from) => batch.relocate(from.into(), new),

@@ -52,6 +52,21 @@ pub(super) struct IndexRowWriter<'a> {
     segments: HashMap<u32, (i64, i64)>,
 }
 
+/// The hashes of one batch's correspondents, most of whom have several messages in it.
+#[derive(Debug, Default)]
+pub(super) struct JidHashes(HashMap<Box<str>, i64>);
+
+// === impl JidHashes ===
+
+impl JidHashes {
+    fn of(&mut self, jid: &str) -> i64 {
+        match self.0.get(jid) {
+            Some(known) => *known,
+            None => *self.0.entry(jid.into()).or_insert(hash(jid)),
+        }
+    }
+}
+
 // === impl IndexRowWriter ===
 
 impl<'a> IndexRowWriter<'a> {
@@ -214,6 +229,7 @@ impl NewIndexRow {
         place: RecordPosition,
         message: &MessageStoredEvent,
         row: &AccountMessageCopyProto,
+        hashes: &mut JidHashes,
     ) -> Self {
         let (bare, resource) = match row.with.split_once('/') {
             Some((bare, resource)) => (bare, Some(resource)),
@@ -226,8 +242,8 @@ impl NewIndexRow {
             count: message.count,
             received: message.received,
             place,
-            bare: hash(bare),
-            full: resource.map(|_| hash(&row.with)),
+            bare: hashes.of(bare),
+            full: resource.map(|_| hashes.of(&row.with)),
             origin: message.origin,
             foreign_id: row.foreign_id.as_deref().map(Into::into),
             archived: row.archived,
