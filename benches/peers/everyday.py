@@ -6,6 +6,7 @@ Prints the medians of repeated runs, and their ratios. Builds nothing. README.md
 
 import argparse
 import json
+import os
 import signal
 import statistics
 import subprocess
@@ -93,7 +94,7 @@ class Benchmark:
             self.notes.append(f"! {name} could not be measured: {error}")
 
     def measure_once(self, server: Server, row: str, repeat: int) -> None:
-        begun = time.monotonic()
+        begun, stolen = time.monotonic(), stolen_seconds()
         try:
             if is_cluster(server.name):
                 self.wait_for_writes()
@@ -101,6 +102,7 @@ class Benchmark:
         except Failed as error:
             self.notes.append(f"! {server.name}, {row}: {error}")
             return
+        figures["steal time, % of a CPU"] = 100 * (stolen_seconds() - stolen) / (time.monotonic() - begun)
         for figure, value in figures.items():
             self.results[row].setdefault(figure, {}).setdefault(server.name, []).append(value)
         text = "; ".join(f"{figure} {show(value)}" for figure, value in figures.items())
@@ -173,6 +175,11 @@ class Benchmark:
 
 def is_cluster(name: str) -> bool:
     return name.startswith(("cluster", "ejabberd"))
+
+
+def stolen_seconds() -> float:
+    """How long the host has kept this virtual machine's CPUs waiting. Runs with much of that are not comparable."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
 
 
 def report_of(generator: subprocess.Popen[str]) -> dict[str, Any]:

@@ -1,8 +1,6 @@
 //! The payload ("stamp") of each measured stanza: the id of the benchmark run, the sender, a
 //! sequence number and the send time.
 
-use std::io::Write as _;
-
 use memchr::memmem;
 
 /// The payload of a measured stanza, written as fixed-length text.
@@ -29,14 +27,10 @@ pub(crate) const RUN_ID_LIMIT: u32 = 100_000_000;
 impl BenchStanzaPayload {
     /// Appends the payload to `out` as fixed-length text.
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        let Self {
-            run_id: run,
-            sender,
-            number,
-            nanoseconds,
-        } = self;
-        // Writing to a `Vec` cannot fail.
-        write!(out, "#{run:08} {sender:07} {number:014} {nanoseconds:016}").unwrap_or_default();
+        write_field::<8>(b'#', self.run_id.into(), out);
+        write_field::<7>(b' ', self.sender.into(), out);
+        write_field::<14>(b' ', self.number, out);
+        write_field::<16>(b' ', self.nanoseconds, out);
     }
 
     /// Parses the benchmark payload that follows the start tag `tag` in a stanza. Returns `None` if
@@ -53,6 +47,17 @@ impl BenchStanzaPayload {
         };
         (stamp.run_id == run).then_some(stamp)
     }
+}
+
+/// Writes a number with leading zeros. Under overload, `write!` would take a quarter of the generator's CPU time.
+fn write_field<const WIDTH: usize>(separator: u8, mut number: u64, out: &mut Vec<u8>) {
+    let mut digits = [b'0'; WIDTH];
+    for digit in digits.iter_mut().rev() {
+        *digit += (number % 10) as u8;
+        number /= 10;
+    }
+    out.push(separator);
+    out.extend_from_slice(&digits);
 }
 
 fn number(digits: &[u8]) -> Option<u64> {
