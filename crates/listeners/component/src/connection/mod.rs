@@ -277,7 +277,11 @@ impl ComponentConnection {
         }
         if let ComponentCloseReason::Error(error) = ending {
             let component = self.component.as_deref();
-            tracing::warn!(peer = %self.peer, component, %error, "closing a component's connection with a stream error");
+            if error.condition == StreamCondition::SystemShutdown {
+                tracing::info!(peer = %self.peer, component, "closing a component's connection: this node is draining or stopping");
+            } else {
+                tracing::warn!(peer = %self.peer, component, %error, "closing a component's connection with a stream error");
+            }
         }
         self.phase = ComponentConnectionPhase::Closing;
         self.release_queue();
