@@ -359,6 +359,19 @@ fn back_up_through_redis(server: &Server) -> String {
     second.to_owned()
 }
 
+/// Waits for a restored room to remove its occupant, which can be after the node is ready. Returns the last output.
+async fn show_without_phone(server: &Server, room: &str) -> String {
+    let mut shown = String::new();
+    for _ in 0..100 {
+        shown = done(server, &["room", "show", room]);
+        if !shown.contains("alice@localhost/phone") {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    shown
+}
+
 /// Sends a pubsub request to the service, and returns the answer as text.
 async fn pubsub(client: &mut Client, kind: &str, request: &str) -> String {
     let iq = format!(
@@ -411,7 +424,7 @@ async fn rooms_and_pubsub_nodes_survive_a_backup_through_both_stores() {
     done(&server, &["backup", "restore", &backup]);
     server.restart().await.unwrap();
 
-    let shown = done(&server, &["room", "show", ROOM]);
+    let shown = show_without_phone(&server, ROOM).await;
     assert!(
         shown.contains("The team") && !shown.contains("alice@localhost/phone"),
         "{shown}"

@@ -176,7 +176,10 @@ fn a_slow_store_blocks_only_the_account_that_waits_for_it() {
         away.next().await;
         expect_bodies(&mut away, 0..5).await;
         shards.wait_settled().await;
-        assert_eq!(credit.in_flight().stanzas, 0);
+        // The sender's archive copies may be written after the delivery. `run` has a timeout.
+        while credit.in_flight().stanzas > 0 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     });
 }
 
