@@ -166,12 +166,12 @@ impl ClientScramHash {
     }
 
     fn hi(self, text: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
+        let mut key = vec![0; if self == Self::Sha1 { 20 } else { 32 }];
         match self {
-            Self::Sha1 => pbkdf2::pbkdf2_hmac_array::<Sha1, 20>(text, salt, iterations).to_vec(),
-            Self::Sha256 => {
-                pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(text, salt, iterations).to_vec()
-            }
+            Self::Sha1 => rookery_kdf::sha1(text, salt, iterations, &mut key),
+            Self::Sha256 => rookery_kdf::sha256(text, salt, iterations, &mut key),
         }
+        key
     }
 
     fn mac(self, key: &[u8], text: &[u8]) -> Vec<u8> {

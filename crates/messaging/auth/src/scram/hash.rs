@@ -1,7 +1,6 @@
 //! The functions of RFC 5802 §2.2: `H`, `HMAC` and `Hi`, for each hash.
 
 use hmac::{Hmac, KeyInit, Mac};
-use pbkdf2::pbkdf2_hmac;
 use rookery_storage::ScramHash;
 use sha1::Sha1;
 use sha2::{Digest as _, Sha256, Sha512};
@@ -41,9 +40,9 @@ pub(crate) fn hi(hash: ScramHash, text: &[u8], salt: &[u8], iterations: u32) -> 
     work::count();
     let mut salted = Zeroizing::new(vec![0; length(hash)]);
     match hash {
-        ScramHash::Sha1 => pbkdf2_hmac::<Sha1>(text, salt, iterations, &mut salted),
-        ScramHash::Sha256 => pbkdf2_hmac::<Sha256>(text, salt, iterations, &mut salted),
-        ScramHash::Sha512 => pbkdf2_hmac::<Sha512>(text, salt, iterations, &mut salted),
+        ScramHash::Sha1 => rookery_kdf::sha1(text, salt, iterations, &mut salted),
+        ScramHash::Sha256 => rookery_kdf::sha256(text, salt, iterations, &mut salted),
+        ScramHash::Sha512 => rookery_kdf::sha512(text, salt, iterations, &mut salted),
     }
     salted
 }
