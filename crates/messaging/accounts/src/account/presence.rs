@@ -51,9 +51,14 @@ impl Account {
             .set_available(key.id, stanza.clone(), priority);
         let kept = self.feature_state_of(key);
         self.broadcast_to_subscribers(stanza.clone(), &kept, cx, step.next_effects());
+        let session = self.sessions.get_mut(key.id);
+        let was_restored = session.is_some_and(|it| std::mem::take(&mut it.has_restored_presence));
         if initial {
             self.send_initial_presence(key, cx, step.next_effects());
             self.inherit_from_detached(key.id);
+        } else if was_restored && self.ingress.current.is_some() {
+            // This may be the initial presence again, which the session's node resends after a crash.
+            self.probe_contacts(&key.jid, cx, step.next_effects());
         }
         self.notify_features_of_presence(&key.jid, &stanza, initial, cx, step);
     }

@@ -42,6 +42,8 @@ pub(crate) struct AccountSession {
     /// Whether the session got a contact's presence before it was available, such as the answer to its predecessor's
     /// probe. It then also needs the contacts' unavailable presence.
     pub(super) has_early_presence: bool,
+    /// Whether `presence` comes from an earlier home, which may have crashed before the contacts answered its probes.
+    pub(super) has_restored_presence: bool,
     /// The highest presence priority that the session has ever had.
     pub(super) highest_priority: i8,
     /// When the session first became available, as the value of a counter that increases with each
@@ -121,6 +123,7 @@ impl AccountSession {
             interested: false,
             presence: None,
             has_early_presence: false,
+            has_restored_presence: false,
             highest_priority: i8::MIN,
             available_since: None,
             directed_recipients: BTreeSet::new(),

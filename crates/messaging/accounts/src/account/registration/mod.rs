@@ -187,6 +187,7 @@ impl Account {
             let current = self.access.version(session.client);
             session.credential_version.get_or_insert(current);
         }
+        session.has_restored_presence = presence.is_some();
         self.sessions.push(session);
         if let Some((stanza, priority)) = presence {
             self.sessions.set_available(id, stanza, priority);

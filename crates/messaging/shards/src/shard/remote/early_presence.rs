@@ -21,6 +21,8 @@ pub(in crate::shard) struct SentPresence {
     departure: Option<(Stanza, Vec<Jid>)>,
     /// The contacts that it has probed.
     probed: Vec<Jid>,
+    /// The recipients of its available presence.
+    subscribers: Vec<Jid>,
 }
 
 impl WorkerLocalAccounts {
@@ -46,8 +48,12 @@ impl WorkerLocalAccounts {
         };
         let Some(from) = from else { return };
         let sent = remote.early_presence.entry(from.clone()).or_default();
-        if let AccountEffect::Probe { to, .. } = effect {
-            sent.probed.clone_from(to);
+        match effect {
+            AccountEffect::Probe { to, .. } => sent.probed.clone_from(to),
+            AccountEffect::FanOut { to, .. } if departure.is_none() => {
+                sent.subscribers.clone_from(to)
+            }
+            _ => {}
         }
         match (&mut sent.departure, departure) {
             // Subscribers and the recipients of directed presence are told separately.
@@ -69,8 +75,12 @@ impl WorkerLocalAccounts {
             return;
         }
         let nodes = remote.nodes.clone();
-        for (jid, SentPresence { departure, probed }) in std::mem::take(&mut remote.early_presence)
-        {
+        for (jid, sent) in std::mem::take(&mut remote.early_presence) {
+            let SentPresence {
+                departure,
+                probed,
+                mut subscribers,
+            } = sent;
             let account = jid.bare();
             let slot = self.slots.of(&account);
             let session = slot.and_then(|slot| slot.home.account.session_at(&jid));
@@ -82,7 +92,14 @@ impl WorkerLocalAccounts {
                         .iter()
                         .any(|(key, _)| key.jid == jid)
             };
-            if departure.is_none() && !probed.is_empty() && is_elsewhere() {
+            if departure.is_none() && is_elsewhere() {
+                // The account has moved. A probe from each subscriber makes its new home send the current presence.
+                subscribers.retain(|it| !self.env.hosts.is_external(it.domain()));
+                for from in subscribers {
+                    let to = vec![account.to_jid()];
+                    self.dispatcher
+                        .send(AccountEffect::Probe { from, to }, None);
+                }
                 let (from, to) = (jid.clone(), probed);
                 self.dispatcher
                     .send(AccountEffect::Probe { from, to }, None);
