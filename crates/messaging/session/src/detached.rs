@@ -160,7 +160,7 @@ impl SessionActor {
         let waiting = waiting.chain(self.catch_up.iter().flat_map(|it| it.deferred.copies()));
         let waiting = waiting.filter(|one| is_message(one)).cloned().collect();
         self.report_messages(waiting, ctx);
-        if let Some(read) = self.read_for_push() {
+        if let Some(read) = self.read_for_push(Duration::MAX) {
             ctx.spawn(wrap_future(read).map(|messages, act: &mut Self, ctx| {
                 act.report_queued_messages(messages, ctx);
             }));

@@ -9,7 +9,7 @@ use actix::{ActorFutureExt as _, AsyncContext, Context, Handler, Message};
 use futures_util::FutureExt as _;
 use rookery_delivery::{HookEvent, SenderCredit, SessionCloseReason, SessionDelivery};
 use rookery_stanza::StanzaType;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::actor::{RETRY_INTERVAL, SessionActor, SessionConnectionState, total_bytes};
 use crate::link::SessionToConnectionMessage;
@@ -93,10 +93,10 @@ impl SessionActor {
         self.returned_count = undelivered.len();
         undelivered.extend(self.end_stream_management(ctx));
         undelivered.extend(self.gate.open());
-        if let Some(read) = self.read_for_push() {
-            let (read, at) = (timeout(IN_FLIGHT_TIMEOUT, read), undelivered.len());
+        if let Some(read) = self.read_for_push(IN_FLIGHT_TIMEOUT) {
+            let at = undelivered.len();
             ctx.wait(wrap_future(read).map(move |messages, act: &mut Self, _| {
-                let (messages, at) = (messages.unwrap_or_default(), at.min(act.undelivered.len()));
+                let at = at.min(act.undelivered.len());
                 act.budget.resize(0, total_bytes(&messages));
                 act.undelivered.splice(at..at, messages);
             }));

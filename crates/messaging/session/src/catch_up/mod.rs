@@ -9,6 +9,7 @@
 
 mod account_queue;
 mod deferred;
+mod push;
 mod record;
 mod sender_queue;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use rookery_delivery::SessionDelivery;
 use rookery_stanza::StanzaType;
 use rookery_storage::StoreError;
 use rookery_telemetry::Gauge;
+use tokio::time::timeout;
 
 use self::account_queue::AccountLogPage;
 pub use self::deferred::DeferredStanzas;
@@ -77,17 +79,21 @@ impl SessionActor {
     /// when the client is gone. `None` if there are none.
     pub(crate) fn read_for_push(
         &self,
+        time_limit: Duration,
     ) -> Option<impl Future<Output = Vec<SessionDelivery>> + use<>> {
         let wanted = self.catch_up.as_ref()?.deferred.account.latest_originals();
         let (log, account) = (Arc::clone(&self.shared.log), self.session.key()?.jid.bare());
         let bytes = self.shared.config.get().max_outgoing_bytes;
         (!wanted.is_empty()).then_some(async move {
-            let page = AccountLogPage::read(&*log, &account, wanted, bytes).await;
-            let page = page.unwrap_or_else(|error| {
+            let mut messages = Vec::new();
+            let read = push::read(&*log, &account, &wanted, bytes, &mut messages);
+            let result = timeout(time_limit, read).await;
+            let result = result.unwrap_or_else(|it| Err(StoreError::Unavailable(it.to_string())));
+            if let Err(error) = result {
                 tracing::warn!(%account, %error, "push notifications may be missing: cannot read the messages of a client that is behind");
-                AccountLogPage::default()
-            });
-            page.0.into_iter().flatten().rev().map(|it| it.delivery).collect()
+            }
+            messages.reverse();
+            messages
         })
     }
 
