@@ -195,6 +195,14 @@ impl Checker {
             || message.is_to_bare && self.member_crash_excuses(Breach::ArrivedTwice, number)
     }
 
+    /// Records that a home has sent a stored message to a session on another node. The first such session is the
+    /// recipient of an offline message, even if its node crashes before the message arrives.
+    pub(crate) fn row_posted(&mut self, account: BareJid, row: StoredMessageId, to: StreamId) {
+        self.addressees
+            .entry((account, row))
+            .or_insert_with(|| vec![to]);
+    }
+
     /// Whether the stored message `row` was addressed to the session `stream`. Also true for an offline message that
     /// has not been delivered to any session yet.
     pub(super) fn is_addressee(

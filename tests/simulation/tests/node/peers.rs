@@ -55,7 +55,7 @@ pub(super) struct InstrumentedSessions {
 // === impl InstrumentedPeerRouting ===
 
 impl InstrumentedPeerRouting {
-    /// Reports error stanzas to the checker, because they may be lost in transit.
+    /// Reports error stanzas and the recipients of stored messages to the checker, because they may be lost in transit.
     fn observe(&self, to: NodeId, message: &PeerMessage) {
         let mut checker = self.context.checker();
         checker.log_event(|| {
@@ -68,8 +68,11 @@ impl InstrumentedPeerRouting {
         });
         match message {
             PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => checker.may_be_refusal(stanza),
-            PeerMessage::ToSession(_, AccountToSessionMessage::Deliver(batch)) => {
+            PeerMessage::ToSession(key, AccountToSessionMessage::Deliver(batch)) => {
                 for delivery in batch {
+                    if let Some(row) = delivery.recovery.row() {
+                        checker.row_posted(key.jid.bare(), row, StreamId(key.id.0));
+                    }
                     checker.may_be_refusal(&delivery.stanza);
                 }
             }

@@ -213,6 +213,11 @@ impl Simulator {
 
     pub(crate) fn send_to(&mut self, at: usize, to: &Jid, is_unstored: bool) {
         let text = "but soft".repeat(if is_unstored { 500 } else { 1 });
+        self.send_text_to(at, to, &text, is_unstored);
+    }
+
+    /// Sends a chat message with this body.
+    pub(crate) fn send_text_to(&mut self, at: usize, to: &Jid, text: &str, is_unstored: bool) {
         let body = Element::new("body", ns::CLIENT).with_text(text);
         let message = Stanza::message(MessageType::Chat).with_to(to.clone());
         let mut message = message.with_payload(body);
