@@ -54,6 +54,9 @@ struct UnindexedChangesState {
     indexing_by_account: HashMap<u64, Vec<Arc<LogEventWithPosition>>>,
     /// How many of those it has yet to apply.
     remaining: usize,
+    /// Whether that batch had filled half of the buffer. The indexer is then behind, although it has just emptied the
+    /// buffer.
+    is_batch_large: bool,
     tasks: Vec<IndexerTask>,
     is_urgent: bool,
     closed: bool,
@@ -83,6 +86,10 @@ impl UnindexedChangesState {
     /// then stop all messages until that batch ends.
     fn capacity(&self) -> usize {
         MAX_BUFFERED_CHANGES.saturating_sub(self.remaining * 3 / 4)
+    }
+
+    fn has_large_backlog(&self) -> bool {
+        self.is_batch_large || self.changes.len() >= INDEXING_THRESHOLD
     }
 }
 
@@ -124,9 +131,9 @@ impl UnindexedChanges {
         self.state.lock().changes.len()
     }
 
-    /// Whether so many changes are buffered that the indexer should start at once.
+    /// Whether so many changes are unindexed that the indexer should not be throttled.
     pub(crate) fn has_large_backlog(&self) -> bool {
-        self.len() >= INDEXING_THRESHOLD
+        self.state.lock().has_large_backlog()
     }
 
     /// Waits until the buffer has room for more changes. Fails if the buffer is full and the index cannot be written.
@@ -230,6 +237,7 @@ impl UnindexedChanges {
             state.indexing_by_account = std::mem::take(&mut state.buffered_by_account);
             load.changes = std::mem::take(&mut state.changes);
             state.remaining = load.changes.len();
+            state.is_batch_large = state.remaining >= MAX_BUFFERED_CHANGES / 2;
             load.end = state.end.take();
             // Wake the writer, which may be waiting for buffer capacity.
             self.progress_made.notify_all();
@@ -241,7 +249,7 @@ impl UnindexedChanges {
     pub(crate) fn sleep_between_slices(&self, time: Duration) {
         let mut state = self.state.lock();
         let is_awaited = state.is_urgent || state.closed || !state.tasks.is_empty();
-        if !is_awaited && state.changes.len() < INDEXING_THRESHOLD {
+        if !is_awaited && !state.has_large_backlog() {
             self.work_available.wait_for(&mut state, time);
         }
     }
@@ -268,6 +276,7 @@ impl UnindexedChanges {
         let mut state = self.state.lock();
         let taken = std::mem::take(&mut state.indexing_by_account);
         (state.remaining, state.failure) = (0, None);
+        state.is_batch_large = false;
         self.progress_made.notify_all();
         drop(state);
         // Drop the indexed changes outside the lock, because there may be many.
@@ -315,6 +324,27 @@ impl UnindexedChanges {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::entry::{MessageLogEvent, MessagesDeliveredEvent};
+    use crate::log::frame::RecordPosition;
+
+    #[test]
+    fn a_large_batch_is_a_backlog_until_it_is_indexed() {
+        let changes = UnindexedChanges::new(Duration::ZERO);
+        let change = Arc::new(LogEventWithPosition {
+            place: RecordPosition {
+                segment: 1,
+                offset: 0,
+            },
+            event: MessageLogEvent::Confirmed(MessagesDeliveredEvent::default()),
+        });
+        for (count, is_large) in [(INDEXING_THRESHOLD, false), (MAX_BUFFERED_CHANGES, true)] {
+            changes.state.lock().changes = vec![Arc::clone(&change); count];
+            assert_eq!(changes.take().changes.len(), count);
+            assert_eq!(changes.has_large_backlog(), is_large);
+            changes.finish_batch();
+            assert!(!changes.has_large_backlog());
+        }
+    }
 
     #[test]
     fn the_writer_gets_room_as_the_indexer_proceeds_and_all_of_it_after_a_failure() {

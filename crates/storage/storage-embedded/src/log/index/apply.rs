@@ -21,6 +21,9 @@ use crate::log::pace::IndexerPacer;
 const MAX_CACHED_ACCOUNTS: usize = 100_000;
 /// Maximum changes per transaction while indexing is throttled.
 const MAX_CHANGES_PER_TRANSACTION: usize = 1 << 14;
+/// Changes per transaction while the index is far behind. If a transaction outgrows the page cache, SQLite overwrites
+/// frames of its write-ahead log, and then reads all later frames again to correct their checksums.
+const BACKLOG_CHANGES_PER_TRANSACTION: usize = 1 << 12;
 
 /// How many of an account's latest changes are searched for an insert to merge a change into.
 const MERGE_WINDOW: usize = 128;
@@ -184,7 +187,10 @@ impl IndexUpdater {
                 None => save_position(&transaction, position)?,
             }
             transaction.commit()?;
-            if let Some(throttle) = &mut self.throttle {
+            // With a backlog, the transactions of a batch share their syncs.
+            if let Some(throttle) = &mut self.throttle
+                && (next.is_none() || !throttle.pacer.has_large_backlog())
+            {
                 throttle.checkpoint_and_resize(connection, done)?;
             }
             if next.is_none() {
@@ -327,11 +333,10 @@ impl IndexThrottle {
         }
     }
 
-    /// Maximum number of changes for the next index transaction. There is no limit while the index
-    /// is far behind the log.
+    /// Maximum number of changes for the next index transaction.
     fn changes(&self) -> usize {
         if self.pacer.has_large_backlog() {
-            usize::MAX
+            BACKLOG_CHANGES_PER_TRANSACTION
         } else {
             self.changes
         }

@@ -45,7 +45,7 @@ const VERSION: i32 = 2;
 /// early, instead of all at commit.
 const CACHE_KIB: i64 = 8 << 10;
 /// Write-ahead log size, in pages, at which SQLite checkpoints automatically. This matters only while the index is
-/// rebuilt at startup: a running server checkpoints in small steps itself ([`checkpoint`]).
+/// rebuilt or far behind: otherwise the indexer checkpoints in small steps itself ([`checkpoint`]).
 const CHECKPOINT_PAGES: i64 = 16 << 10;
 
 /// Opens the index for writing, and creates it if it does not exist.
